@@ -204,11 +204,12 @@ impl TryFrom<Vec<String>> for Writers {
             (1..=limits::INITIATOR_NAME).contains(&name.len())
                 && !name.contains(|c: char| c.is_whitespace() || c.is_control())
         };
+        // First, for some letters are longer in lower case: what is kept has to be read again.
+        let names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
         if names.len() > limits::GATE_WRITERS || !names.iter().all(possible) {
             return Err(BadWriters);
         }
-        let lower = |name: &String| Arc::from(name.to_lowercase());
-        Ok(Self(names.iter().map(lower).collect()))
+        Ok(Self(names.into_iter().map(Arc::from).collect()))
     }
 }
 

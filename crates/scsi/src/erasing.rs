@@ -23,7 +23,8 @@ mod command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::attention::Attention;
 use crate::change::{Applied, Selector};
@@ -50,6 +51,9 @@ pub const SANITIZE_FAILED: Code = Code(0x3103);
 const FORMAT_UNIT: u8 = 0x04;
 const SANITIZE: u8 = 0x48;
 
+/// The most that the five bits of OVERWRITE COUNT can ask for.
+const PASSES_MAX: u8 = 0x1f;
+
 /// How a medium is erased.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -69,8 +73,10 @@ pub enum Method {
 #[serde(deny_unknown_fields)]
 pub struct Overwrite {
     /// Repeated to fill each block: 1 byte to a block's length.
+    #[serde(deserialize_with = "pattern")]
     pub pattern: Vec<u8>,
     /// How many times, 1 to 31.
+    #[serde(deserialize_with = "passes")]
     pub passes: u8,
     /// Every other pass writes the inverse; the last one the pattern itself.
     #[serde(default)]
@@ -78,6 +84,25 @@ pub struct Overwrite {
     /// All is read back at the end.
     #[serde(default)]
     pub verify: bool,
+}
+
+/// Nothing fills no block.
+fn pattern<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    let pattern = Vec::deserialize(from)?;
+    match pattern.is_empty() {
+        true => Err(D::Error::custom("an overwrite has no pattern")),
+        false => Ok(pattern),
+    }
+}
+
+/// With none the data would count as erased, and with too many the count of passes would never come to an end.
+fn passes<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+    match u8::deserialize(from)? {
+        passes @ 1..=PASSES_MAX => Ok(passes),
+        passes => Err(D::Error::custom(format!(
+            "an overwrite has 1 to {PASSES_MAX} passes, not {passes}"
+        ))),
+    }
 }
 
 impl Overwrite {
@@ -386,5 +411,18 @@ mod tests {
             all(serde_json::from_str(least).unwrap()),
             [Work::Key, Work::Zero]
         );
+    }
+
+    #[test]
+    fn an_overwrite_that_no_command_can_ask_for_is_not_read() {
+        let read = |pattern: &str, passes: u8| {
+            let text = format!(r#"{{"pattern":{pattern},"passes":{passes}}}"#);
+            serde_json::from_str::<Overwrite>(&text).map_err(|error| error.to_string())
+        };
+        assert!(read("[0]", 1).is_ok() && read("[0]", 31).is_ok());
+        assert!(read("[]", 1).unwrap_err().contains("no pattern"));
+        for passes in [0, 32, 255] {
+            assert!(read("[0]", passes).unwrap_err().contains("1 to 31 passes"));
+        }
     }
 }

@@ -234,7 +234,7 @@ fn overwrite(list: &[u8], unit: &Unit) -> Result<Overwrite, Response> {
         1 => true,
         _ => return Err(Response::invalid_parameter(0, Some(6))),
     };
-    let passes = flags & 0x1f;
+    let passes = flags & super::PASSES_MAX;
     if passes == 0 {
         return Err(Response::invalid_parameter(0, Some(4)));
     }

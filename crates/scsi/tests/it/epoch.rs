@@ -235,6 +235,8 @@ fn writers_are_bounded_and_known_in_any_case() {
     let writers = Writers::try_from(names(64).collect::<Vec<_>>()).unwrap();
     assert_eq!(writers.names().next(), Some("iqn.2026-01.test:0"));
     assert!(Writers::try_from(names(65).collect::<Vec<_>>()).is_err());
+    // 150 bytes, and 225 as it would be written down.
+    assert!(Writers::try_from(vec!["İ".repeat(75)]).is_err());
 }
 
 /// Who gave a unit away gets it back only where nobody else has had it since.
