@@ -164,6 +164,44 @@ impl Beside {
         })
     }
 
+    /// What the bytes of a whole document say; `path` is where they come from, for the error.
+    ///
+    /// # Errors
+    /// [`BesideError::Damaged`], [`BesideError::Version`].
+    pub fn decode(path: &Path, bytes: &[u8]) -> Result<Self, BesideError> {
+        let damaged = |reason: String| BesideError::Damaged {
+            path: path.into(),
+            reason,
+        };
+        if bytes.len() as u64 > BESIDE_BYTES_MAX {
+            return Err(damaged(format!(
+                "it has more than {BESIDE_BYTES_MAX} bytes"
+            )));
+        }
+        // The version first: another release may have another shape.
+        let head: Head =
+            serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
+        if head.format != FORMAT {
+            return Err(damaged(format!(
+                "its format is {:?}, not {FORMAT:?}",
+                head.format
+            )));
+        }
+        if head.version != VERSION {
+            return Err(BesideError::Version {
+                path: path.into(),
+                found: head.version,
+                known: VERSION,
+            });
+        }
+        let whole: Whole<'_> =
+            serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
+        if whole.checksum != checksum(whole.beside.get()) {
+            return Err(damaged("its checksum does not match".to_owned()));
+        }
+        serde_json::from_str(whole.beside.get()).map_err(|error| damaged(error.to_string()))
+    }
+
     /// Whether a cryptographic erase is to exchange the key, or has just done so and not noted it.
     pub fn awaits_key(&self) -> bool {
         let erasing = self.erasing.as_ref();
@@ -506,50 +544,14 @@ impl BesideStore {
     }
 
     fn read(&self) -> Result<Option<Beside>, BesideError> {
-        let path = self.path.clone();
-        let Some(bytes) = self
-            .storage
-            .read(&self.path)
-            .map_err(|source| BesideError::Read {
-                path: path.clone(),
-                source,
-            })?
-        else {
-            return Ok(None);
-        };
-        let damaged = |reason: String| BesideError::Damaged {
-            path: path.clone(),
-            reason,
-        };
-        if bytes.len() as u64 > BESIDE_BYTES_MAX {
-            return Err(damaged(format!(
-                "it has more than {BESIDE_BYTES_MAX} bytes"
-            )));
-        }
-        // The version first: another release may have another shape.
-        let head: Head =
-            serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-        if head.format != FORMAT {
-            return Err(damaged(format!(
-                "its format is {:?}, not {FORMAT:?}",
-                head.format
-            )));
-        }
-        if head.version != VERSION {
-            return Err(BesideError::Version {
-                path,
-                found: head.version,
-                known: VERSION,
-            });
-        }
-        let whole: Whole<'_> =
-            serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-        if whole.checksum != checksum(whole.beside.get()) {
-            return Err(damaged("its checksum does not match".to_owned()));
-        }
-        let beside: Beside =
-            serde_json::from_str(whole.beside.get()).map_err(|error| damaged(error.to_string()))?;
-        Ok(Some(beside))
+        let read = self.storage.read(&self.path);
+        let bytes = read.map_err(|source| BesideError::Read {
+            path: self.path.clone(),
+            source,
+        })?;
+        bytes
+            .map(|bytes| Beside::decode(&self.path, &bytes))
+            .transpose()
     }
 }
 
