@@ -8,7 +8,8 @@
 //! | file | what |
 //! |---|---|
 //! | `mod.rs` | the loop, messages, clocks |
-//! | `connection.rs` | sockets: accept, receive, send, end |
+//! | `listen.rs` | listeners, and which shard gets what they accept |
+//! | `connection.rs` | sockets: receive, send, end |
 //! | `login.rs` | logins: who may come in, and what is to be proven |
 //! | `session.rs` | sessions and their LUN maps, discovery |
 //! | `members.rs` | their connections: several of them, and what outlives one |
@@ -30,6 +31,7 @@ mod copy;
 mod disk;
 mod errand;
 mod farewell;
+mod listen;
 mod login;
 mod members;
 mod memory;
