@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from harness import wait
 from harness.runner import Context, case, expect, expect_equal
 from initiator import pdu as wire
 from initiator import scsi
 from initiator.connection import Closed
-from initiator.links import CLOSE_CONNECTION, CLOSE_SESSION, Link
+from initiator.links import CLOSE_CONNECTION, CLOSE_SESSION, COMPLETE, RECOVER, Link
 from initiator.login import LoginFailed
 from recovery.support import another, blocks, connect, first, read, target, write
 from wire.support import sanctum
@@ -43,6 +44,35 @@ def test_as_many_as_agreed(context: Context) -> None:
     data = blocks(1)
     write(one, 0, data)
     expect_equal(read(two, 0, 1), data, "they see the same")
+
+
+@case(needs=("sanctum",))
+def test_lost_connections_are_counted(context: Context) -> None:
+    """Who loses connection after connection, each with a command that waits, is let in again once it has taken one over."""
+    lost = 16
+    one = first(context, target(context, connections=2), DefaultTime2Wait="600")
+    data, commands = blocks(2), []
+    # The second place of the session counts, too.
+    for cid in range(1, lost + 2):
+        link = another(context, one, cid)
+        commands.append(link.send(link.command(scsi.write10(2 * cid, 2), data)))
+        link.expect(wire.R2T)
+        link.connection.reset()
+        expect_equal(one.log_out(RECOVER, cid), 0, "the logout")
+    expect_equal(_status(context, one, 100), 0x0206, "one too many")
+    expect_equal(one.reassign(commands[0]), COMPLETE, "the reassignment")
+    one.supply(one.expect(wire.R2T), data)
+    one.result(commands[0]).good()
+
+    def joins() -> bool:
+        try:
+            another(context, one, 100)
+        except LoginFailed:
+            return False
+        return True
+
+    wait.until("there is room again", joins, 20)
+    expect_equal(read(one, 2, 2), data, "what it wrote")
 
 
 @case(needs=("sanctum",))

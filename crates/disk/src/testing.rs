@@ -69,6 +69,16 @@ impl Shard {
         self.reactor.spawn(key, disk.execute(&io, request));
     }
 
+    /// Runs any work to its end.
+    pub(crate) fn finish(
+        &mut self,
+        work: impl Future<Output = Result<Reply, DiskError>> + 'static,
+    ) -> Result<Reply, DiskError> {
+        self.next += 1;
+        self.reactor.spawn(self.next, Box::pin(work));
+        self.outcome(self.next)
+    }
+
     /// Operations the driver has, abandoned ones included.
     pub(crate) fn in_flight(&self) -> usize {
         self.reactor.in_flight()

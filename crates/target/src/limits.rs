@@ -68,7 +68,8 @@ pub const RECOVERY_LEVEL_MAX: u8 = iscsi::limits::RECOVERY_LEVEL_MAX;
 /// How long the tasks of a lost connection wait for another one, in seconds, after the time that an initiator has to wait
 /// itself (DefaultTime2Wait, 2 s unless it wants more). At error recovery level 2 only; then they end.
 pub const RETAIN_SECONDS: u16 = 20;
-/// Lost connections of one session whose tasks wait; a login that would join it meanwhile is refused.
+/// Lost connections whose tasks wait, that one session may have beyond its MaxConnections; a login that would join it then
+/// is refused.
 pub const LOST_CONNECTIONS_MAX: usize = 16;
 /// Bytes of data that one session may have to be sent again, at error recovery level 1 and up. They count in its
 /// initiator's share of the buffers ([`INITIATOR_SHARE`]); past it the oldest is let go, and cannot be had again.

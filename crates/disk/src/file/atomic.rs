@@ -387,3 +387,20 @@ impl Core {
         Err(failed(io::ErrorKind::Interrupted.into()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::Reply;
+    use crate::testing::Shard;
+
+    #[test]
+    fn what_never_finds_room_is_given_up() {
+        let mut shard = Shard::any();
+        let (io, begin) = (shard.io(), shard.io().now());
+        let never = async || Err::<Reply, _>(DiskError::Busy);
+        let outcome = shard.finish(async move { repeated(&io, never).await });
+        assert!(matches!(outcome, Err(DiskError::Busy)), "{outcome:?}");
+        assert!(shard.io().now() >= begin + ATOMIC_PATIENCE);
+    }
+}

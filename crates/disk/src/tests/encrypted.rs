@@ -1,6 +1,7 @@
 //! Encrypted devices: the same as plain ones to whoever has the key, and nothing to anybody else.
 
 use std::cell::RefCell;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use super::{MODES, Shape};
 use crate::backing::{Backing, Provisioning};
 use crate::beside::Beside;
 use crate::encrypted::{Encrypted, Key, unlock};
+use crate::limits::{BLANK_LOOK, BLANK_LOOKS};
 use crate::open::open;
 use crate::ram::RamDisk;
 use crate::request::{CacheMode, Disk, DiskError, Extent, Reply, Request};
@@ -173,6 +175,27 @@ fn what_holds_data_is_not_encrypted() {
         let error = unlock(disk, Some(&key()), &mut beside).unwrap_err();
         assert!(error.to_string().contains("empty device"), "{error}");
         assert_eq!(beside.key_check, None);
+    }
+}
+
+#[test]
+fn data_behind_zeros_are_looked_for_only_so_far() {
+    let mut shard = Shard::any();
+    let (look, looks) = (BLANK_LOOK as u64, u64::try_from(BLANK_LOOKS).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let (path, size) = (directory.path().join("a.img"), (looks + 4) * look);
+    Shape::thin(size).create(&path);
+    // Zeros that have space: each place takes a look.
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    for number in 0..looks {
+        file.write_all_at(&[0; 512], number * look).unwrap();
+    }
+    file.sync_all().unwrap();
+    let disk = image(&path, size);
+    for (number, is_seen) in [(looks + 1, false), (looks - 1, true)] {
+        let data = write(number * look, &fill(1, 512), true);
+        shard.run(&*disk, data).unwrap();
+        assert_eq!(disk.is_blank().unwrap(), !is_seen, "at look {number}");
     }
 }
 
