@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from harness import cli as command_line
@@ -282,6 +283,24 @@ def test_two_services_never_share_a_directory(context: Context) -> None:
     )  # fmt: skip
     expect(done.returncode != 0, "two services on one directory")
     read(log_in(context, target), 0, 1)
+
+
+@case(seconds=60, needs=("sanctum",))
+def test_luns_that_are_added_at_once_get_a_number_each(context: Context) -> None:
+    """Programs that leave the number to the service neither share one nor undo each other's change."""
+    target = disk(context)
+    cli = sanctum(context).cli
+    names = [ports.unique("race") for _ in range(8)]
+    for name in names:
+        cli.run("device", "create", "ram", name, "--size", "1M")
+        context.cleanup.callback(cli.remove_device, name, False)
+    with ThreadPoolExecutor(len(names)) as programs:
+        list(programs.map(lambda name: cli.run("lun", "add", target.name, name), names))
+    added = [lun for lun in cli.run("lun", "list") if lun["device"] in names]
+    for lun in added:
+        context.cleanup.callback(cli.remove_lun, target.name, lun["number"])
+    expect_equal(sorted(lun["device"] for lun in added), sorted(names), "the devices")
+    expect_equal(len({lun["number"] for lun in added} - {target.luns[0].number}), len(names), "new numbers")
 
 
 @case(needs=("sanctum",))

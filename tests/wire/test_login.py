@@ -279,10 +279,13 @@ def test_normal_session_may_ask_for_itself(context: Context) -> None:
 
 @case()
 def test_long_names(context: Context) -> None:
-    """Names of 223 bytes are good, longer ones are refused."""
+    """Names of 223 bytes are good and are shown whole, longer ones are refused."""
     target = disk(context)
     stem = ports.iqn("long") + "-"
-    log_in(context, target, stem + "a" * (223 - len(stem)))
+    name = stem + "a" * (223 - len(stem))
+    log_in(context, target, name)
+    if "sanctum" in context.server.abilities:
+        expect(name in [it["initiator"] for it in sanctum(context).cli.sessions()], "the name among the sessions")
     if "hardened" in context.server.abilities:
         expect(refused(context, options(target.name, stem + "a" * (224 - len(stem)))) in (0x0200, 0x0207), "224 bytes")
 

@@ -124,16 +124,21 @@ impl Algorithm {
         response: &[u8],
     ) -> bool {
         let mut expected = self.response(identifier, secret, challenge);
-        let equal = constant_time::verify_slices_are_equal(&expected, response).is_ok();
+        let proves = equal(&expected, response);
         expected.zeroize();
-        equal
+        proves
     }
 }
 
 /// Whether two secrets are one and the same (compared in constant time).
 #[must_use]
 pub fn same_secret(a: &Secret, b: &Secret) -> bool {
-    constant_time::verify_slices_are_equal(a.expose(), b.expose()).is_ok()
+    equal(a.expose(), b.expose())
+}
+
+/// The one comparison of responses and secrets: it takes the same time wherever they differ.
+fn equal(a: &[u8], b: &[u8]) -> bool {
+    constant_time::verify_slices_are_equal(a, b).is_ok()
 }
 
 /// Why CHAP did not succeed.
@@ -515,7 +520,7 @@ mod tests {
     }
 
     /// A comparison that ends at the first difference tells by its time how much of a guess is right, as
-    /// tgt's did.
+    /// tgt's did. A response is too short to be timed; it is compared by the same function.
     #[test]
     #[expect(
         clippy::disallowed_methods,

@@ -351,6 +351,9 @@ mod tests {
         std::fs::create_dir(&open).unwrap();
         std::fs::set_permissions(&open, std::fs::Permissions::from_mode(0o777)).unwrap();
         assert!(DataDir::open(&open).unwrap_err().what.contains("0777"));
+        // A directory that is named by mistake is left as it is.
+        let left = std::fs::metadata(&open).unwrap().permissions();
+        assert_eq!(left.mode() & 0o777, 0o777);
     }
 
     #[test]

@@ -326,6 +326,34 @@ fn a_link_in_place_of_the_settings_is_not_followed() {
     assert_eq!(fs::read_to_string(&elsewhere).expect("readable"), BASE);
 }
 
+/// What befell targetcli and rtslib.
+#[test]
+fn links_in_place_of_temporary_files_are_not_written_through() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = Store::open(dir.path()).expect("opens");
+    let mut secrets = Secrets::load(dir.path()).expect("loads");
+    let victim = dir.path().join("victim");
+    fs::write(&victim, "of somebody else").expect("writable");
+    fs::set_permissions(&victim, fs::Permissions::from_mode(0o644)).expect("ours");
+    let files = ["settings/current.toml", "secrets/secrets.toml"].map(|it| dir.path().join(it));
+    let links = files.each_ref().map(|it| crate::storage::temporary(it));
+    for link in &links {
+        std::os::unix::fs::symlink(&victim, link).expect("a link");
+    }
+    let plan = store.propose_text(BASE.as_bytes(), &anything);
+    store
+        .commit(plan.expect("a plan"), "root", "first")
+        .expect("committed");
+    secrets.generate("joe").expect("saved");
+    let mode = |path: &Path| fs::symlink_metadata(path).map(|it| it.permissions().mode() & 0o777);
+    for (file, link) in files.iter().zip(&links) {
+        assert_eq!(mode(file).expect("there"), 0o600, "{}", file.display());
+        assert!(mode(link).is_err(), "{} was not in the way", link.display());
+    }
+    assert_eq!(fs::read(&victim).expect("readable"), b"of somebody else");
+    assert_eq!(mode(&victim).expect("there"), 0o644);
+}
+
 #[test]
 fn a_generation_that_cannot_be_written_changes_nothing() {
     // A file stands where the directory of generations was: nothing can be made in it.
