@@ -28,11 +28,11 @@ pub(crate) fn taken_back(data: &[u8]) -> usize {
     let (notes, []) = data.as_chunks() else {
         return 0;
     };
-    let directory = tempfile::tempdir().expect("there is room for it");
+    // In memory where that can be had: a disk's syncs would take most of the time.
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    let directory = directory.expect("there is room for it");
     let (image, journal) = (directory.path().join("a"), directory.path().join("j"));
     let mut sectors: Vec<u8> = (0..SECTORS).collect();
-    let contents =
-        |sectors: &[u8]| -> Vec<u8> { sectors.iter().flat_map(|it| [*it; SECTOR]).collect() };
     fs::write(&image, contents(&sectors)).expect("there is room for it");
     let slots = usize::try_from(ATOMIC_WRITES_MAX).expect("a few");
     let notes: Vec<Note> = notes.iter().take(slots).map(Note::read).collect();
@@ -55,6 +55,12 @@ pub(crate) fn taken_back(data: &[u8]) -> usize {
     changed
 }
 
+/// An image whose sectors are full of these bytes.
+fn contents(sectors: &[u8]) -> Vec<u8> {
+    let sectors: Vec<_> = sectors.iter().map(|byte| [*byte; SECTOR]).collect();
+    sectors.into_flattened()
+}
+
 fn open(image: &Path, journal: &Path) {
     let backing = Backing::Image {
         path: image.into(),
@@ -74,8 +80,8 @@ const fn start(len: usize) -> usize {
 
 /// A record that claims to be of an atomic write.
 struct Note {
-    offset: usize,
-    count: u8,
+    offset: u64,
+    len: u32,
     /// Sector by sector, over and over: whether the write got there.
     written: u8,
     old: u8,
@@ -85,42 +91,58 @@ struct Note {
 
 impl Note {
     /// Place in halves of a sector, sectors, which of them were written, what was there, what is damaged (two bytes).
+    ///
+    /// With the highest bit of those two nothing is damaged, and the record lies under a sum that fits: the last byte
+    /// takes the place of one of the length or the offset, and with the next bit of all that are higher in that field.
     fn read(&[place, count, written, old, high, low]: &[u8; 6]) -> Self {
+        let mut len = (u32::from(count) * 512).to_le_bytes();
+        let mut offset = (u64::from(place) * 256).to_le_bytes();
+        let lies = high & 0x80 != 0;
+        if lies {
+            let from = match high & 0x08 != 0 {
+                true => &mut len[usize::from(high & 3)..],
+                false => &mut offset[usize::from(high & 7)..],
+            };
+            let bytes = if high & 0x40 != 0 { from.len() } else { 1 };
+            from[..bytes].fill(low);
+        }
         let damage = usize::from(u16::from_be_bytes([high, low]));
         Self {
-            offset: usize::from(place) * SECTOR / 2,
-            count,
+            offset: u64::from_le_bytes(offset),
+            len: u32::from_le_bytes(len),
             written,
             old,
-            damage: damage.checked_sub(1),
+            damage: damage.checked_sub(1).filter(|_| !lies),
         }
     }
 
-    fn is_written(&self, sector: u8) -> bool {
-        self.written >> (sector % 8) & 1 != 0
+    /// Bytes of old contents that the record has: more than the image's make no difference.
+    fn kept(&self) -> usize {
+        (self.len as usize).min(255 * SECTOR)
     }
 
-    /// What the write was to bring to a sector: what the image has there, or something that no image has.
-    fn brought(&self, sector: u8) -> [u8; SECTOR] {
-        let there = self.offset / SECTOR + usize::from(sector);
-        let byte = u8::try_from(there).unwrap_or(u8::MAX);
-        [if self.is_written(sector) {
-            byte
-        } else {
-            u8::MAX
-        }; SECTOR]
+    /// The first sector.
+    const fn first(&self) -> usize {
+        (self.offset / SECTOR as u64) as usize
+    }
+
+    /// What the write was to fill a sector with: what the image has there, or something that no image has.
+    fn brought(&self, sector: usize) -> u8 {
+        let is_written = self.written >> (sector % 8) & 1 != 0;
+        let there = u8::try_from(self.first() + sector).ok();
+        there.filter(|_| is_written).unwrap_or(u8::MAX)
     }
 
     fn record(&self) -> Vec<u8> {
-        let len = usize::from(self.count) * SECTOR;
+        let len = self.kept();
         let mut bytes = b"atomic\0\x01\0\0\0\0".to_vec();
-        bytes.extend((u32::from(self.count) * 512).to_le_bytes());
-        bytes.extend((self.offset as u64).to_le_bytes());
-        for sector in 0..self.count {
-            bytes.extend(sum(&self.brought(sector)));
+        bytes.extend(self.len.to_le_bytes());
+        bytes.extend(self.offset.to_le_bytes());
+        for sector in 0..len / SECTOR {
+            bytes.extend(sum(&[self.brought(sector); SECTOR]));
         }
         bytes.resize(start(len), 0);
-        bytes.resize(start(len) + len, self.old);
+        bytes.extend_from_slice(&vec![self.old; len]);
         let sum = sum(&bytes[12..]);
         bytes[8..12].copy_from_slice(&sum);
         if let Some(byte) = self.damage.and_then(|at| bytes.get_mut(at)) {
@@ -131,17 +153,16 @@ impl Note {
 
     /// What the record does to an image, and to how many sectors.
     fn take_back(&self, sectors: &mut [u8]) -> usize {
-        let first = self.offset / SECTOR;
-        let len = usize::from(self.count) * SECTOR;
+        let (first, len) = (self.first(), self.len as usize);
         let is_whole = self.damage.is_none_or(|at| at >= start(len) + len);
-        let range = sectors.get_mut(first..first + usize::from(self.count));
-        let (true, true, Some(range)) = (is_whole, self.offset.is_multiple_of(SECTOR), range)
-        else {
+        let is_aligned = self.offset.is_multiple_of(512) && len.is_multiple_of(SECTOR);
+        let range = sectors.get_mut(first..first + len / SECTOR);
+        let (true, true, Some(range)) = (is_whole, is_aligned, range) else {
             return 0;
         };
         let mut changed = 0;
-        for (number, sector) in (0..self.count).zip(range) {
-            if *sector == self.brought(number)[0] && *sector != self.old {
+        for (number, sector) in range.iter_mut().enumerate() {
+            if *sector == self.brought(number) && *sector != self.old {
                 *sector = self.old;
                 changed += 1;
             }

@@ -8,11 +8,11 @@
 //! | [`pdu`] | the byte stream of an initiator | memory and tasks within the engine's own limits |
 //! | [`initiator`](fn@initiator) | what a target sends, and when | each request ends once and in time; reads are whole, and right under digests; output is bounded |
 //! | [`text`] | a login or text segment | what was parsed is inside the input and writes back |
-//! | [`cdb`] | commands with parameter lists | disk steps inside the device and the data-out; an end within a bound |
+//! | [`cdb`] | commands with parameter lists | disk steps inside the device and the data-out, and no write of a reader; an end within a bound |
 //! | [`session`](fn@session) | steps of three initiators, login to logout, with nonsense between | each answer, and the disk, are those of a model |
 //! | [`connections`](fn@connections) | steps of one session whose connections overtake each other, lose PDUs and are lost | commands begin once and in order; data are their own; an aborted one is not answered |
 //! | [`copy`] | lists of EXTENDED COPY and of tokens | as `cdb` |
-//! | [`beside`] | the document beside a device | what was read writes back; a unit with it answers |
+//! | [`beside`] | the document beside a device, and its key | what was read writes back; an erasure has an end; a unit with it answers |
 //! | [`chap`] | CHAP values | a decoded value encodes to something that decodes to it |
 //! | [`isns`](fn@isns) | what an iSNS server answers | no more is kept than the limit |
 //! | [`journal`](fn@journal) | the journal of atomic writes | old contents come back where the journal says so, once, and nowhere else |
@@ -24,6 +24,9 @@
 //! | [`settings`](fn@settings) | a settings document | a document that is accepted survives writing and reading |
 //! | `reservations` | PERSISTENT RESERVE OUT, as the reference model in `scsi`'s tests knows it | status, reports, attentions and access are the model's; replayed there |
 //! | [`trace`](fn@trace) | a capture file | no line moves the cursor; no more PDUs than there are bytes for |
+//!
+//! No harness runs the service around the engines (crate `target`: shards, access rules, the eraser), which has threads and
+//! sockets: `session` and `connections` bring a small one of their own.
 
 #![forbid(unsafe_code)]
 
@@ -150,13 +153,22 @@ mod replay {
             "login-straight",
             "login-in-pieces",
             "login-chap",
+            "login-mutual",
+            "login-long-answer",
+            "commands-digested",
+            "text-in-pieces",
             "commands",
             "commands-digests",
             "discovery",
         ] {
             let path = corpus("pdu").join(name);
             let data = fs::read(&path).expect("the corpus is committed");
-            assert!(crate::connection::drive(&data), "{name} does not log in");
+            let asked = crate::connection::drive(&data);
+            let asked = asked.unwrap_or_else(|| panic!("{name} does not log in"));
+            assert!(
+                asked > 0 || name.starts_with("login"),
+                "{name} asks nothing"
+            );
         }
     }
 
@@ -181,6 +193,9 @@ mod replay {
             ("long-list", 1),
             ("zeros", 1),
             ("use-token", 2),
+            ("there-and-back", 3),
+            ("thick", 3),
+            ("reader", 0),
         ] {
             let data = fs::read(corpus("copy").join(name)).expect("the seed is committed");
             assert_eq!(super::lists::copied(&data), lists, "lists of {name}");
@@ -267,6 +282,11 @@ mod replay {
     #[test]
     fn cdb() {
         replay("cdb", super::cdb);
+        // Else what lies behind these would not be reached, and nobody would notice.
+        for (name, commands) in [("equipped", 9), ("groups", 4), ("long", 5), ("disc", 3)] {
+            let data = fs::read(corpus("cdb").join(name)).expect("the seed is committed");
+            assert_eq!(super::command::commanded(&data), commands, "of {name}");
+        }
     }
 
     #[test]
