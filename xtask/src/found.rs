@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 const BYTES_MAX: usize = 256 * 1024;
 
 /// Longest input that is looked for.
-pub(crate) const INPUT_MAX: usize = 4096;
+pub(crate) const INPUT_MAX: usize = 8192;
 
 fn file(root: &Path, target: &str) -> PathBuf {
     root.join("fuzz/found").join(target)

@@ -84,6 +84,33 @@ pub(crate) struct Run {
     pub(crate) clean: bool,
     pub(crate) executions: u64,
     pub(crate) seconds: u64,
+    reach: Reach,
+}
+
+/// How far a run has come, by what the fuzzer says on its way.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+struct Reach {
+    /// Edges of the code that the corpus reached before, and those that are reached now.
+    before: u64,
+    edges: u64,
+    /// The execution that came to the last of them: one near the end says that there is more to find.
+    last: u64,
+}
+
+impl Reach {
+    /// Takes note of a line like `#2183 NEW cov: 3095 ft: 11665 …`.
+    fn hear(&mut self, line: &str) -> Option<()> {
+        let mut words = line.strip_prefix('#')?.split_whitespace();
+        let (execution, what) = (words.next()?.parse().ok()?, words.next()?);
+        let edges = words.nth(1)?.parse().ok()?;
+        if what == "INITED" {
+            self.before = edges;
+        }
+        if edges > self.edges {
+            (self.edges, self.last) = (edges, execution);
+        }
+        Some(())
+    }
 }
 
 impl std::fmt::Display for Run {
@@ -93,9 +120,14 @@ impl std::fmt::Display for Run {
             (true, _) => "clean",
             (false, _) => "CRASHED (fuzz/artifacts has the input)",
         };
+        let Reach {
+            before,
+            edges,
+            last,
+        } = self.reach;
         write!(
             f,
-            "{word}, {} executions in {} s",
+            "{word}, {} executions in {} s; edges from {before} to {edges}, the last by execution {last}",
             self.executions, self.seconds
         )
     }
@@ -111,18 +143,20 @@ pub(crate) fn fuzz(root: &Path, target: &str, seconds: u64) -> Result<Run> {
     command
         .args(["-print_final_stats=1", "-timeout=10", "-rss_limit_mb=2048"])
         .arg(format!("-max_total_time={seconds}"));
-    let mut executions = 0;
+    let (mut executions, mut reach) = (0, Reach::default());
     let bound = Duration::from_secs(seconds + 900);
     let ended = process::run(&mut command, bound, |line| {
         if let Some(figure) = line.strip_prefix("stat::number_of_executed_units:") {
             executions = figure.trim().parse().unwrap_or(0);
         }
+        reach.hear(line);
         println!("{line}");
     })?;
     Ok(Run {
         clean: ended.success(),
         executions,
         seconds,
+        reach,
     })
 }
 
@@ -188,4 +222,25 @@ fn ensure_cargo_fuzz() -> Result<()> {
         bail!("cannot install cargo-fuzz {CARGO_FUZZ}");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_new_edge_is_heard() {
+        let mut reach = Reach::default();
+        for line in [
+            "#512\tpulse  cov: 7 ft: 9 corp: 3/4b",
+            "#600\tINITED cov: 10 ft: 20 corp: 5/9b",
+            "#700\tNEW    cov: 12 ft: 25 corp: 6/11b",
+            "#800\tNEW    cov: 12 ft: 26 corp: 7/15b",
+            "###### Recommended dictionary. ######",
+            "#900\tDONE   cov: 12 ft: 26 corp: 7/15b",
+        ] {
+            reach.hear(line);
+        }
+        assert_eq!((reach.before, reach.edges, reach.last), (10, 12, 700));
+    }
 }
