@@ -50,9 +50,12 @@ class Segment:
     def plug(self, node: Node, number: int) -> None:
         """Connects a host."""
         address = f"{NETS[self.name]}.{number}"
-        cable = self.cables[node.label] = self.switch.plug(node, f"{address}/24")
+        cable = self.cables[node.label] = node.fabric.connect(node, self.switch, f"{address}/24")
         node.command("ip", "link", "set", "dev", cable.left.name, "address", hardware(address))
         self._apply()
+        # Last: a neighbour that asked sooner would be heard in spite of a cut, and would keep the hardware address that the
+        # interface was made with, and so talk to nobody for half a minute.
+        self.switch.admit(cable)
 
     def plug_bridge(self, node: Node, name: str) -> None:
         """Gives a host a bridge that is in this network, too, by a cable of its own."""

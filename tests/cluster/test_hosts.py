@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from cluster.machine import Machine
-from cluster.site import PUBLIC, STORAGE, Site, site
+from cluster.site import PUBLIC, STORAGE, Site, hardware, site
 from harness import wait
 from harness.runner import Context, case, expect, expect_equal
 from testbed import fabric
@@ -44,6 +44,15 @@ for _ in range(5):
     except OSError:
         pass
 sys.exit(1)
+"""
+#: Goes on asking, whatever comes of it.
+_PESTER = f"""
+import contextlib, socket, sys, time
+asked = socket.socket(type=socket.SOCK_DGRAM)
+while True:
+    with contextlib.suppress(OSError):
+        asked.sendto(b"?", socket.MSG_DONTWAIT, (sys.argv[1], {_PORT}))
+    time.sleep(0.005)
 """
 
 
@@ -89,6 +98,29 @@ def test_networks_are_cut_between_two(context: Context) -> None:
         place.unplug(one, STORAGE)
         expect(not hears(place, one, other), "its cable is out")
         until_heard(place, other, place.san)
+
+
+@case(seconds=60)
+def test_a_cut_has_no_gap_while_a_host_boots(context: Context) -> None:
+    """A neighbour that asks all the time learns no hardware address through a cut, and after it only the right one."""
+    with site(context) as place:
+        one, other = place.nodes
+        address = place.address(other, PUBLIC)
+        card = place.segments[PUBLIC].cables[one.label].left
+
+        def known() -> str:
+            return card.node.command("ip", "neighbour", "show", address)
+
+        place.cut(one, other)
+        card.node.sysctl(f"net.ipv4.neigh.{card.name}.retrans_time_ms", "10")
+        one.start([sys.executable, "-c", _PESTER, address])
+        wait.until(f"{one.label} asks", known)
+        for _ in range(3):
+            place.power_off(other)
+            place.power_on(other)
+            expect("lladdr" not in known(), f"an answer came through the cut: {known()}")
+        place.mend()
+        wait.until("the hardware address is known", lambda: hardware(address) in known())
 
 
 @case(seconds=60)

@@ -376,10 +376,14 @@ class Switch(Node):
     def plug(self, node: Node, address: str | None = None, mtu: int | None = None) -> Cable:
         """Connects a node, with an address such as `10.0.0.1/24`; `mtu` is the switch port's alone."""
         cable = self.fabric.connect(node, self, left=address)
-        self.command("ip", "link", "set", "dev", cable.right.name, "master", self._BRIDGE)
+        self.admit(cable)
         if mtu is not None:
             cable.right.set_mtu(mtu)
         return cable
+
+    def admit(self, cable: Cable) -> None:
+        """Takes a cable that ends here into the segment; until then nobody hears its other end."""
+        self.command("ip", "link", "set", "dev", cable.end_at(self).name, "master", self._BRIDGE)
 
 
 class Fabric:
