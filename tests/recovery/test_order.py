@@ -5,6 +5,7 @@ from __future__ import annotations
 from harness.runner import Context, case, expect, expect_equal
 from initiator import pdu as wire
 from initiator import scsi
+from initiator.connection import Closed
 from initiator.links import DATA_DIGEST
 from initiator.pdu import FINAL, NO_TAG
 from initiator.session import ABORT_TASK_SET, CLEAR_TASK_SET
@@ -97,6 +98,24 @@ def test_a_damaged_header(context: Context) -> None:
     link.supply(again, more)
     expect_equal(link.result(command).status, scsi.GOOD, "the write")
     expect_equal(read(link, 8, 4), more, "what it wrote")
+
+
+@case(seconds=60, needs=("sanctum",))
+def test_a_damaged_length(context: Context) -> None:
+    """Answers to pings that a damaged length covers are no sign of life: the connection ends, and another one goes on."""
+    link = first(context, target(context), HeaderDigest="CRC32C", DataDigest="CRC32C")
+    data = blocks(1)
+    write(link, 3, data)
+    lost = link.command(scsi.read10(3, 1), expect_in=BLOCK)
+    # No data becomes 1,024 bytes: twenty answers to pings.
+    link.send_damaged(lost, 6)
+    try:
+        said = link.receive(seconds=45)
+    except Closed:
+        link = another(context, link, link.options.cid)
+    else:
+        raise AssertionError(f"opcode {said.opcode:#x} in place of the end")
+    expect_equal(link.result(link.send(lost)).good().data, data, "what the retry reads")
 
 
 @case(needs=("sanctum",))

@@ -231,9 +231,9 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
         input: &mut &'b [u8],
         out: &mut O,
     ) -> Result<Option<Event<'b>>, Fatal> {
-        if !input.is_empty() {
-            self.heard = now;
-            self.pinged = None;
+        // A damaged length can cover all that a quiet initiator says in hours, the answers to pings with it.
+        if !input.is_empty() && !matches!(self.incoming, Incoming::Damaged) {
+            self.hear(now);
         }
         let has_others = self.session.seats.len() > 1;
         if has_others || !self.fences.is_empty() {
@@ -267,6 +267,7 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
             match self.receiver.next(input)? {
                 None => return Ok(None),
                 Some(Received::Header) => {
+                    self.hear(now);
                     self.segment.clear();
                     self.incoming = Incoming::Swallow;
                     self.incoming = if self.receiver.damaged() {
@@ -284,6 +285,11 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
                 Some(Received::End { intact }) => self.end(intact, out)?,
             }
         }
+    }
+
+    /// The initiator has given a sign of life.
+    fn hear(&mut self, now: Instant) {
+        (self.heard, self.pinged) = (now, None);
     }
 
     /// A whole header: what is to become of its data segment.
