@@ -2,11 +2,13 @@
 //! and sent again; connections are lost, replaced and logged out; tasks are aborted and reassigned, and anything is asked for again.
 //!
 //! Whatever comes of it, commands begin once and in their order, none after a function that was to end it; a write that is complete
-//! has its own bytes, as has each piece of a read; and nothing is said of a command that the service has not answered.
+//! has its own bytes, as has each piece of a read; and nothing is said of a command that the service has not answered. Where a damaged
+//! command can come again, it does not begin; and once the trouble stops, each one that has begun gets its status ([`calm`]).
 //!
 //! Input: one byte of choices (bits 0-1: the recovery level; 2: digests; 3: unsolicited data; 4: CmdSN is about to wrap), then steps
 //! of three bytes. The first says over which CID (bits 6-7) and what ([`Player::step`]), the others are its values.
 
+mod calm;
 mod service;
 
 use std::collections::VecDeque;
@@ -34,7 +36,7 @@ pub fn connections(data: &[u8]) {
     let _ = drive(data);
 }
 
-/// Plays the input; how many commands the service has answered well.
+/// Plays the input; how many commands the service has answered well before the trouble stops.
 pub(crate) fn drive(data: &[u8]) -> usize {
     let Some((choices, steps)) = data.split_first() else {
         return 0;
@@ -42,25 +44,33 @@ pub(crate) fn drive(data: &[u8]) -> usize {
     let mut player = Player::new(*choices);
     for step in steps.chunks_exact(3).take(STEPS_MAX) {
         player.step(step[0], step[1], step[2]);
-        player.service.settle();
-        (0..CIDS).for_each(|cid| player.hear(cid));
+        player.listen();
         if player.service.is_over() {
             break;
         }
     }
-    player.service.answered.len()
+    let well = player.service.answered.len();
+    player.calm_down();
+    well
+}
+
+/// A PDU on its way to the target.
+struct Sent {
+    bytes: Vec<u8>,
+    is_damaged: bool,
 }
 
 /// The initiator's end of a connection.
 #[derive(Default)]
 struct Link {
-    /// PDUs that are on their way to the target.
-    sent: VecDeque<Vec<u8>>,
+    sent: VecDeque<Sent>,
     /// R2Ts that were not answered yet.
     asked: Vec<ReadyToTransfer>,
     /// The StatSN that it tells, and the one that it could tell.
     acknowledged: u32,
     heard: u32,
+    /// The ping with [`calm::PROBE_TAG`] has no answer yet.
+    is_probed: bool,
 }
 
 struct Player {
@@ -71,6 +81,7 @@ struct Player {
     /// A command's tag is its place here.
     commands: Vec<ScsiCommand>,
     cmd_sn: u32,
+    exp_cmd_sn: u32,
     max_cmd_sn: u32,
 }
 
@@ -88,8 +99,14 @@ impl Player {
             links: Default::default(),
             commands: Vec::new(),
             cmd_sn,
+            exp_cmd_sn: cmd_sn,
             max_cmd_sn: cmd_sn,
         }
+    }
+
+    /// The error recovery level.
+    fn level(&self) -> u8 {
+        (self.choices & 3).min(2)
     }
 
     fn step(&mut self, step: u8, a: u8, b: u8) {
@@ -119,9 +136,7 @@ impl Player {
         }
         // With this bit it stays on its way, and others can overtake it.
         if step & 0x20 == 0 {
-            while let Some(bytes) = self.links[cid].sent.pop_front() {
-                self.service.feed(cid, &bytes);
-            }
+            self.deliver(cid);
         }
     }
 
@@ -132,13 +147,36 @@ impl Player {
         header.0[28..32].copy_from_slice(&link.acknowledged.to_be_bytes());
         let mut wire = Wire::default();
         frame::send(header, data, self.digests, &mut wire);
-        link.sent.push_back(wire.0);
+        link.sent.push_back(Sent {
+            bytes: wire.0,
+            is_damaged: false,
+        });
+    }
+
+    /// The next PDU, which is about to arrive.
+    fn arriving(&mut self, cid: usize) -> Option<Vec<u8>> {
+        let Sent { bytes, is_damaged } = self.links[cid].sent.pop_front()?;
+        let header = Header(*bytes.first_chunk().expect("a header"));
+        // Without recovery a command with damaged data begins, and fails.
+        let counts = !is_damaged || self.level() == 0;
+        if counts && header.opcode() == Some(Opcode::ScsiCommand) {
+            self.service.arrived.insert(header.itt());
+        }
+        Some(bytes)
+    }
+
+    fn deliver(&mut self, cid: usize) {
+        while let Some(bytes) = self.arriving(cid) {
+            self.service.feed(cid, &bytes);
+        }
     }
 
     /// A bit of the next PDU flips, where a digest finds that out.
     fn damage(&mut self, cid: usize, a: u8, b: u8) {
-        if let Some(bytes) = self.links[cid].sent.front_mut()
+        if let Some(Sent { bytes, is_damaged }) = self.links[cid].sent.front_mut()
             && self.digests.header
+            // A second flip could make it whole again.
+            && !std::mem::replace(is_damaged, true)
         {
             let at = usize::from(u16::from_le_bytes([a, b & 3])) % bytes.len();
             bytes[at] ^= 1 << (b >> 5);
@@ -147,13 +185,19 @@ impl Player {
 
     /// The next PDU arrives in two parts, and the service answers a command between them.
     fn cut(&mut self, cid: usize, a: u8) {
-        if let Some(bytes) = self.links[cid].sent.pop_front() {
+        if let Some(bytes) = self.arriving(cid) {
             let (first, rest) = bytes.split_at(usize::from(a) % bytes.len());
             self.service.feed(cid, first);
             self.service.answer(a, 0);
             self.service.settle();
             self.service.feed(cid, rest);
         }
+    }
+
+    /// The target does all that it can, and is heard.
+    fn listen(&mut self) {
+        self.service.settle();
+        (0..CIDS).for_each(|cid| self.hear(cid));
     }
 
     /// Looks at all that the target has sent over a connection.
@@ -186,6 +230,9 @@ impl Player {
         if serial::after(numbers.max_cmd_sn, self.max_cmd_sn) {
             self.max_cmd_sn = numbers.max_cmd_sn;
         }
+        if serial::after(numbers.exp_cmd_sn, self.exp_cmd_sn) {
+            self.exp_cmd_sn = numbers.exp_cmd_sn;
+        }
         let (link, itt) = (&mut self.links[cid], header.itt());
         let has_status = match header.opcode().expect("an opcode") {
             Opcode::ReadyToTransfer => {
@@ -202,9 +249,15 @@ impl Player {
                 assert!(!self.service.aborted.contains(&itt), "{itt} was aborted");
                 true
             }
-            Opcode::NopIn => itt != NO_TAG,
+            Opcode::NopIn => {
+                link.is_probed &= itt != calm::PROBE_TAG;
+                itt != NO_TAG
+            }
             _ => true,
         };
+        if has_status && matches!(header.opcode(), Some(Opcode::DataIn | Opcode::ScsiResponse)) {
+            self.service.paid(itt);
+        }
         if has_status && !serial::before(numbers.stat_sn, link.heard) {
             link.heard = numbers.stat_sn.wrapping_add(1);
         }
@@ -213,7 +266,7 @@ impl Player {
     // -- requests --
 
     fn log_in(&mut self, cid: usize) {
-        let level = (self.choices & 3).min(2).to_string();
+        let level = self.level().to_string();
         let digest = if self.digests.header {
             "CRC32C"
         } else {

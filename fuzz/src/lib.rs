@@ -10,7 +10,7 @@
 //! | [`text`] | a login or text segment | what was parsed is inside the input and writes back |
 //! | [`cdb`] | commands with parameter lists | disk steps inside the device and the data-out, and no write of a reader; an end within a bound |
 //! | [`session`](fn@session) | steps of three initiators, login to logout, with nonsense between | each answer, and the disk, are those of a model |
-//! | [`connections`](fn@connections) | steps of one session whose connections overtake each other, lose PDUs and are lost | commands begin once and in order; data are their own; an aborted one is not answered |
+//! | [`connections`](fn@connections) | steps of one session whose connections overtake each other, lose PDUs and are lost | commands begin once and in order; data are their own; an aborted one is not answered; all end once the trouble stops |
 //! | [`copy`] | lists of EXTENDED COPY and of tokens | as `cdb` |
 //! | [`beside`] | the document beside a device, and its key | what was read writes back; an erasure has an end; a unit with it answers |
 //! | [`chap`] | CHAP values | a decoded value encodes to something that decodes to it |

@@ -65,6 +65,10 @@ pub(super) struct Service {
     running: BTreeMap<TaskId, Running>,
     /// No command with a lower CmdSN may begin any more.
     next: Option<u32>,
+    /// Tags of the commands whose status the initiator has yet to hear, each with the place of its connection.
+    owed: BTreeMap<u32, usize>,
+    /// Tags of the commands that may begin.
+    pub(super) arrived: BTreeSet<u32>,
     /// Tags of the commands that ended well, and of those that ended without an answer.
     pub(super) answered: BTreeSet<u32>,
     pub(super) aborted: BTreeSet<u32>,
@@ -90,6 +94,8 @@ impl Service {
             members: Vec::new(),
             running: BTreeMap::new(),
             next: None,
+            owed: BTreeMap::new(),
+            arrived: BTreeSet::new(),
             answered: BTreeSet::new(),
             aborted: BTreeSet::new(),
         }
@@ -102,6 +108,33 @@ impl Service {
 
     pub(super) fn is_present(&self, cid: usize) -> bool {
         self.present(cid).is_some()
+    }
+
+    /// Its tasks wait for a logout, or for another connection with its CID.
+    pub(super) fn is_lost(&self, cid: usize) -> bool {
+        self.named(cid).is_some() && !self.is_present(cid)
+    }
+
+    /// Tags of the commands that have begun, were not aborted, and whose status was not heard.
+    pub(super) fn owed(&self) -> Vec<u32> {
+        self.owed.keys().copied().collect()
+    }
+
+    /// One of them whose connection can say nothing any more.
+    pub(super) fn stranded(&self) -> Option<u32> {
+        let is_mute = |place: usize| self.members[place].standing != Standing::Present;
+        let mut owed = self.owed.iter();
+        owed.find_map(|(itt, place)| is_mute(*place).then_some(*itt))
+    }
+
+    /// The initiator has heard a command's status.
+    pub(super) fn paid(&mut self, itt: u32) {
+        self.owed.remove(&itt);
+    }
+
+    /// Whether a command waits for nothing but the disk.
+    pub(super) fn can_answer(&self) -> bool {
+        self.running.values().any(|it| it.data.is_none())
     }
 
     /// The session has ended with its last connection.
@@ -300,6 +333,7 @@ impl Service {
                 let old = std::mem::replace(&mut running.member, place);
                 let is_free = self.members[old].standing == Standing::GivenAway;
                 assert!(is_free, "a task is taken from a connection that has it");
+                self.owed.insert(running.command.itt, place);
             }
             Extended::LogoutOther { itt, cid, reason } => {
                 let other = self.named(usize::from(cid));
@@ -312,6 +346,9 @@ impl Service {
     }
 
     fn begin(&mut self, member: usize, command: Command) {
+        let has_arrived = self.arrived.contains(&command.itt);
+        assert!(has_arrived, "{command:?} has not come undamaged");
+        self.owed.insert(command.itt, member);
         if !command.immediate {
             let is_late = |next| serial::before(command.cmd_sn, next);
             assert!(!self.next.is_some_and(is_late), "{command:?} out of turn");
@@ -380,6 +417,7 @@ impl Service {
         for (task, running) in self.running.extract_if(.., |task, it| wanted(*task, it)) {
             self.members[running.member].engine.forget(task);
             self.aborted.insert(running.command.itt);
+            self.owed.remove(&running.command.itt);
         }
     }
 
@@ -417,5 +455,6 @@ impl Service {
         self.members[place].engine.leave();
         self.members[place].standing = Standing::Gone;
         self.abort(|_, running| running.member == place);
+        self.owed.retain(|_, member| *member != place);
     }
 }
