@@ -68,7 +68,8 @@ impl Player {
         } else if let Some(itt) = service.stranded() {
             self.reassign(itt);
         } else if let Some(cid) = (0..CIDS).find(is_asked) {
-            self.supply(cid, 0, 0);
+            // All at once: each pause of the input has left more that the target has given up since.
+            (0..self.links[cid].asked.len()).for_each(|_| self.supply(cid, 0, 0));
         } else if service.can_answer() {
             self.service.answer(0, 0);
         } else if self.exp_cmd_sn != self.cmd_sn {
