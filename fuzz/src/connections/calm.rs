@@ -68,7 +68,7 @@ impl Player {
         } else if let Some(itt) = service.stranded() {
             self.reassign(itt);
         } else if let Some(cid) = (0..CIDS).find(is_asked) {
-            // All at once: each pause of the input has left more that the target has given up since.
+            // All in one deed: the target asks anew after each long pause, so there can be hundreds of stale R2Ts.
             (0..self.links[cid].asked.len()).for_each(|_| self.supply(cid, 0, 0));
         } else if service.can_answer() {
             self.service.answer(0, 0);

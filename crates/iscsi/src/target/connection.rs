@@ -267,6 +267,7 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
             match self.receiver.next(input)? {
                 None => return Ok(None),
                 Some(Received::Header) => {
+                    // It may have come in one piece with the end of a damaged PDU, which did not count.
                     self.hear(now);
                     self.segment.clear();
                     self.incoming = Incoming::Swallow;
