@@ -133,7 +133,7 @@ fn figures_in(text: &str) -> Counts {
 }
 
 /// The text without terminal colour sequences.
-fn without_colour(line: &str) -> String {
+pub(crate) fn without_colour(line: &str) -> String {
     let mut plain = String::with_capacity(line.len());
     let mut rest = line.chars();
     while let Some(letter) = rest.next() {

@@ -11,6 +11,7 @@ mod clock;
 mod console;
 mod count;
 mod demo;
+mod failures;
 mod found;
 mod fuzz;
 mod package;

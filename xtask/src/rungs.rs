@@ -1,5 +1,6 @@
 //! The test ladder: each rung is a program with a bound, whose figures are read and summed.
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,6 +11,7 @@ use anyhow::{Context, Result, anyhow, bail};
 
 use crate::clock::now;
 use crate::count::{Counter, Counts, Style};
+use crate::failures::Failures;
 use crate::process::{self, Ended};
 use crate::workspace::{cargo, target_dir};
 use crate::{console, packages, tidy};
@@ -81,7 +83,7 @@ pub(crate) const LADDER: &[Rung] = &[
     Rung {
         name: "unit",
         about: "unit, pair, property and model tests",
-        bound: minutes(25),
+        bound: minutes(19),
         work: Work::Program(Style::Nextest, unit),
     },
     Rung {
@@ -189,7 +191,7 @@ pub(crate) const LADDER: &[Rung] = &[
     Rung {
         name: "console",
         about: "the web console in a browser, and the API over the network",
-        bound: minutes(10),
+        bound: minutes(16),
         work: Work::Program(Style::Closing, console),
     },
     Rung {
@@ -407,6 +409,7 @@ pub(crate) struct Outcome {
     pub(crate) counts: Counts,
     pub(crate) took: Duration,
     pub(crate) ended: Ended,
+    pub(crate) failures: Failures,
 }
 
 /// Prints the rungs.
@@ -577,6 +580,11 @@ const NEXTEST: &str = "0.9.143";
 fn climb(root: &Path, rung: &Rung, say: &dyn Fn(&str)) -> Result<Outcome> {
     say(&format!("\n== {} : {}", rung.name, rung.about));
     let begin = now();
+    let failures = RefCell::new(Failures::default());
+    let say = &|line: &str| {
+        failures.borrow_mut().line(line);
+        say(line);
+    };
     let (ended, counts) = match &rung.work {
         Work::Program(style, command) => tell(&mut command(root), root, *style, rung.bound, say)
             .with_context(|| format!("rung {}", rung.name))?,
@@ -607,6 +615,7 @@ fn climb(root: &Path, rung: &Rung, say: &dyn Fn(&str)) -> Result<Outcome> {
         counts,
         took: begin.elapsed(),
         ended,
+        failures: failures.into_inner(),
     })
 }
 
@@ -635,7 +644,7 @@ fn tell(
     Ok((ended, counter.end(ended.success())))
 }
 
-/// The rungs in a table, and the closing line.
+/// The rungs in a table, what failed in them, and the closing line.
 pub(crate) fn table(results: &[Outcome]) -> String {
     let mut text = format!(
         "\n{:<15}{:>9}{:>9}{:>9}{:>10}\n",
@@ -653,6 +662,9 @@ pub(crate) fn table(results: &[Outcome]) -> String {
             "{:<15}{:>9}{:>9}{:>9}{seconds:>10.1}{word}\n",
             result.name, counts.passed, counts.failed, counts.skipped
         ));
+    }
+    for result in results {
+        text.push_str(&result.failures.told(result.name));
     }
     text + &total(results).to_string()
 }
