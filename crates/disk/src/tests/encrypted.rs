@@ -39,8 +39,6 @@ fn image(path: &Path, size: u64) -> Arc<dyn Disk> {
 }
 
 fn image_against_model(shape: Shape, cases: u32) {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("model.img");
     let shards = RefCell::new(shards());
     let all = shards.borrow().len();
     let strategy = (
@@ -49,6 +47,9 @@ fn image_against_model(shape: Shape, cases: u32) {
         prop::sample::select(&MODES),
     );
     proptest!(ProptestConfig::with_cases(scaled(cases)), |((steps, shard, mode) in strategy)| {
+        // Of its own: what a case that fails leaves behind would fail all smaller ones, for another reason.
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("model.img");
         shape.create(&path);
         let (mut model, key) = (vec![0; SIZE as usize], key());
         let disk = Encrypted::new(Arc::new(shape.open(&path, mode)), &key);
@@ -60,7 +61,6 @@ fn image_against_model(shape: Shape, cases: u32) {
         prop_assert!(shard.bytes(&disk, 0, model.len()) == model, "another key?");
         drop(disk);
         let file = std::fs::read(&path).unwrap();
-        std::fs::remove_file(&path).unwrap();
         for (stored, plain) in file.chunks(512).zip(model.chunks(512)) {
             let is_plain = stored == plain && stored.iter().any(|byte| *byte != 0);
             prop_assert!(!is_plain, "data lie in the file as they are");

@@ -162,15 +162,16 @@ fn image_against_model(directory: &Path, shape: Shape, cases: u32) {
     let shards = RefCell::new(shards());
     let all = shards.borrow().len();
     let strategy = (steps(blocks), 0..all, prop::sample::select(&MODES));
-    let path = directory.join("model.img");
     proptest!(ProptestConfig::with_cases(scaled(cases)), |((steps, shard, mode) in strategy)| {
+        // Of its own: what a case that fails leaves behind would fail all smaller ones, for another reason.
+        let directory = tempfile::tempdir_in(directory).unwrap();
+        let path = directory.path().join("model.img");
         shape.create(&path);
         let mut model = vec![0; shape.size as usize];
         let disk = shape.open(&path, mode);
         check(&mut shards.borrow_mut()[shard], &disk, &mut model, &steps);
         drop(disk);
         let file = std::fs::read(&path).unwrap();
-        std::fs::remove_file(&path).unwrap();
         prop_assert!(file == model, "the file does not hold what was written");
     });
 }
