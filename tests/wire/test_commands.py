@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 from harness.model import MIB
 from harness.runner import Context, case, expect, expect_equal
 from initiator import pdu as wire
@@ -267,7 +269,9 @@ def test_target_resets(context: Context) -> None:
     session = log_in(context, target)
     expect(session.manage(session_module.WARM_RESET) in (0, 5), "answer to warm reset")
     calm(session)
-    session.start_manage(session_module.COLD_RESET)
+    # Who logs in before the answer is ended with the others. A target may close without one.
+    with contextlib.suppress(Closed):
+        expect(session.manage(session_module.COLD_RESET) in (0, 5), "answer to cold reset")
     alive(context, target)
 
 

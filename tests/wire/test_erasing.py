@@ -42,6 +42,16 @@ def _wait_until_ready(session: Session) -> None:
     wait.until("the end of the erasing", lambda: _state(session).status == scsi.GOOD, 20)
 
 
+def _wait_until_told(context: Context, device: Device, times: int = 1) -> None:
+    """The event comes once every session has its unit attention; the unit is ready a moment before that."""
+
+    def ended() -> int:
+        told = [event["code"] for event in sanctum(context).cli.events() if event["subject"] == device.name]
+        return told.count("device-erased")
+
+    wait.until("the event of the erasing's end", lambda: ended() >= times, 20)
+
+
 @case(needs=("sanctum",))
 def test_overwrite(context: Context) -> None:
     """The last pass leaves the pattern in each block, in the file's own place; what it cannot be is refused."""
@@ -61,6 +71,7 @@ def test_overwrite(context: Context) -> None:
         expect(stored == wanted * (_SIZE // 512), "the pattern in all blocks")
         expect(read(session, 64, 1) == wanted, "what an initiator reads")
     expect_equal((path.stat().st_ino, path.stat().st_blocks >= before.st_blocks), (before.st_ino, True), "the file")
+    _wait_until_told(context, target.luns[0].device, times=3)
     expect_equal([str(sense) for sense in calm(other)], ["sense 6/28/00"], "what others hear")
     for out in (
         erasing.overwrite_list(b""),
@@ -161,7 +172,7 @@ def test_while_it_runs(context: Context) -> None:
     """The progress is told, all else is refused, and no reset, logout or other session ends it."""
     bed = Slow(context)
     session, other = bed.session, log_in(bed.context, bed.target)
-    bed.file.tell("delay 50")
+    bed.file.tell("delay 200")
     sanitize(session, OVERWRITE, erasing.overwrite_list(b"\x11", passes=3), immediate=True).good()
     first = erasing.told(other)
     expect_equal((first.key, first.code), (scsi.NOT_READY, _SANITIZING), "REQUEST SENSE")
@@ -183,6 +194,7 @@ def test_while_it_runs(context: Context) -> None:
     expect_equal(other.manage(LUN_RESET), 0, "the answer to a reset")
     _state(other).check(scsi.NOT_READY, *_SANITIZING)
     bed.file.tell("heal")
+    _wait_until_told(bed.context, bed.device)
     _wait_until_ready(other)
     bed.session = other
     bed.is_erased(b"\x11")
@@ -208,6 +220,7 @@ def test_after_a_kill(context: Context) -> None:
     session = raw_session(bed.context, options(bed.target.name))
     expect(_state(session).status != scsi.GOOD, "not ready after the start")
     bed.file.tell("heal")
+    _wait_until_told(bed.context, bed.device)
     _wait_until_ready(session)
     bed.session = session
     bed.is_erased(b"\x33")

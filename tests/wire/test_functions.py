@@ -90,6 +90,9 @@ def test_complete_means_that_the_disk_is_done(context: Context) -> None:
         write_ = session.start(scsi.write10(0, _BLOCKS), out=new)
         bed.file.stuck()
         sent = session.start_manage(function, task=write_ if function == ABORT_TASK else None)
+        # A reset ends the write at its barrier, which brings an attention.
+        if function in (LUN_RESET, WARM_RESET, NEXUS_RESET):
+            wait.until("the reset", lambda: functions.waiting(session)[0] == SUCCEEDED)
         # The session goes on, long enough for an answer that comes too early.
         for _ in range(20):
             session.ping()
