@@ -1,10 +1,12 @@
 //! What the tests of this crate share: a shard over each driver, and short ways to say requests.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::time::Duration;
 
 use ring::limits::ENTRIES_MIN;
 use ring::{Buffer, DriverKind, Event, Io, Options, Reactor};
+use rustix::fs::{FlockOperation, Mode, OFlags};
 
 use crate::request::{Disk, DiskError, Reply, Request};
 
@@ -106,6 +108,17 @@ impl Shard {
             );
             self.turn();
         }
+    }
+
+    /// Turns until the file or block device of a disk that was dropped can be opened again. A ring may hold what it has used,
+    /// and so its lock or claim, until it is entered again; shards that serve do that at once.
+    pub(crate) fn until_free(&mut self, path: &Path) {
+        let alone = OFlags::RDWR | OFlags::EXCL | OFlags::CLOEXEC;
+        self.until(|_| {
+            rustix::fs::open(path, alone, Mode::empty())
+                .and_then(|file| rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive))
+                .is_ok()
+        });
     }
 
     pub(crate) fn has_ended(&self, key: u64) -> bool {

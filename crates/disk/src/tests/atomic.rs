@@ -442,6 +442,8 @@ fn many_at_once_in_every_mode() {
             let more = write_atomic(4 << 20, &fill(9, most + 512));
             assert_eq!(shard.run(&disk, more).unwrap_err(), DiskError::OutOfRange);
             drop(disk);
+            shard.until_free(&path);
+            shard.until_free(&journal(&path));
             // What follows without an atomic write finds nothing to take back.
             let disk = shape.open(&path, mode);
             disk.use_journal(&journal(&path)).unwrap();

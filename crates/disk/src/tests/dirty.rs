@@ -217,7 +217,7 @@ fn reads_from_memory_are_told_from_those_of_the_disk() {
         shape.create(&path);
         let disk = shape.open(&path, CacheMode::WriteThrough);
         shard.run(&disk, write(0, &data(7), false)).unwrap();
-        let mut look = |disk: &FileDisk| {
+        let look = |shard: &mut Shard, disk: &FileDisk| {
             let found = match disk.at_once(read(0, PIECE as usize)) {
                 Ok(found) => found,
                 // It has to wait.
@@ -229,16 +229,17 @@ fn reads_from_memory_are_told_from_those_of_the_disk() {
             assert!(found[..] == data(7));
             (disk.cached().hits, disk.cached().misses)
         };
-        assert_eq!(look(&disk), (1, 0));
+        assert_eq!(look(&mut shard, &disk), (1, 0));
         // The disk may have read it before the look is over.
         let missed = (0..100).any(|_| {
             rustix::fs::fadvise(&disk.core().file, 0, None, Advice::DontNeed).unwrap();
-            look(&disk).1 > 0
+            look(&mut shard, &disk).1 > 0
         });
         assert!(missed);
         drop(disk);
+        shard.until_free(&path);
         let direct = shape.open(&path, CacheMode::None);
-        assert_eq!(look(&direct), (0, 0));
+        assert_eq!(look(&mut shard, &direct), (0, 0));
         drop(direct);
         std::fs::remove_file(&path).unwrap();
     }

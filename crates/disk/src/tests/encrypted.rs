@@ -56,6 +56,7 @@ fn image_against_model(shape: Shape, cases: u32) {
         let shard = &mut shards.borrow_mut()[shard];
         check(shard, &disk, &mut model, &steps);
         drop(disk);
+        shard.until_free(&path);
         // What lies in the file is the same to the next one with the key.
         let disk = Encrypted::new(Arc::new(shape.open(&path, mode)), &key);
         prop_assert!(shard.bytes(&disk, 0, model.len()) == model, "another key?");

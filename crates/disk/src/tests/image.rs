@@ -374,6 +374,7 @@ fn truncated_under_us() {
             // What is gone stays gone, until it is opened again.
             assert_eq!(shard.run(&disk, read(0, 512)).unwrap_err(), DiskError::Gone);
             drop(disk);
+            shard.until_free(&path);
             assert!(Shape::thin(SIZE).try_open(&path, mode).is_err());
         }
     }

@@ -30,8 +30,6 @@ use crate::backing::Provisioning;
 use crate::create::create_image;
 use crate::file::FileDisk;
 use crate::image::{Spec, open as open_image};
-use crate::limits::CLAIM_TIME_MAX;
-use crate::open::patiently;
 use crate::request::CacheMode;
 
 pub(crate) const MODES: [CacheMode; 3] = [
@@ -187,9 +185,8 @@ impl Shape {
         create_image(path, self.size, self.provisioning, &mut |_, _| true).unwrap();
     }
 
-    /// As patient as [`crate::open`]: the kernel may keep the lock of a device a moment longer than we keep the device.
     pub(crate) fn open(self, path: &Path, mode: CacheMode) -> FileDisk {
-        patiently(CLAIM_TIME_MAX, || self.try_open(path, mode)).unwrap()
+        self.try_open(path, mode).unwrap()
     }
 
     pub(crate) fn try_open(

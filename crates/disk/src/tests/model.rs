@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use rustix::fs::{Mode, OFlags};
 
 use super::{Loop, MODES, Mounted, Shape, root};
 use crate::backing::Backing;
@@ -234,11 +233,6 @@ fn ram_disk() {
     });
 }
 
-fn is_free(device: &Path) -> bool {
-    let alone = OFlags::RDWR | OFlags::EXCL | OFlags::CLOEXEC;
-    rustix::fs::open(device, alone, Mode::empty()).is_ok()
-}
-
 fn block_against_model(sector: u32, block_size: u32, cases: u32) {
     let device = Loop::over_new_file(SIZE, sector);
     let backing = Backing::Block {
@@ -261,8 +255,7 @@ fn block_against_model(sector: u32, block_size: u32, cases: u32) {
         let shard = &mut shards.borrow_mut()[shard];
         check(shard, &*disk, &mut model, &steps);
         drop(disk);
-        // A ring may hold what it has used until it is entered again, and shards that serve do that at once.
-        shard.until(|_| is_free(device.node()));
+        shard.until_free(device.node());
         let device = std::fs::read(device.node()).unwrap();
         prop_assert!(device == *model, "the device does not hold what was written");
     });

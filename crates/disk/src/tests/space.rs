@@ -323,6 +323,7 @@ fn a_failed_flush_is_never_followed_by_a_good_one() {
         );
         assert!(disk.features().volatile_cache);
         drop(disk);
+        shard.until_free(liar.device.node());
         let again = open(&backing, CacheMode::None).unwrap();
         shard.run(&*again, Request::Flush).unwrap();
     }
