@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 from harness import ports
 from harness.model import MIB, Device, Lun, Target
 from harness.runner import Context, case, expect, expect_equal
@@ -68,9 +70,11 @@ def test_a_long_write_same_can_be_aborted_and_lets_others_pass(context: Context)
     write(session, 0, data).good()
     # 32 pieces of a mebibyte.
     file.tell("delay 100")
+    begin = time.monotonic()
     task = session.start(write_same10(64, 0xFFFF), out=pattern(512))
     expect(read(other, 0, 8) == data, "a read meanwhile")
     expect_equal(session.manage(ABORT_TASK, task=task), 0, "answer to ABORT TASK")
+    expect(time.monotonic() - begin < 2.0, "the abort came before its end")
     expect(task.result is None, "the aborted command was answered")
     file.tell("heal")
     expect(not any(read(other, 64 + 0xFFFF - 2048, 2048)), "its end was written after the abort")

@@ -83,7 +83,7 @@ pub(crate) const LADDER: &[Rung] = &[
     Rung {
         name: "unit",
         about: "unit, pair, property and model tests",
-        bound: minutes(19),
+        bound: minutes(25),
         work: Work::Program(Style::Nextest, unit),
     },
     Rung {
@@ -191,7 +191,7 @@ pub(crate) const LADDER: &[Rung] = &[
     Rung {
         name: "console",
         about: "the web console in a browser, and the API over the network",
-        bound: minutes(16),
+        bound: minutes(10),
         work: Work::Program(Style::Closing, console),
     },
     Rung {
