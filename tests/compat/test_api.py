@@ -1,0 +1,26 @@
+"""The running service describes and serves a superset of the released API."""
+
+import pytest
+
+from compat import compare, openapi, release, routes, scenes
+
+
+@pytest.fixture(scope="module")
+def san(shared_network):
+    return scenes.empty(shared_network, "san")
+
+
+def test_document_has_no_breaking_changes(san):
+    assert openapi.breaking_changes(release.load("openapi"), san.get("/openapi.json")) == []
+
+
+def test_every_route_is_served_to_the_same_roles(shared_network, san):
+    branch = scenes.empty(shared_network, "branch")
+    outcomes = routes.survey(san, branch, release.load("openapi"))
+    assert compare.differences(release.load("routes"), outcomes) == []
+
+
+def test_missing_route_is_distinguished_from_missing_object(san):
+    assert routes.outcome(san.request, "GET", "/api/v1/targets/absent") == "404 not-found"
+    assert routes.outcome(san.request, "GET", "/api/v1/targets/absent/removed") == routes.NOT_SERVED
+    assert routes.outcome(san.request, "PUT", "/api/v1/status") == routes.NOT_SERVED
