@@ -129,6 +129,12 @@ class Host:
         self.check("sh -c 'kill $(cat /run/sanctumd.pid)'")
         return self.wait()
 
+    def kill(self) -> None:
+        """Kills the service if it runs. This makes the host power off faster: no orphan is left to be reaped."""
+        if self.machine.service is not None and self.machine.service.running():
+            self.run(["sh", "-c", "kill -KILL $(cat /run/sanctumd.pid)"])
+            self.wait()
+
     def wait(self) -> int:
         """Waits until the service has ended and returns its exit code."""
         assert self.machine.service is not None
@@ -210,6 +216,7 @@ class Network:
         self._switch.plug(machine.power_on(), f"{ADDRESSES[name]}/24")
         machine.run(["mount", "-t", "tmpfs", "-o", "ro", "none", "/sys/block"])
         self.hosts[name] = Host(name, machine)
+        self._cleanup.callback(self.hosts[name].kill)
         return self.hosts[name]
 
     def restore(self, name: str, fixtures: Path) -> Host:

@@ -18,7 +18,7 @@ NOT_SERVED = "not served"
 _ROLES = ("viewer", "operator", "administrator")
 _UNKNOWN = "/api/v1/no-such-route"
 #: Without a query, this route waits for the next event.
-_QUERIES = {"/api/v1/events/next": "?after=0"}
+_QUERIES = {"/api/v1/events/next": "?since_id=0"}
 
 
 def path_of(template: str, operation: Mapping[str, Any]) -> str:

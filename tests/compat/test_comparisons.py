@@ -45,9 +45,16 @@ def test_metrics_keep_names_types_and_labels():
     assert transcript.metrics(text) == {"io counter", "io_total", "io_total{device}", "io_total{direction=read}"}
 
 
+def sample():
+    """A few routes of the released document."""
+    document = release.load("openapi")
+    paths = ("status", "isns", "settings/history", "settings/diff", "devices/{device}", "cluster/roles")
+    return document | {"paths": {f"/api/v1/{path}": document["paths"][f"/api/v1/{path}"] for path in paths}}
+
+
 def edited(path, value):
-    """The released document with one member set, or removed for `None`."""
-    document = table = release.load("openapi")
+    """The sample with one member set, or removed for `None`."""
+    document = table = sample()
     *parents, last = path.split()
     for part in parents:
         table = table[int(part) if isinstance(table, list) else part]
@@ -86,7 +93,7 @@ SCHEMAS = "components schemas"
     ],
 )
 def test_breaking_api_change(path, value, expected):
-    changes = openapi.breaking_changes(release.load("openapi"), edited(path, value))
+    changes = openapi.breaking_changes(sample(), edited(path, value))
     assert any(change.endswith(expected) for change in changes), changes
 
 
@@ -102,11 +109,11 @@ def test_breaking_api_change(path, value, expected):
     ],
 )
 def test_compatible_api_change(path, value):
-    assert openapi.breaking_changes(release.load("openapi"), edited(path, value)) == []
+    assert openapi.breaking_changes(sample(), edited(path, value)) == []
 
 
 def test_schema_names_do_not_count():
-    released = release.load("openapi")
+    released = sample()
     renamed = json.loads(json.dumps(released).replace("HistoryEntry", "Revision"))
     assert renamed != released
     assert openapi.breaking_changes(released, renamed) == []
