@@ -400,7 +400,7 @@ def initiators() -> None:
 
 def vectors() -> dict[str, str]:
     """The vectors of the branch cache's protocols, by the names that the crate's tests give them."""
-    text = (ROOT / "crates/peerdist/src/tests/vectors.rs").read_text()
+    text = (ROOT / "crates/branch/peerdist/src/tests/vectors.rs").read_text()
     found = re.findall(r'const (\w+): &str =\s*"([^"]*)";', text)
     return {name: re.sub(r"\\\s+", "", digits) for name, digits in found}
 

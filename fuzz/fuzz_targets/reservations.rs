@@ -6,11 +6,11 @@
     reason = "the tests beside it are not built here"
 )]
 
-#[path = "../../crates/scsi/tests/it/errands.rs"]
+#[path = "../../crates/san/scsi/tests/it/errands.rs"]
 mod errands;
-#[path = "../../crates/scsi/tests/it/harness.rs"]
+#[path = "../../crates/san/scsi/tests/it/harness.rs"]
 mod harness;
-#[path = "../../crates/scsi/tests/it/model.rs"]
+#[path = "../../crates/san/scsi/tests/it/model.rs"]
 mod model;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| model::play(data));

@@ -12,7 +12,7 @@ from initiator.session import Session
 from limits.support import have_files, narrow
 from wire.support import alive, connect, disk, log_in, options, raw_session, read, resident, sanctum
 
-#: `crates/target/src/limits.rs` at CONNECTIONS_PER_SHARD_MAX and LOGINS_PER_SHARD_MAX.
+#: `crates/san/iscsi-target/src/limits.rs` at CONNECTIONS_PER_SHARD_MAX and LOGINS_PER_SHARD_MAX.
 _CONNECTIONS, _LOGINS = 4096, 512
 #: Logins that are begun and not gone on with, and the addresses that they come from.
 _HALF_OPEN, _ADDRESSES = 10_000, 200

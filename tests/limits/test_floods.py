@@ -24,7 +24,7 @@ from wire.support import disk, log_in, options, raw_session, read, resident, san
 #: Milliseconds that a read may take beside a flood; without one it takes less than one.
 _PATIENCE = 50.0
 #: KiB that one who floods may cost: four times the answers that are kept for who does not read,
-#: `crates/target/src/limits.rs` at SEND_BACKLOG_BYTES_MAX.
+#: `crates/san/iscsi-target/src/limits.rs` at SEND_BACKLOG_BYTES_MAX.
 _GROWTH = 4 * 8 * 1024
 #: Targets, and LUNs of one more, that are asked for.
 _MANY = 1000

@@ -343,7 +343,7 @@ def test_sessions_that_were_busy_give_memory_back(context: Context) -> None:
             session.ping()
         return max(0, busy - resident(pid) - 24 * len(sessions))
 
-    # Between two looks the sessions rest: `crates/target/src/limits.rs` at REST_TIME.
+    # Between two looks the sessions rest: `crates/san/iscsi-target/src/limits.rs` at REST_TIME.
     wait.until("24 KiB less for each session", given_back, 30, step=4)
 
 

@@ -25,7 +25,7 @@ _REJECTED = 255
 _BLOCKS = 8
 #: Within this a listing is there: it looks at memory alone.
 _LISTED_WITHIN = 5.0
-#: Within this the service's work is over after SIGTERM, whatever the disks do: `crates/sanctumd/src/limits.rs` at
+#: Within this the service's work is over after SIGTERM, whatever the disks do: `crates/bin/sanctumd/src/limits.rs` at
 #: STOP_TIME_MAX.
 _STOPPED_WITHIN = 110.0
 #: Requests that a disk has room for, and reads of each LUN that wait for it.

@@ -259,7 +259,7 @@ fn unit(_root: &Path) -> Command {
 }
 
 fn fallback(_root: &Path) -> Command {
-    let mut command = nextest("package(=ring) | package(=target)");
+    let mut command = nextest("package(=ring) | package(=iscsi-target)");
     command.env(DRIVER_VARIABLE, FALLBACK);
     command
 }

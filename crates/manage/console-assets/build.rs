@@ -5,7 +5,7 @@
 
 fn main() {
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
-        println!("cargo::rerun-if-changed=../../console/dist");
+        println!("cargo::rerun-if-changed=../../../console/dist");
     } else {
         println!("cargo::rerun-if-changed=build.rs");
     }

@@ -26,11 +26,11 @@ enum Value {
 }
 
 impl Constants {
-    /// Reads `crates/NAME/src/limits.rs` of each.
+    /// Reads `crates/san/NAME/src/limits.rs` of each.
     pub(super) fn read(sources: &[Source], crates: &[&str]) -> Self {
         let mut all = Vec::new();
         for of in crates {
-            let path = format!("crates/{of}/src/limits.rs");
+            let path = format!("crates/san/{}/src/limits.rs", of.replace('_', "-"));
             for source in sources.iter().filter(|source| source.path == path) {
                 constants(of, &source.text, &mut all);
             }
@@ -256,7 +256,7 @@ mod tests {
 
     fn values(text: &str) -> Vec<String> {
         let source = |name: &str, text: &str| Source {
-            path: format!("crates/{name}/src/limits.rs"),
+            path: format!("crates/san/{name}/src/limits.rs"),
             text: text.to_owned(),
         };
         let sources = [

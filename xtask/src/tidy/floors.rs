@@ -28,7 +28,7 @@ const FLOORS: [(&str, &[&[&str]]); 5] = [
         "services",
         &[
             &["doctor", "trace", "branch"],
-            &["target"],
+            &["iscsi-target"],
             &["initiator"],
             &["attach"],
             &["cluster"],
@@ -38,7 +38,7 @@ const FLOORS: [(&str, &[&[&str]]); 5] = [
         ],
     ),
     ("admin", &[&["events"], &["settings"], &["api"]]),
-    ("faces", &[&["page"], &["sanctum", "sanctumd"]]),
+    ("faces", &[&["console-assets"], &["sanctum", "sanctumd"]]),
 ];
 
 /// Tools beside the floors: they may import anything, nothing imports them.
@@ -215,13 +215,17 @@ mod tests {
             package("ring", &[("libc", None)]),
             package("disk", &[("scsi", None), ("ring", None)]),
             package(
-                "target",
+                "iscsi-target",
                 &[("iscsi", None), ("disk", None), ("events", Some("dev"))],
             ),
             package("events", &[]),
             package(
                 "sanctumd",
-                &[("target", None), ("events", None), ("disk", Some("dev"))],
+                &[
+                    ("iscsi-target", None),
+                    ("events", None),
+                    ("disk", Some("dev")),
+                ],
             ),
         ];
         assert_eq!(judged(fine), []);
@@ -230,11 +234,14 @@ mod tests {
     #[test]
     fn upwards_sideways_and_runtimes_are_not() {
         let pairs = [
-            vec![package("disk", &[("target", None)]), package("target", &[])],
+            vec![
+                package("disk", &[("iscsi-target", None)]),
+                package("iscsi-target", &[]),
+            ],
             vec![package("ring", &[("disk", None)]), package("disk", &[])],
             vec![package("iscsi", &[("scsi", None)]), package("scsi", &[])],
             vec![
-                package("target", &[("settings", None)]),
+                package("iscsi-target", &[("settings", None)]),
                 package("settings", &[]),
             ],
             vec![package("iscsi", &[("tokio", None)])],

@@ -13,7 +13,7 @@ const PAGE: &str = "docs/limits.md";
 
 /// The crates of a target, with the headings of their limits.
 const CRATES: [(&str, &str); 4] = [
-    ("target", "The service"),
+    ("iscsi_target", "The service"),
     ("iscsi", "iSCSI"),
     ("scsi", "SCSI"),
     ("disk", "Devices"),
@@ -131,7 +131,7 @@ mod tests {
 
     fn found(page: &str) -> Vec<String> {
         let sources = [Source {
-            path: "crates/disk/src/limits.rs".to_owned(),
+            path: "crates/san/disk/src/limits.rs".to_owned(),
             text: "/// Ways | means.\npub const WAYS: u8 = 2;\n".to_owned(),
         }];
         let tests = BTreeSet::from(["all_ways".to_owned()]);

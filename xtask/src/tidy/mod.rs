@@ -148,7 +148,7 @@ fn files(directory: &Path, extension: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Whether a directory holds what was built. One that is called `target` does only beside a
-/// manifest: there are a crate and modules of that name, too.
+/// manifest: there are modules of that name, too.
 fn is_output(directory: &Path) -> bool {
     directory.ends_with("__pycache__")
         || directory.ends_with("target") && directory.with_file_name("Cargo.toml").exists()
@@ -163,10 +163,10 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let found = sources(root).unwrap();
         let has = |path: &str| found.iter().any(|source| source.path == path);
-        assert!(has("crates/target/src/lib.rs"));
-        assert!(has("crates/iscsi/src/target/mod.rs"));
+        assert!(has("crates/san/iscsi-target/src/lib.rs"));
+        assert!(has("crates/san/iscsi/src/target/mod.rs"));
         assert!(is_output(&root.join("target")));
         assert!(is_output(&root.join("fuzz/target")));
-        assert!(!is_output(&root.join("crates/target")));
+        assert!(!is_output(&root.join("crates/san/iscsi/src/target")));
     }
 }

@@ -88,10 +88,10 @@ pub(crate) fn opening(sources: &[Source]) -> Vec<Finding> {
 
 /// The crate that holds the house's `unsafe`, each block with its SAFETY comment (clippy refuses
 /// others).
-const UNSAFE: &str = "crates/ring/";
+const UNSAFE: &str = "crates/platform/ring/";
 
 /// Crates that need one file of it: their roots deny it, and that file says why it may.
-const NEARLY_SAFE: [&str; 1] = ["crates/export/"];
+const NEARLY_SAFE: [&str; 1] = ["crates/host/export/"];
 
 /// Roots of crates that do not forbid unsafe code.
 pub(crate) fn safe(sources: &[Source]) -> Vec<Finding> {
@@ -344,8 +344,11 @@ mod tests {
             source("crates/a/src/lib.rs", "//! x\n#![forbid(unsafe_code)]\n"),
             source("crates/b/src/main.rs", "//! #![forbid(unsafe_code)]\n"),
             source("crates/b/src/other.rs", "//! x\n"),
-            source("crates/ring/src/lib.rs", "//! x\n"),
-            source("crates/export/src/lib.rs", "//! x\n#![deny(unsafe_code)]\n"),
+            source("crates/platform/ring/src/lib.rs", "//! x\n"),
+            source(
+                "crates/host/export/src/lib.rs",
+                "//! x\n#![deny(unsafe_code)]\n",
+            ),
         ];
         let places: Vec<String> = safe(&sources)
             .into_iter()

@@ -3,7 +3,7 @@
 use super::{Finding, Source};
 
 /// The catalogue.
-const CATALOGUE: &str = "crates/cluster/src/events.rs";
+const CATALOGUE: &str = "crates/cluster/cluster/src/events.rs";
 
 /// Kinds of events that nothing tells.
 pub(crate) fn check(sources: &[Source]) -> Vec<Finding> {
@@ -50,7 +50,7 @@ mod tests {
             CATALOGUE,
             "    Lost = 1, \"lost\", Info,\n    Back = 2, \"back\", Info,\n",
         );
-        let told = source("crates/node/src/x.rs", "tell(Code::Lost)");
+        let told = source("crates/cluster/node/src/x.rs", "tell(Code::Lost)");
         let found = check(&[catalogue, told]);
         assert_eq!(found.len(), 1);
         assert!(found[0].text.starts_with("Back "));

@@ -271,16 +271,16 @@ mod tests {
     fn commands_of_the_documents_parse() {
         // Every line of a `console` block in the documents that begins with `$ sanctum` is tried.
         let pages = [
-            include_str!("../../../docs/cli.md"),
-            include_str!("../../../docs/settings.md"),
-            include_str!("../../../docs/security.md"),
-            include_str!("../../../docs/sizing.md"),
-            include_str!("../../../docs/trace.md"),
-            include_str!("../../../docs/doctor.md"),
-            include_str!("../../../docs/cluster.md"),
-            include_str!("../../../docs/console.md"),
-            include_str!("../../../docs/api.md"),
-            include_str!("../../../docs/branch.md"),
+            include_str!("../../../../docs/cli.md"),
+            include_str!("../../../../docs/settings.md"),
+            include_str!("../../../../docs/security.md"),
+            include_str!("../../../../docs/sizing.md"),
+            include_str!("../../../../docs/trace.md"),
+            include_str!("../../../../docs/doctor.md"),
+            include_str!("../../../../docs/cluster.md"),
+            include_str!("../../../../docs/console.md"),
+            include_str!("../../../../docs/api.md"),
+            include_str!("../../../../docs/branch.md"),
         ];
         let mut tried = 0;
         for line in pages.iter().flat_map(|page| page.lines()) {

@@ -32,11 +32,11 @@ use std::sync::Arc;
 
 use api::view::{Applied, Difference};
 use api::{Code, Problem};
+use iscsi_target::{Prepared, Service, ServiceError, provision};
 use node::Once;
 use parking_lot::{Mutex, RwLock};
 use secrecy::{ExposeSecret, SecretString};
 use settings::{ActivateError, Document, Loaded, Plan, Secrets, Staged, StagedSecrets, Store};
-use target::{Prepared, Service, ServiceError, provision};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 

@@ -20,9 +20,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use api::{Code, Problem};
+use iscsi_target::provision::FileId;
 use rustix::fs::OFlags;
 use rustix::process::geteuid;
-use target::provision::FileId;
 
 /// Where the service's own files lie, besides the data directory itself.
 const OWN: [&str; 8] = [

@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use api::view::SetupReport;
 use api::{Code, Problem};
 use ipnet::IpNet;
-use settings::{Document, LoadError, Secrets, Store};
-use target::config::{
+use iscsi_target::config::{
     AccessRule, Action, Authentication, Backing, ChapAccount, Device, Lun, Portal, Provisioning,
     Target,
 };
-use target::provision;
+use iscsi_target::provision;
+use settings::{Document, LoadError, Secrets, Store};
 
 use crate::admin;
 use crate::cli::{Init, Role};
@@ -223,7 +223,7 @@ fn serve_first_lun(
             path,
             size,
             provisioning: Provisioning::Thin,
-            block_size: target::limits::BLOCK_SIZE_DEFAULT,
+            block_size: iscsi_target::limits::BLOCK_SIZE_DEFAULT,
             read_only: false,
         },
     ));

@@ -1,5 +1,5 @@
 //! Every bound of the service binary's own work, in one place. Those of the data path are in
-//! `target::limits`, those of what travels on the socket in `api::limits`.
+//! `iscsi_target::limits`, those of what travels on the socket in `api::limits`.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(crate) const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 pub(crate) const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Shards that the command line takes, as its parser wants it.
-pub(crate) const SHARDS_MAX: i64 = target::limits::SHARDS_MAX as i64;
+pub(crate) const SHARDS_MAX: i64 = iscsi_target::limits::SHARDS_MAX as i64;
 
 /// Accounts that a refused document's next step names.
 pub(crate) const ACCOUNTS_NAMED_MAX: usize = 5;
@@ -106,7 +106,7 @@ pub(crate) const TASK_TELLS: Duration = Duration::from_millis(100);
 pub(crate) const WATCHDOG_TELLS: u32 = 4;
 
 /// Notices of the data path that wait to become events.
-pub(crate) const NOTICES_WAITING: usize = target::limits::NOTICES;
+pub(crate) const NOTICES_WAITING: usize = iscsi_target::limits::NOTICES;
 
 /// How often the event store sums up and retries.
 pub(crate) const EVENT_TICK: Duration = Duration::from_secs(1);
@@ -150,7 +150,7 @@ pub(crate) const DELETE_TIME_MAX: Duration = Duration::from_secs(20);
 /// the process, as by a power cut.
 pub(crate) const CHANGE_END_MAX: Duration = Duration::from_secs(5);
 
-/// Time for the data path to end at a stop: somewhat more than its own bounds (`target::limits`:
+/// Time for the data path to end at a stop: somewhat more than its own bounds (`iscsi_target::limits`:
 /// `FAREWELL_TIME_MAX`, twice `DRAIN_TIME_MAX`, and `FLUSH_TIME_MAX`). A whole stop takes at most this,
 /// [`CHANGE_END_MAX`], [`EVENTS_SYNC_MAX`], [`REQUESTS_END_MAX`] three times, [`LEAVE_TIME_MAX`]
 /// three times and `events::limits::CLOSE_TIME_MAX`, whatever the disks do; some seconds when those
@@ -185,9 +185,9 @@ pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 107;
 pub(crate) const ACCOUNTS_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 const _: () = assert!(
-    target::limits::FAREWELL_TIME_MAX.as_secs()
-        + 2 * target::limits::DRAIN_TIME_MAX.as_secs()
-        + target::limits::FLUSH_TIME_MAX.as_secs()
+    iscsi_target::limits::FAREWELL_TIME_MAX.as_secs()
+        + 2 * iscsi_target::limits::DRAIN_TIME_MAX.as_secs()
+        + iscsi_target::limits::FLUSH_TIME_MAX.as_secs()
         < STOP_TIME_MAX.as_secs()
 );
 // `tests/wire/test_stuck.py` gives a whole stop 110 s.

@@ -8,10 +8,10 @@ use std::fmt;
 use api::Problem;
 use api::cluster::ClusterView;
 use api::view::LunPlace;
+use iscsi_target::info::{DeviceInfo, DeviceState, PortalInfo, SessionInfo};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use target::info::{DeviceInfo, DeviceState, PortalInfo, SessionInfo};
 
 use crate::admin::Admin;
 use crate::server::cluster::known;

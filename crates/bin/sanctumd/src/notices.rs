@@ -1,15 +1,15 @@
 //! What the data path tells becomes events.
 
 use events::{Draft, Store};
-use target::Notice;
+use iscsi_target::Notice;
 use tokio::sync::mpsc;
 
 /// Words a notice as an event. What an outsider can provoke is held to the store's rate limit.
 fn draft(notice: &Notice) -> Draft {
     let severity = match notice.severity() {
-        target::Severity::Info => events::Severity::Info,
-        target::Severity::Warning => events::Severity::Warning,
-        target::Severity::Error => events::Severity::Error,
+        iscsi_target::Severity::Info => events::Severity::Info,
+        iscsi_target::Severity::Warning => events::Severity::Warning,
+        iscsi_target::Severity::Error => events::Severity::Error,
     };
     let mut draft = Draft::new(
         severity,

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use api::view::{Performance, Rates};
+use iscsi_target::info::{DeviceCounters, DeviceInfo};
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use target::info::{DeviceCounters, DeviceInfo};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::admin::Admin;

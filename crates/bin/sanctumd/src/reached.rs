@@ -3,8 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use iscsi_target::config::Config;
 use settings::Document;
-use target::config::Config;
 
 /// Addresses that are told at most; one is enough to find the way.
 const TOLD_MAX: usize = 4;

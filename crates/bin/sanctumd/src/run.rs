@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use api::{Code, Problem};
 use events::Draft;
+use iscsi_target::{Driver, Notice, Opener, Options, Service};
 use sd_notify::NotifyState;
 use settings::{Document, Loaded, Role, Secrets, Store};
-use target::{Driver, Notice, Opener, Options, Service};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -484,8 +484,8 @@ mod tests {
         run: Run,
     }
 
-    fn image(path: &Path, size: u64) -> target::config::Device {
-        use target::config::{Backing, Device, Provisioning};
+    fn image(path: &Path, size: u64) -> iscsi_target::config::Device {
+        use iscsi_target::config::{Backing, Device, Provisioning};
         let backing = Backing::Image {
             path: path.into(),
             size,
@@ -499,7 +499,7 @@ mod tests {
     /// Put there while the service was down.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn secrets_in_the_place_of_an_image_are_not_served() {
-        use target::info::DeviceState;
+        use iscsi_target::info::DeviceState;
         const SIZE: u64 = 1 << 20;
         let temporary = tempfile::tempdir().unwrap();
         let dir = DataDir::make(&temporary.path().join("data")).unwrap();
@@ -519,7 +519,7 @@ mod tests {
             let (sender, _notices) = mpsc::channel(16);
             let options = options(&flags, &dir, &document);
             let config = document.iscsi.clone();
-            let started = Service::start(options, config, target::Secrets::new(), sender);
+            let started = Service::start(options, config, iscsi_target::Secrets::new(), sender);
             let service = Box::pin(started).await.unwrap();
             let DeviceState::NotReady { reason } = service.devices().remove(0).state else {
                 panic!("it is served");

@@ -5,12 +5,12 @@ use std::error::Error;
 use std::path::Path;
 
 use api::{Code, Problem};
+use iscsi_target::provision::{Fault, ProvisionError};
+use iscsi_target::{Refusal, ServiceError};
 use settings::{
     ActivateError, CommitError, ExportError, GenerationError, ImportError, LoadError, ProposeError,
     SecretsError, StageError,
 };
-use target::provision::{Fault, ProvisionError};
-use target::{Refusal, ServiceError};
 
 use crate::limits;
 
@@ -106,7 +106,7 @@ fn gate(text: String, device: &str, refusal: &Refusal) -> Problem {
 }
 
 /// The service stopped, but not all of it ended.
-pub(crate) fn unfinished(left: &target::Unfinished) -> Problem {
+pub(crate) fn unfinished(left: &iscsi_target::Unfinished) -> Problem {
     Problem::new(Code::TimedOut, left.to_string())
         .next("look at these disks and at the system log before the service is started again")
 }

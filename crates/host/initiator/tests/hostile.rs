@@ -7,7 +7,7 @@ use proptest::prelude::*;
     clippy::cast_possible_truncation,
     reason = "as the fuzzer runs it: with numbers that are small"
 )]
-#[path = "../../../fuzz/src/host.rs"]
+#[path = "../../../../fuzz/src/host.rs"]
 mod harness;
 
 /// Steps that submit, with lies, closed connections and clocks between them.

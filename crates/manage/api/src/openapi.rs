@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn the_document_is_up_to_date() {
-        let kept = include_str!("../../../docs/openapi.json");
+        let kept = include_str!("../../../../docs/openapi.json");
         let kept: Value = serde_json::from_str(kept).unwrap();
         assert!(kept == document(), "write it anew: cargo xtask fix");
     }

@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_table_in_the_documents_is_this_table() {
-        let page = include_str!("../../../docs/api-errors.md");
+        let page = include_str!("../../../../docs/api-errors.md");
         let rows: Vec<(String, u16)> = page
             .lines()
             .filter_map(|line| {

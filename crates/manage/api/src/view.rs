@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use target::Decision;
-pub use target::info::{
+pub use iscsi_target::Decision;
+pub use iscsi_target::info::{
     ClusterInfo, DeviceInfo, DeviceState, ErasingInfo, IsnsInfo, ReservationInfo, SessionInfo,
 };
 

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use rust_embed::{Embed, EmbeddedFile};
 
 #[derive(Embed)]
-#[folder = "../../console/dist"]
+#[folder = "../../../console/dist"]
 #[allow_missing = true]
 struct Built;
 

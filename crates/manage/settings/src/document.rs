@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use iscsi_target::config::Config;
 use serde::{Deserialize, Serialize};
-use target::config::Config;
 
 use crate::alert::{self, Alert};
 use crate::export::SealedSecrets;
@@ -187,7 +187,7 @@ impl Document {
             );
             return Err(CheckError::new("service.name", reason));
         }
-        let most = target::limits::SHARDS_MAX;
+        let most = iscsi_target::limits::SHARDS_MAX;
         if usize::from(service.shards) > most {
             let reason = format!("at most {most}; 0 is one per core");
             return Err(CheckError::new("service.shards", reason));

@@ -9,10 +9,10 @@ use std::sync::LazyLock;
 
 use attach::config as initiator;
 use branch::config as branch_cache;
+use iscsi_target::config as iscsi;
 use serde::de::value::Error as ProbeError;
 use serde::de::{DeserializeOwned, Deserializer, Visitor};
 use serde::forward_to_deserialize_any;
-use target::config as iscsi;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
@@ -429,7 +429,7 @@ pub(crate) fn join(path: &str, key: &str) -> String {
 mod tests {
     use std::path::PathBuf;
 
-    use target::config::{Backing, Device, Provisioning};
+    use iscsi_target::config::{Backing, Device, Provisioning};
 
     use super::*;
 

@@ -10,10 +10,10 @@ use disk::{
     CacheMode, Delay, DeviceError, Disk, Execution, Features, Geometry, Latency, Reply, Request,
     Wanted,
 };
+use iscsi_target::config::{AccessRule, Action, Backing, Config, Device, Lun, Portal, Target};
+use iscsi_target::{Opener, Secrets, Service};
 use loadgen::verify::{Mix, Options, Report, VerifyError, run};
 use ring::{Buffer, Io};
-use target::config::{AccessRule, Action, Backing, Config, Device, Lun, Portal, Target};
-use target::{Opener, Secrets, Service};
 use tokio::sync::mpsc;
 
 const TARGET: &str = "iqn.2026-11.test:lying";
@@ -223,11 +223,11 @@ fn under(lie: Lie, options: impl FnOnce(SocketAddr) -> Options) -> Result<Report
             operations: AtomicU32::new(0),
         }))
     });
-    let service = target::Options {
+    let service = iscsi_target::Options {
         shards: 2,
         drain_time: 10 * HANG,
         opener,
-        ..target::Options::new(directory.path())
+        ..iscsi_target::Options::new(directory.path())
     };
     let probe = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = probe.local_addr().unwrap();

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `initiator::core` | real: all that the service decides; around it, [`initiators::real`] does what the service's typed reservations do |
 //! | `iscsi::target::Connection`, `scsi` | real: the wire, the device server, reservations, unit attentions |
-//! | [`san`] | ours, after crate `target`: the published unit, the barrier, reinstatement that waits, task management, the gate, a stuck unit, what lies beside the device, deferred errors. One thread: the barrier between shards is `crates/target/tests/barrier_model.rs`' matter |
+//! | [`san`] | ours, after crate `target`: the published unit, the barrier, reinstatement that waits, task management, the gate, a stuck unit, what lies beside the device, deferred errors. One thread: the barrier between shards is `crates/san/iscsi-target/tests/barrier_model.rs`' matter |
 //! | [`disk`] | ours: operations take time, stall, land before their end is told; a kill loses some and lets others land; a power cut takes what was not flushed |
 //! | [`network`] | ours: byte streams in order, late, cut one way or both, held on the way, reset, half open; bytes outlive their sender for a bounded time |
 //! | [`host`] | ours: sockets with bounded buffers; frozen (the process, or the machine), killed, without power |

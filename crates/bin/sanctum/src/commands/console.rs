@@ -207,11 +207,11 @@ fn hosts() -> Json<Vec<Choice>> {
 }
 
 fn files(path: &str) -> Response {
-    let Some(file) = page::file(path) else {
+    let Some(file) = console_assets::file(path) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let headers = [
-        (header::CONTENT_SECURITY_POLICY, page::POLICY),
+        (header::CONTENT_SECURITY_POLICY, console_assets::POLICY),
         (header::CONTENT_TYPE, file.kind.as_str()),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-cache"),

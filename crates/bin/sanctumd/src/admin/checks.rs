@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use iscsi_target::Service;
+use iscsi_target::config::Device;
 use settings::{CheckError, Document, Ring};
-use target::Service;
-use target::config::Device;
 
 use super::{Admin, NewSecrets, Removals};
 use crate::data_dir::DataDir;

@@ -10,12 +10,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use api::Problem;
 use events::Draft;
+use iscsi_target::config::{Backing, Device};
+use iscsi_target::provision::{self, ProvisionError};
+use iscsi_target::{NotRenewed, Renewal};
 use parking_lot::Mutex;
 use secrecy::{ExposeSecret, SecretString};
 use settings::{Document, SecretsError};
-use target::config::{Backing, Device};
-use target::provision::{self, ProvisionError};
-use target::{NotRenewed, Renewal};
 
 use super::{Admin, Inner, blocking, handed_over, overdue};
 use crate::trouble;

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::{Code, Problem};
+use iscsi_target::provision::{self, FileId, ProvisionError};
 use parking_lot::Mutex;
-use target::provision::{self, FileId, ProvisionError};
 
 use crate::limits;
 

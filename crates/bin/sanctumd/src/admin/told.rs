@@ -73,8 +73,8 @@ pub(super) fn later(before: &Document, after: &Document) -> Vec<String> {
 /// The secrets in the form that the data path takes.
 pub(crate) fn handed_over<'a>(
     secrets: impl Iterator<Item = (&'a str, &'a SecretString)>,
-) -> target::Secrets {
-    let mut handed = target::Secrets::new();
+) -> iscsi_target::Secrets {
+    let mut handed = iscsi_target::Secrets::new();
     for (name, secret) in secrets {
         handed.insert(name, secret.expose_secret().as_bytes().to_vec());
     }

@@ -196,8 +196,8 @@ pub(crate) mod tests {
     use std::sync::mpsc::{SyncSender, sync_channel};
 
     use events::Filter;
+    use iscsi_target::{Options, Service};
     use settings::{Document, Secrets, Store};
-    use target::{Options, Service};
     use tokio::runtime::Handle;
 
     use super::*;
@@ -230,7 +230,7 @@ pub(crate) mod tests {
         };
         let (notices, _) = tokio::sync::mpsc::channel(8);
         let config = Document::default().iscsi;
-        let service = Service::start(options, config, target::Secrets::new(), notices);
+        let service = Service::start(options, config, iscsi_target::Secrets::new(), notices);
         let secrets = Secrets::load(dir).unwrap();
         let attached = Attached::start(&data_dir, &Document::default(), &secrets, events.clone());
         let place = Place {

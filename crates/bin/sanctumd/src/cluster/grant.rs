@@ -9,12 +9,12 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
+use iscsi_target::{Enrolment, Signed};
 use node::node::{initiator_prefix, machine_names};
 use node::trust::{Caller, Purpose};
 use node::wire::{DiskGrant, DiskGranted, Sealed};
 use secrecy::{ExposeSecret, SecretString};
 use settings::Document;
-use target::{Enrolment, Signed};
 
 use super::machine::{Machine, parsed, with_token};
 use crate::admin::{Admin, By};
@@ -83,11 +83,11 @@ fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
     Ok(Enrolment {
         cluster: grant.membership.cluster.parse().map_err(|_| senseless())?,
         tag: grant.tag.try_into().map_err(|_| senseless())?,
-        key: target::Hex(key.ok_or_else(senseless)?),
+        key: iscsi_target::Hex(key.ok_or_else(senseless)?),
     })
 }
 
-fn device(admin: &Admin, grant: &DiskGrant) -> Result<target::info::DeviceInfo, Problem> {
+fn device(admin: &Admin, grant: &DiskGrant) -> Result<iscsi_target::info::DeviceInfo, Problem> {
     let missing = || {
         let what = format!("target {} has no LUN {} here", grant.target, grant.lun);
         Problem::new(Code::NotFound, what)
@@ -366,11 +366,11 @@ mod unit {
     fn machines_see_their_disk_alone_by_an_account_of_their_own() {
         let document = given();
         let portal = serde_json::json!({"name": "p", "address": "192.0.2.1"});
-        let portals: [target::config::Portal; 1] = [serde_json::from_value(portal).unwrap()];
+        let portals: [iscsi_target::config::Portal; 1] = [serde_json::from_value(portal).unwrap()];
         let decided = |initiator: &str| {
             let target = &document.iscsi.targets[0];
             let from = [192, 0, 2, 7].into();
-            let decision = target::decide(target, &portals, initiator, from).remove(0);
+            let decision = iscsi_target::decide(target, &portals, initiator, from).remove(0);
             let luns = decision.luns.iter().map(|lun| lun.seen);
             (decision.accounts, luns.collect::<Vec<_>>())
         };

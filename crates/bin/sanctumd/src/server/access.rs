@@ -34,7 +34,9 @@ pub(super) async fn decide(
     let mut document = admin.current()?.document.clone();
     let portals = std::mem::take(&mut document.iscsi.portals);
     let target = find(&mut document, &target)?;
-    Ok(Json(target::decide(target, &portals, &initiator, address)))
+    Ok(Json(iscsi_target::decide(
+        target, &portals, &initiator, address,
+    )))
 }
 
 pub(super) async fn add(

@@ -17,7 +17,7 @@ pub(super) fn router() -> Router {
 async fn answer(request: Request) -> Response {
     let path = request.uri().path();
     let headers = [
-        (header::CONTENT_SECURITY_POLICY, page::POLICY),
+        (header::CONTENT_SECURITY_POLICY, console_assets::POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
@@ -25,12 +25,12 @@ async fn answer(request: Request) -> Response {
     let takes_gzip = accepted
         .and_then(|accepted| accepted.to_str().ok())
         .is_some_and(|accepted| accepted.contains("gzip"));
-    let packed = page::packed(path).filter(|_| takes_gzip);
+    let packed = console_assets::packed(path).filter(|_| takes_gzip);
     let encoding = packed
         .is_some()
         .then_some((header::CONTENT_ENCODING, "gzip"));
-    let Some(file) = packed.or_else(|| page::file(path)) else {
-        let text = if page::is_there() {
+    let Some(file) = packed.or_else(|| console_assets::file(path)) else {
+        let text = if console_assets::is_there() {
             "There is no such page.\n"
         } else {
             ABSENT

@@ -12,11 +12,11 @@ use api::view::{Applied, DeviceView, LunPlace, Task};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use iscsi_target::info::DeviceInfo;
+use iscsi_target::limits::BLOCK_SIZE_DEFAULT;
+use iscsi_target::provision::FileId;
+use iscsi_target::{Service, provision};
 use settings::Document;
-use target::info::DeviceInfo;
-use target::limits::BLOCK_SIZE_DEFAULT;
-use target::provision::FileId;
-use target::{Service, provision};
 
 use self::deletion::{Deleting, delete, recognised, remove_unused, user_of};
 use super::chap::free_name;

@@ -4,8 +4,8 @@
 use api::Problem;
 use axum::Json;
 use axum::extract::State;
+use iscsi_target::{Enrolment, Service, Signed};
 use settings::Document;
-use target::{Enrolment, Service, Signed};
 
 use super::extract::{Body, Names};
 use super::{Answer, named};

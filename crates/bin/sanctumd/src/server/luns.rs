@@ -111,7 +111,7 @@ pub(super) async fn remove(
 
 /// Adds a LUN under its number, or under the lowest free one.
 fn insert(target: &mut Target, lun: NewLun) -> Result<u16, Problem> {
-    let most = target::limits::LUNS_PER_TARGET_MAX;
+    let most = iscsi_target::limits::LUNS_PER_TARGET_MAX;
     if target.luns.len() >= most {
         let what = format!(
             "target {} has {most} LUNs, as many as it can have",
@@ -130,7 +130,7 @@ fn insert(target: &mut Target, lun: NewLun) -> Result<u16, Problem> {
         }
         Some(number) => number,
         // There are more numbers than LUNs.
-        None => (0..target::limits::LUN_NUMBERS)
+        None => (0..iscsi_target::limits::LUN_NUMBERS)
             .find(|number| !taken(*number))
             .unwrap_or_default(),
     };
@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn a_full_target() {
         let mut target: Target = serde_json::from_str(r#"{"name":"iqn.2026-11.a:b"}"#).unwrap();
-        let all = (0..target::limits::LUN_NUMBERS).take(target::limits::LUNS_PER_TARGET_MAX);
+        let all =
+            (0..iscsi_target::limits::LUN_NUMBERS).take(iscsi_target::limits::LUNS_PER_TARGET_MAX);
         let luns = all.map(|number| Lun {
             number,
             device: "d".to_owned(),

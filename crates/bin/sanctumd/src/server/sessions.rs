@@ -4,7 +4,7 @@ use api::request::Page;
 use api::view::SessionInfo;
 use axum::Json;
 use axum::extract::State;
-use target::Service;
+use iscsi_target::Service;
 
 use super::extract::{Names, Params};
 use super::parts::{Part, part};

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use initiator::{Attach, Initiator, Isid, Login, Lun, LunEvent, Options, Portal};
-use target::config::{AccessRule, Action, Backing, Config, Device, Target};
-use target::{Secrets, Service};
+use iscsi_target::config::{AccessRule, Action, Backing, Config, Device, Target};
+use iscsi_target::{Secrets, Service};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -23,7 +23,7 @@ pub(crate) struct San {
     pub(crate) service: Service,
     pub(crate) address: SocketAddr,
     directory: TempDir,
-    _notices: mpsc::Receiver<target::Notice>,
+    _notices: mpsc::Receiver<iscsi_target::Notice>,
 }
 
 impl San {
@@ -33,9 +33,9 @@ impl San {
     }
 
     async fn start_at(address: SocketAddr, directory: TempDir) -> Self {
-        let options = target::Options {
+        let options = iscsi_target::Options {
             shards: 2,
-            ..target::Options::new(directory.path())
+            ..iscsi_target::Options::new(directory.path())
         };
         let (sender, notices) = mpsc::channel(1024);
         let service = Service::start(
@@ -79,10 +79,10 @@ fn config(address: SocketAddr, directory: &std::path::Path) -> Config {
         read_only: false,
     };
     Config {
-        portals: vec![target::config::Portal::new("lo", address)],
+        portals: vec![iscsi_target::config::Portal::new("lo", address)],
         devices: vec![Device::new("disk", backing)],
         targets: vec![Target {
-            luns: vec![target::config::Lun {
+            luns: vec![iscsi_target::config::Lun {
                 number: 0,
                 device: "disk".to_owned(),
                 read_only: false,

@@ -95,7 +95,7 @@ fn everything_is_read_and_written() {
 
 #[test]
 fn the_page_about_settings_is_right() {
-    let page = include_str!("../../../../docs/settings.md");
+    let page = include_str!("../../../../../docs/settings.md");
     let section = page
         .split("```toml\n")
         .find(|text| text.starts_with("[branch]"));

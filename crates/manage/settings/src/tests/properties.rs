@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use proptest::collection::vec;
-use proptest::option;
-use proptest::prelude::*;
-use target::config::{
+use iscsi_target::config::{
     AccessRule, AccessState, Action, Authentication, Backing, ChapAccount, ChapAlgorithm, Config,
     Device, Drain, Isns, Lun, LunMapping, Portal, PortalGroup, Provisioning, Redirect, Target,
 };
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
 
 use super::disk::Disk;
 use super::{BASE, anything, store_on};
@@ -107,9 +107,9 @@ fn device() -> impl Strategy<Value = Device> {
                 name,
                 backing,
                 cache: match cache {
-                    0 => target::config::CacheMode::None,
-                    1 => target::config::CacheMode::WriteThrough,
-                    _ => target::config::CacheMode::WriteBack,
+                    0 => iscsi_target::config::CacheMode::None,
+                    1 => iscsi_target::config::CacheMode::WriteThrough,
+                    _ => iscsi_target::config::CacheMode::WriteBack,
                 },
                 cache_limit: u64::from(queue_depth) << 20,
                 removable,
@@ -118,8 +118,8 @@ fn device() -> impl Strategy<Value = Device> {
                 physical_blocks: queue_depth % 2 == 0,
                 encryption: (queue_depth % 3 == 0).then(|| format!("key-{queue_depth}")),
                 reservations_by: match queue_depth % 3 {
-                    0 => target::config::ReservationsBy::Port,
-                    _ => target::config::ReservationsBy::Initiator,
+                    0 => iscsi_target::config::ReservationsBy::Port,
+                    _ => iscsi_target::config::ReservationsBy::Initiator,
                 },
                 spc3: queue_depth % 3 == 0,
                 space_threshold: u64::from(queue_depth % 5) << 30,
@@ -237,7 +237,7 @@ fn document() -> impl Strategy<Value = Document> {
     let ring = prop::sample::select(vec![Ring::Auto, Ring::Uring, Ring::Epoll]);
     let service = (
         "[a-z0-9.-]{1,12}",
-        0..=u16::try_from(target::limits::SHARDS_MAX).expect("few"),
+        0..=u16::try_from(iscsi_target::limits::SHARDS_MAX).expect("few"),
         ring,
         0..=limits::SPIN_US,
     )

@@ -3,8 +3,8 @@
 use crate::support::{HANG, Initiator, World, cdb, rule, settings};
 use iscsi::initiator::ChapLogin;
 use iscsi::target::{Algorithm, Secret};
-use target::Secrets;
-use target::config::{Action, Authentication, ChapAccount, ChapAlgorithm, Config};
+use iscsi_target::Secrets;
+use iscsi_target::config::{Action, Authentication, ChapAccount, ChapAlgorithm, Config};
 
 const FIRST: &str = "the first secret";
 const SECOND: &str = "the second secret";

@@ -11,13 +11,15 @@ use crate::support::{
 };
 use disk::{BesideStore, CacheMode};
 use iscsi::initiator::Message;
-use target::ServiceError;
-use target::config::{Action, Backing, Config, Device, Lun, Portal};
+use iscsi_target::ServiceError;
+use iscsi_target::config::{Action, Backing, Config, Device, Lun, Portal};
 
 fn apply(world: &World, config: &Config) -> Result<(), ServiceError> {
-    world
-        .runtime
-        .block_on(world.service.apply(config.clone(), target::Secrets::new()))
+    world.runtime.block_on(
+        world
+            .service
+            .apply(config.clone(), iscsi_target::Secrets::new()),
+    )
 }
 
 fn now(world: &World) -> Config {
@@ -226,7 +228,7 @@ pub(crate) fn image(directory: &Path, cache: CacheMode) -> Config {
     config.devices[0].backing = Backing::Image {
         path,
         size: 16 << 20,
-        provisioning: target::config::Provisioning::Thin,
+        provisioning: iscsi_target::config::Provisioning::Thin,
         block_size: 512,
         read_only: false,
     };
@@ -274,7 +276,7 @@ fn what_waits_in_memory_is_told_and_its_limit_changes_at_once() {
     };
     let mut a = world.initiator("a");
     assert_eq!(a.run(write10(0, 1), Some(block(1)), 0).status, 0);
-    assert_eq!(told(), (512, target::limits::CACHE_LIMIT_DEFAULT));
+    assert_eq!(told(), (512, iscsi_target::limits::CACHE_LIMIT_DEFAULT));
     let mut other = now(&world);
     other.devices[0].cache_limit = 1 << 30;
     apply(&world, &other).unwrap();

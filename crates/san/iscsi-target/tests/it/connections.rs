@@ -11,8 +11,8 @@ use iscsi::pdu::{
     TaskManagement, TaskManagementResponse, TmfFunction, WRITE,
 };
 use iscsi::text;
-use target::config::{AccessRule, Action as Right, Portal};
-use target::limits::COMMAND_WINDOW;
+use iscsi_target::config::{AccessRule, Action as Right, Portal};
+use iscsi_target::limits::COMMAND_WINDOW;
 
 use crate::farewell::{change, drained};
 use crate::support::{

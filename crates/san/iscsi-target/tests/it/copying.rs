@@ -7,9 +7,9 @@ use std::time::Duration;
 use disk::fault::{Action, Rule};
 use disk::{BesideStore, CacheMode, DeviceError, Disk, DiskError, Fault, OpKind};
 use iscsi::initiator::{Cdb, Completion, TaskId, TmfFunction, TmfResponse};
+use iscsi_target::config::{Backing, Config};
+use iscsi_target::{Options, Secrets};
 use parking_lot::Mutex;
-use target::config::{Backing, Config};
-use target::{Options, Secrets};
 
 use crate::config::image;
 use crate::site::{A, B, lun1, size_of, two};

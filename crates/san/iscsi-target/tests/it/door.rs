@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::support::{HANG, Initiator, World, read10, settings};
 use iscsi::initiator::SessionType;
-use target::limits::{DISCOVERIES_PER_PEER_MAX, LOGINS_PER_PEER_MAX, SESSIONS_PER_INITIATOR_MAX};
+use iscsi_target::limits::{
+    DISCOVERIES_PER_PEER_MAX, LOGINS_PER_PEER_MAX, SESSIONS_PER_INITIATOR_MAX,
+};
 
 fn is_closed(stream: &mut TcpStream) -> bool {
     stream

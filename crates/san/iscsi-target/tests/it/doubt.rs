@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::support::{HANG, Initiator, World, block, cdb, is_doubt, reserve_out, sense, write10};
 use disk::{BesideStore, CacheMode, Fault};
 use iscsi::initiator::Completion;
+use iscsi_target::config::{Backing, Config};
+use iscsi_target::{Secrets, ServiceError};
 use scsi::Nexus;
-use target::config::{Backing, Config};
-use target::{Secrets, ServiceError};
 
 const FLUSH: [u8; 1] = [0x35];
 

@@ -3,9 +3,9 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use iscsi_target::info::ClusterInfo;
+use iscsi_target::{Advance, Enrolment, Refusal, Secrets, ServiceError, Signed};
 use scsi::epoch::Hex;
-use target::info::ClusterInfo;
-use target::{Advance, Enrolment, Refusal, Secrets, ServiceError, Signed};
 use trust::Keyring;
 
 use crate::config::image;
@@ -167,7 +167,7 @@ fn a_gate_goes_with_its_device() {
     let with = image(images.path(), disk::CacheMode::None);
     let mut world = World::start_in(tempfile::tempdir().unwrap(), HANG, with.clone());
     let_go(&mut world);
-    let apply = |config: &target::config::Config| {
+    let apply = |config: &iscsi_target::config::Config| {
         let applied = world.service.apply(config.clone(), Secrets::new());
         world.runtime.block_on(applied).unwrap();
     };

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use disk::fault::{Action, Rule};
 use disk::{BesideStore, CacheMode, DiskError, Fault, OpKind, RamDisk};
+use iscsi_target::config::{Backing, Config};
+use iscsi_target::info::{DeviceInfo, DeviceState};
+use iscsi_target::{NotRenewed, Options, Renewal, Secrets, Service, ServiceError, provision};
 use parking_lot::Mutex;
-use target::config::{Backing, Config};
-use target::info::{DeviceInfo, DeviceState};
-use target::{NotRenewed, Options, Renewal, Secrets, Service, ServiceError, provision};
 
 use crate::config::image;
 use crate::support::{

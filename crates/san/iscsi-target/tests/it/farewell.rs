@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use iscsi::initiator::Message;
-use target::config::{Config, Drain, Portal, Redirect};
-use target::{Secrets, ServiceError};
+use iscsi_target::config::{Config, Drain, Portal, Redirect};
+use iscsi_target::{Secrets, ServiceError};
 
 use crate::support::{HANG, Initiator, World, free_port, read10, wait_for};
 

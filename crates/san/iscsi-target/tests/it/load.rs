@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 
 use disk::{Beside, BesideStore, CacheMode};
 use iscsi::initiator::Completion;
+use iscsi_target::ServiceError;
+use iscsi_target::config::{Backing, Config, Provisioning};
+use iscsi_target::info::DeviceState;
 use scsi::Nexus;
 use scsi::reservation::{Key, Saved, SavedRegistration, SavedReservation, Type};
-use target::ServiceError;
-use target::config::{Backing, Config, Provisioning};
-use target::info::DeviceState;
 
 use crate::site::{B, Door, Site, file, lun1, two};
 use crate::support::{

@@ -8,10 +8,10 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use disk::CacheMode;
-use target::config::{Backing, Config, Device};
-use target::info::DeviceState;
-use target::provision::Fault;
-use target::{Secrets, ServiceError, Unfinished};
+use iscsi_target::config::{Backing, Config, Device};
+use iscsi_target::info::DeviceState;
+use iscsi_target::provision::Fault;
+use iscsi_target::{Secrets, ServiceError, Unfinished};
 
 use crate::site::{A, B, Door, SOON, Site, file, lun1, size_of, two};
 use crate::support::{
@@ -287,7 +287,7 @@ fn a_device_that_never_had_an_identity_is_loaded_once_it_is_there() {
     config.devices[1].backing = Backing::Image {
         path: path.clone(),
         size: B,
-        provisioning: target::config::Provisioning::Thin,
+        provisioning: iscsi_target::config::Provisioning::Thin,
         block_size: 512,
         read_only: false,
     };
@@ -385,7 +385,7 @@ fn a_copy_with_the_identity_of_its_original_is_not_served_beside_it() {
         device.backing = Backing::Image {
             path,
             size: B,
-            provisioning: target::config::Provisioning::Thin,
+            provisioning: iscsi_target::config::Provisioning::Thin,
             block_size: 512,
             read_only: false,
         };
@@ -420,7 +420,7 @@ fn another_image_is_not_loaded_under_the_identity_of_the_first() {
     let backing = |path: PathBuf| Backing::Image {
         path,
         size: B,
-        provisioning: target::config::Provisioning::Thin,
+        provisioning: iscsi_target::config::Provisioning::Thin,
         block_size: 512,
         read_only: false,
     };

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use target::config::{Backing, Config};
-use target::info::DeviceState;
+use iscsi_target::config::{Backing, Config};
+use iscsi_target::info::DeviceState;
 
 use crate::site::{B, Site, file, lun1, two};
 use crate::support::sense;

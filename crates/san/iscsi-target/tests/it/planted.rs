@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use disk::{BesideStore, CacheMode};
+use iscsi_target::info::DeviceState;
+use iscsi_target::{Opener, Options, Secrets, Service};
 use parking_lot::Mutex;
-use target::info::DeviceState;
-use target::{Opener, Options, Secrets, Service};
 use tokio::sync::mpsc;
 
 use crate::config::image;

@@ -12,8 +12,8 @@ use disk::power::Nature;
 use disk::{BesideStore, CacheMode, Drive};
 use fastrand::Rng;
 use iscsi::initiator::{Cdb, Completion};
-use target::config::{Backing, Config};
-use target::{Options, Secrets};
+use iscsi_target::config::{Backing, Config};
+use iscsi_target::{Options, Secrets};
 use tempfile::TempDir;
 
 use crate::config::image;

@@ -9,10 +9,10 @@ use std::time::Duration;
 use disk::{
     CacheMode, DeviceError, Disk, DiskError, Execution, Features, Geometry, Reply, Request, Wanted,
 };
+use iscsi_target::config::{Backing, Config, Lun};
+use iscsi_target::info::DeviceState;
+use iscsi_target::{Notice, Opener, Options, Secrets, Service, ServiceError};
 use parking_lot::{Condvar, Mutex};
-use target::config::{Backing, Config, Lun};
-use target::info::DeviceState;
-use target::{Notice, Opener, Options, Secrets, Service, ServiceError};
 use tokio::sync::mpsc;
 
 use crate::support::{HANG, Initiator, cdb, config, free_port, ram, sense};

@@ -9,7 +9,7 @@ use crate::support::{
 use disk::OpKind;
 use disk::fault::{Action, Rule};
 use iscsi::initiator::{TmfFunction, TmfResponse};
-use target::Options;
+use iscsi_target::Options;
 
 const LONG: Duration = HANG;
 const SHORT: Duration = Duration::from_millis(1500);

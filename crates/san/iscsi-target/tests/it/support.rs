@@ -18,9 +18,9 @@ use iscsi::initiator::{
     Cdb, Completion, Connection, Event, LogoutReason, Message, Request, Settings, TaskAttribute,
     TaskId, TmfFunction, TmfResponse,
 };
+use iscsi_target::config::{AccessRule, Action, Backing, Config, Device, Lun, Portal, Target};
+use iscsi_target::{Notice, Opener, Options, Secrets, Service};
 use parking_lot::Mutex;
-use target::config::{AccessRule, Action, Backing, Config, Device, Lun, Portal, Target};
-use target::{Notice, Opener, Options, Secrets, Service};
 use tokio::sync::mpsc;
 
 /// The target of these tests.

@@ -602,13 +602,16 @@ pub(crate) fn play(data: &[u8]) {
 fn what_the_fuzzer_has_found() {
     let corpus = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../fuzz/corpus/reservations"
+        "/../../../fuzz/corpus/reservations"
     );
     let seeds = std::fs::read_dir(corpus).unwrap();
     let count = seeds.map(|seed| play(&std::fs::read(seed.unwrap().path()).unwrap()));
     assert!(count.count() >= 5);
     // Inputs of long runs, each behind its length.
-    let found = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/found/reservations");
+    let found = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../fuzz/found/reservations"
+    );
     let bytes = std::fs::read(found).unwrap_or_default();
     let mut rest = &bytes[..];
     while let Some((length, after)) = rest.split_first_chunk() {

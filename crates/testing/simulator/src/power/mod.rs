@@ -30,7 +30,7 @@
 //! # What is not in here
 //!
 //! Who is told of losses, and when: that is the service's part, whose own test has it on the same drive
-//! (`crates/target/tests/it/power.rs`). Operations that come while the mode changes: when exactly they are
+//! (`crates/san/iscsi-target/tests/it/power.rs`). Operations that come while the mode changes: when exactly they are
 //! held is a matter of threads, and a seed could not repeat it.
 
 mod books;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use api::{Code, Problem};
 use events::Draft;
+use iscsi_target::provision;
+use iscsi_target::provision::{FileId, ProvisionError};
 use settings::Document;
-use target::provision;
-use target::provision::{FileId, ProvisionError};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
