@@ -12,7 +12,8 @@ use super::{Finding, Source, files, sources};
 const PAGE: &str = "docs/limits.md";
 
 /// The crates of a target, with the headings of their limits.
-const CRATES: [(&str, &str); 4] = [
+const CRATES: [(&str, &str); 5] = [
+    ("san_config", "Settings"),
     ("iscsi_target", "The service"),
     ("iscsi", "iSCSI"),
     ("scsi", "SCSI"),

@@ -34,7 +34,7 @@ use serde_json::value::RawValue;
 
 pub use identity::{ProcessIdentity, boot_id};
 
-use crate::backing::Backing;
+use crate::Backing;
 use crate::error::DeviceError;
 use crate::limits::{BESIDE_BYTES_MAX, WRITER_NAME_MAX, WRITERS_MAX};
 use storage::{Files, Storage};

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FallocateFlags, FileType, FlockOperation, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use crate::backing::Provisioning;
+use crate::Provisioning;
 use crate::beside::{document_at, document_of_image, journal_of, temporary_of};
 use crate::error::DeviceError;
 use crate::file_id::FileId;

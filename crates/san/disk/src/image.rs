@@ -12,7 +12,7 @@ use std::sync::Arc;
 use rustix::fs::{FallocateFlags, FileType, FlockOperation, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use crate::backing::Provisioning;
+use crate::Provisioning;
 use crate::error::DeviceError;
 use crate::file::{
     FileDisk, Generation, Kind, Method, Parts, Plan, Reserve, Traits, Witnesses, prepare_write_back,

@@ -70,7 +70,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod backing;
 pub mod beside;
 pub mod delay;
 pub mod fault;
@@ -97,7 +96,6 @@ mod testing;
 mod tests;
 mod wanted;
 
-pub use backing::{Backing, Provisioning};
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};
@@ -112,4 +110,5 @@ pub use request::{
     CacheFigures, CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, OpKind, Reply,
     Request, Space,
 };
+pub use san_config::{Backing, Provisioning};
 pub use wanted::Wanted;

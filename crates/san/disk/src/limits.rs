@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
+pub use san_config::limits::{
+    BLOCK_SIZE_DEFAULT, CACHE_LIMIT_DEFAULT, CACHE_LIMIT_MAX, CACHE_LIMIT_MIN,
+};
+
 /// Smallest logical block in bytes.
 pub const BLOCK_SIZE_MIN: u32 = 512;
-
-/// Logical block in bytes of an image or RAM disk where nothing else is said.
-pub const BLOCK_SIZE_DEFAULT: u32 = 512;
 
 /// Largest logical block in bytes.
 pub const BLOCK_SIZE_MAX: u32 = 4096;
@@ -70,17 +71,6 @@ pub const MODE_SYNCS_BEFORE: usize = 2;
 /// Seconds given to all of them together: the first may have all that the page cache holds to
 /// write.
 pub const MODE_SYNC_SECONDS: u64 = 60;
-
-/// Bytes written under write-back that may wait to be made stable, where nothing else is said. A disk
-/// of 100 MB/s has them in three seconds; a slower one is given fewer ([`STABLE_SECONDS`]).
-pub const CACHE_LIMIT_DEFAULT: u64 = 256 << 20;
-
-/// The fewest bytes that can be set: half of it has room for the largest write, so that a large one is never
-/// kept out by small ones for ever.
-pub const CACHE_LIMIT_MIN: u64 = 2 * TRANSFER_BYTES_MAX as u64;
-
-/// The most bytes that can be set.
-pub const CACHE_LIMIT_MAX: u64 = 64 << 30;
 
 /// Within so many seconds the disk is to have made stable what waits, however much more the limit allows:
 /// initiators give a flush up after 30 or 60.
@@ -164,7 +154,7 @@ const _: () = {
     assert!(RESERVE_GRANULE.is_multiple_of(DIRECT_ALIGNMENT_MAX as u64));
     assert!(ATOMIC_BYTES_MAX as usize <= TRANSFER_BYTES_MAX);
     assert!(RAM_BYTES_MAX < DEVICE_BYTES_MAX);
-    assert!(CACHE_LIMIT_MIN <= CACHE_LIMIT_DEFAULT && CACHE_LIMIT_DEFAULT <= CACHE_LIMIT_MAX);
+    assert!(CACHE_LIMIT_MIN >= 2 * TRANSFER_BYTES_MAX as u64);
     assert!(LINE_TIME_MAX.as_secs() < MODE_DRAIN_SECONDS);
     assert!(SEALED_BYTES_MAX >= 2 * TRANSFER_BYTES_MAX);
 };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::backing::Backing;
+use crate::Backing;
 use crate::error::DeviceError;
 use crate::file::{FileDisk, now};
 use crate::limits::{BLOCK_SIZE_MAX, BLOCK_SIZE_MIN, CLAIM_POLL, CLAIM_TIME_MAX, DEVICE_BYTES_MAX};

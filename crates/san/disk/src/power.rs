@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 use ring::{Files, Io};
 use rustix::io::Errno;
 
-use crate::backing::Backing;
+use crate::Backing;
 use crate::decorate::as_inner;
 use crate::error::DeviceError;
 use crate::file::{FileDisk, Layout};
@@ -373,7 +373,7 @@ mod tests {
     use ring::DriverKind;
 
     use super::*;
-    use crate::backing::Provisioning;
+    use crate::Provisioning;
     use crate::request::{DiskError, Reply};
     use crate::testing::{Shard, fill, write};
     use crate::tests::{MODES, Shape};

@@ -7,8 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use ring::{Buffer, Io};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use san_config::CacheMode;
 
 use crate::encrypted::Key;
 use crate::error::DeviceError;
@@ -82,29 +81,6 @@ impl Geometry {
             return Err(DiskError::OutOfRange);
         }
         Ok(())
-    }
-}
-
-/// How a device treats writes.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CacheMode {
-    /// Direct I/O.
-    #[default]
-    None,
-    /// Reads cached, a write is stable before its status.
-    WriteThrough,
-    /// A write may be answered from the page cache.
-    WriteBack,
-}
-
-impl fmt::Display for CacheMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::None => "none",
-            Self::WriteThrough => "write-through",
-            Self::WriteBack => "write-back",
-        })
     }
 }
 

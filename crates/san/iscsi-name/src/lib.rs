@@ -1,8 +1,23 @@
 //! iSCSI names: iqn., eui. and naa. (RFC 7143 section 4.2.7).
+//!
+//! A separate crate, so that `san-config` can check names without linking the protocol engines.
+
+#![forbid(unsafe_code)]
+#![cfg_attr(
+    not(test),
+    deny(
+        clippy::unwrap_used,
+        clippy::expect_used,
+        clippy::indexing_slicing,
+        clippy::arithmetic_side_effects,
+        clippy::panic
+    )
+)]
 
 use thiserror::Error;
 
-use crate::limits::NAME_BYTES_MAX;
+/// Maximum length of an iSCSI name, in bytes.
+pub const NAME_BYTES_MAX: usize = 223;
 
 /// What is wrong with a name.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]

@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use rustix::process::{Resource, getrlimit};
+use san_config::access::permission;
 use scsi::change::Applied;
 use scsi::{Attention, Change, Fault, Nexus, Response};
 use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot};
 
-use crate::access::permission;
 use crate::config::Target;
 use crate::door::Door;
 use crate::erasing::EraseNews;

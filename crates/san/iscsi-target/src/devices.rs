@@ -9,7 +9,7 @@ use disk::{Beside, BesideStore, DeviceError, Disk, DiskError, Geometry, Key};
 use scsi::erasing::Erasing;
 use scsi::{Identity, Kind, Medium, Unit, alua};
 
-use crate::config::{Backing, Config, Device, Portal, ReservationsBy, Target};
+use crate::config::{AccessState, Backing, Config, Device, Portal, ReservationsBy, Target};
 use crate::info::{
     ClusterInfo, DeviceCounters, DeviceInfo, DeviceState, ErasingInfo, ReservationInfo, hex,
 };
@@ -38,14 +38,14 @@ impl Exposure {
     }
 
     fn of_target(config: &Config, target: &Target) -> Self {
-        let answering = |portal: &&Portal| crate::access::answers_on(target, &portal.name);
+        let answering = |portal: &&Portal| target.answers_on(&portal.name);
         let portals = config.portals.iter().filter(answering);
         let mut ports: Vec<u16> = portals.map(|portal| portal.group).collect();
         ports.sort_unstable();
         ports.dedup();
         let told = target.groups.iter().map(|group| alua::Group {
             tag: group.tag,
-            state: group.state.into(),
+            state: alua_state(group.state),
             preferred: group.preferred,
         });
         let differs = |group: &alua::Group| {
@@ -64,6 +64,17 @@ impl Exposure {
     /// The ways to a unit: what the settings say of them, and what initiators have chosen.
     pub(crate) fn paths(&self, chosen: &[alua::Chosen]) -> Option<Arc<alua::Paths>> {
         alua::Paths::new(self.explicit, &self.groups, chosen)
+    }
+}
+
+const fn alua_state(state: AccessState) -> alua::State {
+    match state {
+        AccessState::ActiveOptimized => alua::State::ActiveOptimized,
+        AccessState::ActiveNonOptimized => alua::State::ActiveNonOptimized,
+        AccessState::Standby => alua::State::Standby,
+        AccessState::Unavailable => alua::State::Unavailable,
+        AccessState::Offline => alua::State::Offline,
+        AccessState::Transitioning => alua::State::Transitioning,
     }
 }
 

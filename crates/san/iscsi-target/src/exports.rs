@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::access::{Origin, by_number, permission};
+use san_config::access::{Origin, permission};
+use san_config::redirect::{Route, route};
+
 use crate::config::{Config, Drain, Target};
 use crate::limits;
 use crate::message::{Login, PortalState, Refusal, SeenUnit};
@@ -13,7 +15,6 @@ use crate::proof::Proof;
 use crate::registry::SessionShared;
 use crate::secrets::Secrets;
 use crate::unit::LogicalUnit;
-use crate::way::{Way, way};
 
 /// Configuration with what it names opened.
 #[derive(Debug, Default)]
@@ -93,8 +94,9 @@ impl Exports {
     /// Whether who logs in now to a target, by this address of a portal, would not stay.
     pub(crate) fn sends_away(&self, target: &str, portal: &str, local: SocketAddr) -> bool {
         let target = self.target(target);
-        target
-            .is_some_and(|target| way(target, &self.config.portals, portal, local) != Ok(Way::Here))
+        target.is_some_and(|target| {
+            route(target, &self.config.portals, portal, local) != Ok(Route::Local)
+        })
     }
 
     /// The LUNs that a session may use now.
@@ -125,7 +127,7 @@ impl Exports {
         if !self.proves(allowed.authentication, proof) {
             return Err(Refusal::Unproven);
         }
-        let own = by_number(target);
+        let own = target.luns_by_number();
         let seen = allowed.luns(target).into_iter().filter_map(|lun| {
             let device = own.get(&lun.lun)?;
             let unit = self.units.get(&device.device)?;

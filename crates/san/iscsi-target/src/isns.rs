@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use iscsi::isns::{Answer, AnswerError, Entity, HEADER_LEN, Portal, Registered, Request, Target};
 use parking_lot::Mutex;
+use san_config::access::advertised_address;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::access::{answers_on, told_address};
 use crate::config::{Config, Isns};
 use crate::info::IsnsInfo;
 use crate::limits;
@@ -168,14 +168,14 @@ fn entity_name(isns: &Isns) -> String {
 /// What is served, as somebody sees it who is reached from a local address.
 fn entity(config: &Config, isns: &Isns, local: IpAddr) -> Entity {
     let enabled = config.portals.iter().filter(|portal| portal.enabled);
-    let reached = enabled.filter_map(|portal| Some((portal, told_address(portal, local)?)));
+    let reached = enabled.filter_map(|portal| Some((portal, advertised_address(portal, local)?)));
     let reached: Vec<_> = reached.collect();
     let target = |target: &crate::config::Target| Target {
         name: target.name.clone(),
         alias: target.alias.clone(),
         groups: reached
             .iter()
-            .map(|(portal, _)| answers_on(target, &portal.name).then_some(portal.group))
+            .map(|(portal, _)| target.answers_on(&portal.name).then_some(portal.group))
             .collect(),
     };
     let portal = |(portal, address): &(&crate::config::Portal, SocketAddr)| Portal {

@@ -95,14 +95,10 @@
 
 #![forbid(unsafe_code)]
 
-pub mod config;
-pub mod info;
 pub mod limits;
 pub mod provision;
 
-mod access;
 mod apply;
-mod check;
 mod control;
 mod devices;
 mod door;
@@ -126,13 +122,11 @@ mod shard;
 mod space;
 mod stop;
 mod unit;
-mod way;
 
-pub use access::{Decision, SeenLun, decide};
 pub use apply::Prepared;
-pub use check::{ConfigError, check};
 pub use erasing::EraseNews;
 pub use notice::{Notice, Severity};
+pub use san_config::{self as config, ConfigError, Decision, SeenLun, check, decide, info};
 pub use secrets::{NotRenewed, Renewal, Secrets};
 pub use service::{Opener, Options, Service, ServiceError};
 pub use stop::Unfinished;

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-pub use disk::limits::{BLOCK_SIZE_DEFAULT, CACHE_LIMIT_DEFAULT, CACHE_LIMIT_MAX, CACHE_LIMIT_MIN};
+pub use san_config::limits::*;
 
-/// Shards at most, whatever the machine has.
-pub const SHARDS_MAX: usize = 64;
 /// Connections one shard keeps at once, logins in progress included.
 pub const CONNECTIONS_PER_SHARD_MAX: usize = 4096;
 /// Connections of one shard that have not finished their login; one more is closed at once.
@@ -61,10 +59,6 @@ pub const GATE_QUEUE_PER_INITIATOR_MAX: usize = GATE_QUEUE_MAX / 4;
 pub const GATE_OVERTAKEN_MAX: u32 = 64;
 /// Sessions that one initiator has with one target; one more is refused.
 pub const SESSIONS_PER_INITIATOR_MAX: usize = 32;
-/// Connections that a target may allow one session; one more is refused at its login.
-pub const CONNECTIONS_PER_SESSION_MAX: u16 = iscsi::limits::CONNECTIONS_MAX;
-/// Highest error recovery level that a target may offer.
-pub const RECOVERY_LEVEL_MAX: u8 = iscsi::limits::RECOVERY_LEVEL_MAX;
 /// How long the tasks of a lost connection wait for another one, in seconds, after the time that an initiator has to wait
 /// itself (DefaultTime2Wait, 2 s unless it wants more). At error recovery level 2 only; then they end.
 pub const RETAIN_SECONDS: u16 = 20;
@@ -118,9 +112,7 @@ pub const SEND_TIME_MAX: Duration = Duration::from_secs(60);
 /// An initiator that is asked to log out because its target is elsewhere now has so long; then its session is dropped.
 /// Until then all goes on.
 pub const LOGOUT_TIME: Duration = Duration::from_secs(10);
-/// The most that the settings can give initiators of a portal that is drained.
-pub const LOGOUT_TIME_MAX: Duration = Duration::from_secs(3600);
-/// The same where its target, its portal or its right to use them is gone, when all its commands have ended already; and
+/// Time to log out where its target, its portal or its right to use them is gone, when all its commands have ended already; and
 /// when the service stops.
 pub const LOGOUT_TIME_SHORT: Duration = Duration::from_secs(1);
 /// How long a stop waits for initiators that were asked to log out, and for the iSNS server to take note of it.
@@ -143,45 +135,10 @@ pub const OPEN_RETRY: Duration = Duration::from_secs(2);
 /// it lets go of it. Shorter than [`disk::limits::CLAIM_TIME_MAX`], so that it stands in the way of
 /// none of them.
 pub const OPERATORS_PATIENCE: Duration = Duration::from_secs(1);
-/// Portals at most.
-pub const PORTALS_MAX: usize = 256;
-/// Targets at most.
-pub const TARGETS_MAX: usize = 1024;
-/// Devices at most.
-pub const DEVICES_MAX: usize = 4096;
-/// LUN numbers are below this: all that one level of flat space addressing can name.
-pub const LUN_NUMBERS: u16 = 16_384;
-/// LUNs of one target at most, and lines of a rule's LUN map. Each costs every session that sees it some fifty
-/// bytes.
-pub const LUNS_PER_TARGET_MAX: usize = 4096;
 /// How often the file systems beneath thin images are asked how much space they have.
 pub const SPACE_LOOK: Duration = Duration::from_secs(10);
-/// Access rules of one target at most.
-pub const RULES_MAX: usize = 1024;
-/// CHAP accounts at most.
-pub const ACCOUNTS_MAX: usize = 4096;
-/// CHAP accounts that one target, rule or discovery takes.
-pub const ACCOUNTS_PER_RULE_MAX: usize = 256;
-/// Bytes of the name of a portal or device.
-pub const NAME_BYTES_MAX: usize = 64;
-/// Bytes of this host's name at an iSNS server, as the protocol bounds it; a longer one is refused.
-pub const ENTITY_BYTES_MAX: usize = 255;
-/// Bytes of a CHAP user's name (CHAP_N).
-pub const USER_BYTES_MAX: usize = iscsi::limits::VALUE_BYTES_MAX;
-/// Bytes of a target's alias.
-pub const ALIAS_BYTES_MAX: usize = iscsi::limits::VALUE_BYTES_MAX;
-/// Bytes of a rule's pattern for initiator names: as long as a name.
-pub const PATTERN_BYTES_MAX: usize = iscsi::limits::NAME_BYTES_MAX;
-/// Bytes of a device that the settings give a size.
-pub const DEVICE_BYTES_MAX: u64 = 1 << 60;
-/// Operations at once on one device.
-pub const QUEUE_DEPTH_MAX: u16 = 1024;
-/// The same where nothing else is said.
-pub const QUEUE_DEPTH_DEFAULT: u16 = 128;
 /// Connections of one portal that the kernel keeps until they are accepted.
 pub const LISTEN_BACKLOG: i32 = 1024;
-/// Places for the latencies of a device's commands: that at `n` counts those below 2^n microseconds.
-pub const LATENCY_BUCKETS: usize = 32;
 /// Copies of a device's counters, so that shards seldom share cache lines.
 pub const COUNTER_COPIES: usize = 8;
 /// Notices waiting for the admin floor; further ones are counted and dropped.
@@ -193,6 +150,9 @@ const _: () = assert!(DATA_OUT_BYTES_MAX as usize <= POOL_BYTES_PER_SHARD / INIT
 const _: () = assert!(OPERATORS_PATIENCE.as_millis() < disk::limits::CLAIM_TIME_MAX.as_millis());
 const _: () = assert!(LOGOUT_TIME_SHORT.as_millis() < FAREWELL_TIME_MAX.as_millis());
 const _: () = assert!(KEPT_BYTES_MAX < POOL_BYTES_PER_SHARD / INITIATOR_SHARE);
-const _: () = assert!(LUNS_PER_TARGET_MAX <= LUN_NUMBERS as usize);
+const _: () = assert!(CONNECTIONS_PER_SESSION_MAX == iscsi::limits::CONNECTIONS_MAX);
+const _: () = assert!(RECOVERY_LEVEL_MAX == iscsi::limits::RECOVERY_LEVEL_MAX);
+const _: () = assert!(USER_BYTES_MAX == iscsi::limits::VALUE_BYTES_MAX);
+const _: () = assert!(ALIAS_BYTES_MAX == iscsi::limits::VALUE_BYTES_MAX);
 const _: () = assert!(REST_TIME.as_millis() < NOP_INTERVAL.as_millis());
 const _: () = assert!(COMMAND_WINDOW as usize <= GATE_QUEUE_PER_INITIATOR_MAX);

@@ -7,6 +7,8 @@
 //! next login: changing secrets one host after the other must not be an outage. Whoever may not stay
 //! is dropped by hand, or by taking the account away.
 
+use iscsi::target::Algorithm;
+
 use crate::config::{Authentication, ChapAlgorithm};
 use crate::exports::Exports;
 
@@ -14,7 +16,7 @@ use crate::exports::Exports;
 #[derive(Clone, Debug)]
 pub(crate) struct Proof {
     pub(crate) user: String,
-    algorithm: ChapAlgorithm,
+    algorithm: Algorithm,
     /// The target proved itself, too.
     mutual: bool,
 }
@@ -23,9 +25,19 @@ impl Proof {
     pub(crate) fn new(proven: &iscsi::target::Proof) -> Self {
         Self {
             user: proven.user.clone(),
-            algorithm: proven.algorithm.into(),
+            algorithm: proven.algorithm,
             mutual: proven.mutual,
         }
+    }
+}
+
+/// The protocol's value for a configured CHAP algorithm.
+pub(crate) const fn wire_algorithm(algorithm: ChapAlgorithm) -> Algorithm {
+    match algorithm {
+        ChapAlgorithm::Md5 => Algorithm::Md5,
+        ChapAlgorithm::Sha1 => Algorithm::Sha1,
+        ChapAlgorithm::Sha256 => Algorithm::Sha256,
+        ChapAlgorithm::Sha3_256 => Algorithm::Sha3_256,
     }
 }
 
@@ -36,8 +48,9 @@ impl Exports {
             return true;
         }
         let Some(proof) = proof else { return false };
+        let is_used = |allowed: &ChapAlgorithm| wire_algorithm(*allowed) == proof.algorithm;
         asked.accounts.contains(&proof.user)
-            && (asked.algorithms.is_empty() || asked.algorithms.contains(&proof.algorithm))
+            && (asked.algorithms.is_empty() || asked.algorithms.iter().any(is_used))
             && (proof.mutual || !asked.mutual_required)
             && self.secret_of(&proof.user).is_some()
     }
@@ -46,8 +59,6 @@ impl Exports {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-
-    use iscsi::target::Algorithm;
 
     use super::*;
     use crate::config::{ChapAccount, Config};

@@ -11,10 +11,10 @@ use std::time::Instant;
 
 use iscsi::target::{Digest, Negotiated};
 use parking_lot::Mutex;
+use san_config::access::Origin;
 use scsi::Nexus;
 use tokio::sync::oneshot;
 
-use crate::access::Origin;
 use crate::info::{SessionInfo, hex};
 use crate::limits;
 use crate::message::{Login, PortalState, Refusal};

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use disk::{Backing, CacheMode, DeviceError, Disk};
 use parking_lot::Mutex;
+use san_config::ConfigError;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::check::ConfigError;
 use crate::config::Config;
 use crate::control::{Control, Failure, Shared};
 use crate::devices;
@@ -396,7 +396,7 @@ impl Service {
     /// # Errors
     /// The first thing found wrong, with its path.
     pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<(), ConfigError> {
-        crate::check::check(config, secret_exists)
+        san_config::check(config, secret_exists)
     }
 
     pub(crate) fn shared(&self) -> &Shared {

@@ -54,12 +54,13 @@ pub mod frame;
 pub mod initiator;
 pub mod isns;
 pub mod limits;
-pub mod name;
 pub mod negotiation;
 pub mod pdu;
 pub mod serial;
 pub mod target;
 pub mod text;
+
+pub use iscsi_name as name;
 
 use std::ops::Range;
 

@@ -146,3 +146,4 @@ const _: () = assert!(BINARY_TEXT_MAX > VALUE_BYTES_MAX);
 const _: () = assert!(LOGIN_TEXT_BYTES_MAX > LOGIN_SEGMENT_BYTES_MAX as usize);
 const _: () = assert!(AHS_BYTES_MAX >= CDB_BYTES_MAX - 16 + 4 + 8);
 const _: () = assert!(AHS_BYTES_MAX.is_multiple_of(4));
+const _: () = assert!(NAME_BYTES_MAX == iscsi_name::NAME_BYTES_MAX);

@@ -1,30 +1,32 @@
-//! Who may use a target, and which LUNs it sees there.
+//! Evaluation of access rules: which initiator may log in to a target, and which LUNs it sees.
 
-use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use wildmatch::WildMatch;
 
-use crate::check::pattern_matches;
-use crate::config::{AccessRule, Action, Authentication, Lun, Portal, Target};
-use crate::way::{Circle, Way, way};
+use crate::config::{AccessRule, Action, Authentication, Portal, Target};
+use crate::redirect::{RedirectLoop, Route, route};
 
 /// Where a login comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin<'a> {
+pub struct Origin<'a> {
     /// Normalized initiator name.
-    pub(crate) initiator: &'a str,
-    pub(crate) peer: SocketAddr,
+    pub initiator: &'a str,
+    /// Address of the initiator.
+    pub peer: SocketAddr,
     /// Name of the portal it came in through.
-    pub(crate) portal: &'a str,
+    pub portal: &'a str,
 }
 
 /// What the rules say.
 #[derive(Clone, Debug)]
-pub(crate) struct Permission<'a> {
-    pub(crate) read_only: bool,
-    pub(crate) authentication: &'a Authentication,
+pub struct Permission<'a> {
+    /// The initiator may not write.
+    pub read_only: bool,
+    /// Authentication required of the initiator.
+    pub authentication: &'a Authentication,
     rule: &'a AccessRule,
 }
 
@@ -64,7 +66,7 @@ pub fn decide(target: &Target, portals: &[Portal], initiator: &str, from: IpAddr
     let lower = initiator.to_lowercase();
     let answering = portals
         .iter()
-        .filter(|portal| answers_on(target, &portal.name));
+        .filter(|portal| target.answers_on(&portal.name));
     let at = |portal: &Portal| {
         let origin = Origin {
             initiator: &lower,
@@ -92,17 +94,17 @@ fn obstacle(target: &Target, portals: &[Portal], portal: &Portal) -> Option<Stri
     if !portal.enabled {
         return Some("the portal is disabled".to_owned());
     }
-    match way(target, portals, &portal.name, portal.socket_address()) {
-        Ok(Way::Here) => None,
-        Ok(Way::To { address, .. }) => Some(format!("sent on to {address}")),
-        Ok(Way::Closed) => Some("the portal is drained".to_owned()),
-        Err(Circle) => Some("its redirects lead round in a circle".to_owned()),
+    match route(target, portals, &portal.name, portal.socket_address()) {
+        Ok(Route::Local) => None,
+        Ok(Route::Redirect { address, .. }) => Some(format!("sent on to {address}")),
+        Ok(Route::Closed) => Some("the portal is drained".to_owned()),
+        Err(RedirectLoop) => Some("its redirects lead round in a circle".to_owned()),
     }
 }
 
 /// Asks the rules in order; the first that matches decides, none denies.
-pub(crate) fn permission<'a>(target: &'a Target, origin: Origin<'_>) -> Option<Permission<'a>> {
-    if !answers_on(target, origin.portal) {
+pub fn permission<'a>(target: &'a Target, origin: Origin<'_>) -> Option<Permission<'a>> {
+    if !target.answers_on(origin.portal) {
         return None;
     }
     let rule = target.access.iter().find(|rule| matches(rule, origin))?;
@@ -123,13 +125,13 @@ pub(crate) fn permission<'a>(target: &'a Target, origin: Origin<'_>) -> Option<P
 
 impl Permission<'_> {
     /// Whether the LUN map has a LUN, by the target's own number.
-    pub(crate) fn shows(&self, number: u16) -> bool {
+    pub fn shows(&self, number: u16) -> bool {
         let map = self.rule.luns.as_ref();
         map.is_none_or(|map| map.iter().any(|mapping| mapping.lun == number))
     }
 
     /// The LUN map, sorted by the number seen.
-    pub(crate) fn luns(&self, target: &Target) -> Vec<SeenLun> {
+    pub fn luns(&self, target: &Target) -> Vec<SeenLun> {
         let mut map: Vec<SeenLun> = match &self.rule.luns {
             None => target
                 .luns
@@ -141,7 +143,7 @@ impl Permission<'_> {
                 })
                 .collect(),
             Some(mappings) => {
-                let own = by_number(target);
+                let own = target.luns_by_number();
                 let seen = mappings.iter().filter_map(|mapping| {
                     own.get(&mapping.lun).map(|lun| SeenLun {
                         seen: mapping.seen,
@@ -157,17 +159,6 @@ impl Permission<'_> {
     }
 }
 
-/// A target's LUNs by their numbers: there may be thousands.
-pub(crate) fn by_number(target: &Target) -> HashMap<u16, &Lun> {
-    let luns = target.luns.iter();
-    luns.map(|lun| (lun.number, lun)).collect()
-}
-
-/// Whether the target listens on the portal of this name.
-pub(crate) fn answers_on(target: &Target, portal: &str) -> bool {
-    target.portals.is_empty() || target.portals.iter().any(|name| name == portal)
-}
-
 fn matches(rule: &AccessRule, origin: Origin<'_>) -> bool {
     let peer = canonical(origin.peer.ip());
     pattern_matches(&rule.initiator, origin.initiator)
@@ -178,6 +169,11 @@ fn matches(rule: &AccessRule, origin: Origin<'_>) -> bool {
             .is_none_or(|portal| portal == origin.portal)
 }
 
+/// Whether a rule's pattern fits an initiator name (names compare in lower case).
+fn pattern_matches(pattern: &str, name: &str) -> bool {
+    WildMatch::new(&pattern.to_lowercase()).matches(name)
+}
+
 /// An IPv4 address that came in through a dual-stack socket counts as IPv4.
 fn canonical(address: IpAddr) -> IpAddr {
     address.to_canonical()
@@ -186,7 +182,7 @@ fn canonical(address: IpAddr) -> IpAddr {
 /// Addresses told to an initiator that discovers the target through `local`: of each enabled portal
 /// by which it, coming from where it comes from, may use the target; one that listens on every
 /// address is told as the address used now.
-pub(crate) fn addresses(
+pub fn addresses(
     target: &Target,
     portals: &[Portal],
     origin: Origin<'_>,
@@ -199,12 +195,12 @@ pub(crate) fn addresses(
         };
         portal.enabled && permission(target, portal_of).is_some()
     };
-    let told = |portal: &Portal| Some((told_address(portal, local.ip())?, portal.group));
+    let told = |portal: &Portal| Some((advertised_address(portal, local.ip())?, portal.group));
     portals.iter().filter(usable).filter_map(told).collect()
 }
 
 /// The address of a portal for somebody who is reached from a local address; `None`: he does not reach it.
-pub(crate) fn told_address(portal: &Portal, local: IpAddr) -> Option<SocketAddr> {
+pub fn advertised_address(portal: &Portal, local: IpAddr) -> Option<SocketAddr> {
     let (mut address, local) = (portal.socket_address(), canonical(local));
     // The host itself alone reaches it there.
     if address.ip().is_loopback() && !local.is_loopback() {
@@ -222,7 +218,7 @@ pub(crate) fn told_address(portal: &Portal, local: IpAddr) -> Option<SocketAddr>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Drain, LunMapping, Redirect};
+    use crate::config::{Drain, Lun, LunMapping, Redirect};
 
     fn rule(initiator: &str, action: Action) -> AccessRule {
         AccessRule {

@@ -1,4 +1,4 @@
-//! What a device is made of, in the words of the settings document.
+//! The storage behind a device (image file, block device, RAM disk, ISO image) and its cache mode.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -118,6 +118,29 @@ impl fmt::Display for Provisioning {
         f.write_str(match self {
             Self::Thin => "thin",
             Self::Preallocated => "preallocated",
+        })
+    }
+}
+
+/// How a device treats writes.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CacheMode {
+    /// Direct I/O.
+    #[default]
+    None,
+    /// Reads cached, a write is stable before its status.
+    WriteThrough,
+    /// A write may be answered from the page cache.
+    WriteBack,
+}
+
+impl fmt::Display for CacheMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "none",
+            Self::WriteThrough => "write-through",
+            Self::WriteBack => "write-back",
         })
     }
 }

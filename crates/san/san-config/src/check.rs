@@ -1,12 +1,11 @@
-//! Static checks of a configuration: what can be known to be wrong without touching anything.
+//! Validation of a configuration: names, references, ranges and limits. Does no I/O.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::path::Path;
 
-use wildmatch::WildMatch;
-
-use crate::config::{AccessRule, Authentication, Backing, Config, Device, Isns, Portal, Target};
+use crate::backing::Backing;
+use crate::config::{AccessRule, Authentication, Config, Device, Isns, Portal, Target};
 use crate::limits;
 
 /// Something in the configuration cannot be served.
@@ -80,7 +79,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<()
     for (n, target) in config.targets.iter().enumerate() {
         check_target(&format!("target[{n}]"), target, &known, &mut used)?;
         check_redirects(&format!("target[{n}]"), target, &known)?;
-        check_ways(n, target, &config.portals)?;
+        check_routes(n, target, &config.portals)?;
     }
     if let Some(isns) = &config.isns {
         check_isns(isns)?;
@@ -218,8 +217,8 @@ fn check_redirects(at: &str, target: &Target, known: &Known<'_>) -> Result<(), C
 }
 
 /// Where initiators are sent to must be somewhere. It is a redirect of the target that sends them, or a portal that is drained.
-fn check_ways(n: usize, target: &Target, portals: &[Portal]) -> Result<(), ConfigError> {
-    let Err((from, why)) = crate::way::check(target, portals) else {
+fn check_routes(n: usize, target: &Target, portals: &[Portal]) -> Result<(), ConfigError> {
+    let Err((from, why)) = crate::redirect::check(target, portals) else {
         return Ok(());
     };
     let is_drained = |own: &Portal| own.name == from && own.drain.is_some();
@@ -553,16 +552,11 @@ fn refer(path: &str, what: &str, name: &str, known: &HashSet<&str>) -> Result<()
 
 /// The protocol's own rule for names, and in the form in which they are compared.
 fn check_iscsi_name(path: &str, name: &str) -> Result<(), ConfigError> {
-    match iscsi::name::normalize(name) {
+    match iscsi_name::normalize(name) {
         Ok(normal) if normal == name => Ok(()),
         Ok(normal) => fail(path, format!("must be in lower case: `{normal}`")),
         Err(error) => fail(path, format!("`{name}`: {error}")),
     }
-}
-
-/// Whether a rule's pattern fits an initiator name (names compare in lower case).
-pub(crate) fn pattern_matches(pattern: &str, name: &str) -> bool {
-    WildMatch::new(&pattern.to_lowercase()).matches(name)
 }
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
-//! What the service is told to serve: portals, devices, targets, access.
+//! The SAN's settings: portals, devices, CHAP accounts, targets and access rules.
 //!
-//! These types are the settings document's own words (the admin floor embeds them), so they are
-//! serializable and hold *names* of secrets, never secrets.
+//! These types are part of the settings document and of the API. They hold the names of secrets,
+//! never their values. Their doc comments are the descriptions in the OpenAPI document.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-pub use disk::{Backing, CacheMode, Provisioning};
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backing::{Backing, CacheMode};
 use crate::limits;
 
 /// Everything the iSCSI service serves.
@@ -351,6 +352,16 @@ impl Target {
             access: Vec::new(),
         }
     }
+
+    /// Whether the target is served on the named portal.
+    pub fn answers_on(&self, portal: &str) -> bool {
+        self.portals.is_empty() || self.portals.iter().any(|name| name == portal)
+    }
+
+    /// The target's LUNs, indexed by number.
+    pub fn luns_by_number(&self) -> HashMap<u16, &Lun> {
+        self.luns.iter().map(|lun| (lun.number, lun)).collect()
+    }
 }
 
 /// Sends initiators to another address of the target, on this host or another one, when they log in.
@@ -399,19 +410,6 @@ pub enum AccessState {
     Offline,
     /// About to change: initiators wait.
     Transitioning,
-}
-
-impl From<AccessState> for scsi::alua::State {
-    fn from(state: AccessState) -> Self {
-        match state {
-            AccessState::ActiveOptimized => Self::ActiveOptimized,
-            AccessState::ActiveNonOptimized => Self::ActiveNonOptimized,
-            AccessState::Standby => Self::Standby,
-            AccessState::Unavailable => Self::Unavailable,
-            AccessState::Offline => Self::Offline,
-            AccessState::Transitioning => Self::Transitioning,
-        }
-    }
 }
 
 /// A device exposed under a target.

@@ -1,12 +1,12 @@
-//! What the service tells about itself: plain data for listings.
+//! Status of the running service, as the API reports it: sessions, devices and portals.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use disk::CacheMode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backing::CacheMode;
 use crate::limits::LATENCY_BUCKETS;
 
 /// The service as a whole.
@@ -234,6 +234,6 @@ pub struct IsnsInfo {
 }
 
 /// Bytes as hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

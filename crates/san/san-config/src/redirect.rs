@@ -1,17 +1,17 @@
-//! Where initiators go when they log in: by the redirects of a target, and away from a portal that is drained.
+//! Login redirection: by the redirects of a target, and away from a drained portal.
 
 use std::net::SocketAddr;
 
-use crate::access::answers_on;
 use crate::config::{Portal, Target};
 
 /// What becomes of an initiator that may use a target.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Way {
+pub enum Route {
     /// It stays where it has come.
-    Here,
+    Local,
     /// It goes to another address.
-    To {
+    Redirect {
+        /// The address to log in at.
         address: SocketAddr,
         /// For good, and not only this time.
         permanent: bool,
@@ -22,24 +22,24 @@ pub(crate) enum Way {
 
 /// Initiators would be sent from one portal of this host to the next for ever.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Circle;
+pub struct RedirectLoop;
 
-/// The way of an initiator that has come to `local`, an address of the portal.
+/// The route of an initiator that has come to `local`, an address of the portal.
 ///
 /// # Errors
-/// [`Circle`]: it would come back here. Where other hosts send initiators nobody can know.
-pub(crate) fn way(
+/// [`RedirectLoop`]: it would come back here. Where other hosts send initiators nobody can know.
+pub fn route(
     target: &Target,
     portals: &[Portal],
     portal: &str,
     local: SocketAddr,
-) -> Result<Way, Circle> {
+) -> Result<Route, RedirectLoop> {
     // As a socket for both families tells an IPv4 address.
     let local = SocketAddr::new(local.ip().to_canonical(), local.port());
     let first = step(target, portals, portal, local);
     let mut next = first;
     for _ in 0..=portals.len() {
-        let Way::To { address, .. } = next else {
+        let Route::Redirect { address, .. } = next else {
             return Ok(first);
         };
         let Some(own) = portals.iter().find(|own| is_at(own, address, local)) else {
@@ -47,7 +47,7 @@ pub(crate) fn way(
         };
         next = step(target, portals, &own.name, address);
     }
-    Err(Circle)
+    Err(RedirectLoop)
 }
 
 /// Whether a portal serves an address, as far as can be known: `local` is an address of this host.
@@ -61,11 +61,11 @@ fn is_at(portal: &Portal, address: SocketAddr, local: SocketAddr) -> bool {
 }
 
 /// What one portal says, without a look at where that leads.
-fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) -> Way {
+fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) -> Route {
     let drain = portals.iter().find(|own| own.name == portal);
     if let Some(drain) = drain.and_then(|own| own.drain) {
         let elsewhere = drain.to.filter(|to| *to != local);
-        return elsewhere.map_or(Way::Closed, |address| Way::To {
+        return elsewhere.map_or(Route::Closed, |address| Route::Redirect {
             address,
             permanent: false,
         });
@@ -73,18 +73,18 @@ fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) ->
     let meant = |from: &Option<String>| from.as_ref().is_none_or(|from| from == portal);
     let redirect = target.redirects.iter().find(|it| meant(&it.portal));
     match redirect.filter(|it| it.to != local) {
-        Some(redirect) => Way::To {
+        Some(redirect) => Route::Redirect {
             address: redirect.to,
             permanent: redirect.permanent,
         },
-        None => Way::Here,
+        None => Route::Local,
     }
 }
 
 const ROUND: &str = "would be sent round in a circle; choose an address where they can stay";
 const ASTRAY: &str = "would be sent to a portal where the target does not answer; choose another address, or have it answer there";
 
-/// Looks at the ways from all portals of a target.
+/// Looks at the routes from all portals of a target.
 ///
 /// # Errors
 /// The name of a portal from which initiators would get nowhere, and why.
@@ -92,12 +92,12 @@ pub(crate) fn check<'a>(
     target: &Target,
     portals: &'a [Portal],
 ) -> Result<(), (&'a str, &'static str)> {
-    let answering = |portal: &&Portal| portal.enabled && answers_on(target, &portal.name);
+    let answering = |portal: &&Portal| portal.enabled && target.answers_on(&portal.name);
     for portal in portals.iter().filter(answering) {
         let here = portal.socket_address();
-        let way = way(target, portals, &portal.name, here);
-        let way = way.map_err(|Circle| (&*portal.name, ROUND))?;
-        let Way::To { address, .. } = way else {
+        let found = route(target, portals, &portal.name, here);
+        let found = found.map_err(|RedirectLoop| (&*portal.name, ROUND))?;
+        let Route::Redirect { address, .. } = found else {
             continue;
         };
         let own = portals.iter().find(|own| own.socket_address() == address);
@@ -138,8 +138,8 @@ mod tests {
         }
     }
 
-    fn to(address: &str) -> Result<Way, Circle> {
-        Ok(Way::To {
+    fn to(address: &str) -> Result<Route, RedirectLoop> {
+        Ok(Route::Redirect {
             address: at(address),
             permanent: false,
         })
@@ -148,11 +148,11 @@ mod tests {
     #[test]
     fn the_first_redirect_that_matches_decides() {
         let target = target(&[(Some("a"), "[fd00::9]:3260"), (None, "10.0.1.1:3260")]);
-        let from = |portal, local| way(&target, &portals(), portal, at(local));
+        let from = |portal, local| route(&target, &portals(), portal, at(local));
         assert_eq!(from("a", "10.0.0.1:3260"), to("[fd00::9]:3260"));
         assert_eq!(from("six", "[fd00::1]:3260"), to("10.0.1.1:3260"));
-        assert_eq!(from("b", "10.0.1.1:3260"), Ok(Way::Here), "it is there");
-        assert_eq!(from("b", "[::ffff:10.0.1.1]:3260"), Ok(Way::Here));
+        assert_eq!(from("b", "10.0.1.1:3260"), Ok(Route::Local), "it is there");
+        assert_eq!(from("b", "[::ffff:10.0.1.1]:3260"), Ok(Route::Local));
         assert_eq!(check(&target, &portals()), Ok(()));
     }
 
@@ -164,11 +164,11 @@ mod tests {
         assert_eq!(check(&round, &all), circle);
         // By a portal on all addresses, of which this is one only when somebody has come by it.
         let hidden = target(&[(Some("a"), "10.0.0.1:3261"), (Some("any"), "10.0.0.1:3260")]);
-        let from_any = way(&hidden, &portals(), "any", at("10.0.0.1:3261"));
-        assert_eq!(from_any, Err(Circle));
+        let from_any = route(&hidden, &portals(), "any", at("10.0.0.1:3261"));
+        assert_eq!(from_any, Err(RedirectLoop));
         assert_eq!(
-            way(&hidden, &portals(), "b", at("10.0.1.1:3260")),
-            Ok(Way::Here)
+            route(&hidden, &portals(), "b", at("10.0.1.1:3260")),
+            Ok(Route::Local)
         );
         // To itself is no circle: whoever is there stays.
         assert_eq!(
@@ -201,8 +201,8 @@ mod tests {
             })
         };
         portals[1].drain = drained("10.0.0.1:3260");
-        let from = |portal, local| way(&target, &portals, portal, at(local));
-        assert_eq!(from("a", "10.0.0.1:3260"), Ok(Way::Closed));
+        let from = |portal, local| route(&target, &portals, portal, at(local));
+        assert_eq!(from("a", "10.0.0.1:3260"), Ok(Route::Closed));
         assert_eq!(from("b", "10.0.1.1:3260"), to("10.0.0.1:3260"));
         assert_eq!(from("six", "[fd00::1]:3260"), to("10.0.9.9:3260"));
         portals[0].drain = drained("10.0.1.1:3260");

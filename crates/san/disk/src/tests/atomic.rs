@@ -8,12 +8,12 @@ use ring::DriverKind;
 use tempfile::TempDir;
 
 use super::{MODES, Mounted, Shape, root};
-use crate::backing::{Backing, Provisioning};
 use crate::create::remove_image;
 use crate::error::DeviceError;
 use crate::power::{Drive, Nature};
 use crate::request::{CacheMode, Disk, DiskError, Reply, Request};
 use crate::testing::{Shard, fill, shards, write, write_atomic};
+use crate::{Backing, Provisioning};
 
 const SIZE: u64 = 512 << 10;
 /// Neither at a border of what direct I/O may want, nor as long as that.

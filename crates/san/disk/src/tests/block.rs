@@ -5,7 +5,7 @@ use std::fs::File;
 use ring::limits::ENTRIES_MIN;
 
 use super::{Loop, MODES, Mounted, root, space_of, tool};
-use crate::backing::Backing;
+use crate::Backing;
 use crate::beside::BesideStore;
 use crate::open::{open, open_now};
 use crate::request::{CacheMode, Extent, Request};

@@ -12,7 +12,6 @@ use rustix::fs::{OFlags, fcntl_getfl, major, minor, stat};
 
 use super::{Loop, MODES, Shape, root};
 use crate::DeviceError;
-use crate::backing::{Backing, Provisioning};
 use crate::block;
 use crate::file::FileDisk;
 use crate::limits::CLAIM_TIME_MAX;
@@ -20,6 +19,7 @@ use crate::open::{open, open_now, patiently};
 use crate::request::{CacheMode, Request};
 use crate::testing::{Shard, eventually, fill, write};
 use crate::wanted::Wanted;
+use crate::{Backing, Provisioning};
 
 const SIZE: u64 = 1 << 20;
 /// What the killed process writes; at the rate below it takes some seconds.

@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::{Mounted, Shape, root, space_of};
-use crate::backing::Backing;
-use crate::backing::Provisioning::{Preallocated, Thin};
+use crate::Backing;
+use crate::Provisioning::{Preallocated, Thin};
 use crate::create::{create_image, remove_image};
 use crate::limits::PREALLOCATE_CHUNK;
 use crate::request::{CacheMode, Disk};

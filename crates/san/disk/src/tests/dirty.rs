@@ -6,13 +6,13 @@ use ring::DriverKind;
 use rustix::fs::Advice;
 
 use super::{Mounted, Shape, root};
-use crate::backing::{Backing, Provisioning};
 use crate::file::FileDisk;
 use crate::limits::CACHE_LIMIT_MIN;
 use crate::power::{Drive, Nature};
 use crate::request::{CacheMode, Disk, DiskError, Reply, Request};
 use crate::testing::{Shard, fill, read, shards, write};
 use crate::wanted::Wanted;
+use crate::{Backing, Provisioning};
 
 const PIECE: u64 = 64 << 10;
 const LIMIT: u64 = 16 * PIECE;

@@ -10,7 +10,6 @@ use ring::{Pool, PoolLimits};
 
 use super::model::{SIZE, check, scaled, steps};
 use super::{MODES, Shape};
-use crate::backing::{Backing, Provisioning};
 use crate::beside::Beside;
 use crate::encrypted::{Encrypted, Key, unlock};
 use crate::limits::{BLANK_LOOK, BLANK_LOOKS};
@@ -18,6 +17,7 @@ use crate::open::open;
 use crate::ram::RamDisk;
 use crate::request::{CacheMode, Disk, DiskError, Extent, Reply, Request};
 use crate::testing::{Shard, fill, read, shards, write};
+use crate::{Backing, Provisioning};
 
 fn key() -> Key {
     Key::generate().unwrap()

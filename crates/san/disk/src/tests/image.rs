@@ -10,11 +10,11 @@ use ring::DriverKind;
 
 use super::{MODES, Mounted, Shape, root, space_of};
 use crate::DeviceError;
-use crate::backing::{Backing, Provisioning};
 use crate::open::{open, open_now};
 use crate::request::{CacheMode, Disk, DiskError, Extent, Request};
 use crate::testing::{Shard, eventually, fill, read, shards, write};
 use crate::wanted::Wanted;
+use crate::{Backing, Provisioning};
 
 const SIZE: u64 = 1 << 20;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::backing::Backing;
+use crate::Backing;
 use crate::open::open;
 use crate::request::{CacheMode, Request};
 use crate::testing::{fill, shards, write};

@@ -26,7 +26,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::backing::Provisioning;
+use crate::Provisioning;
 use crate::create::create_image;
 use crate::file::FileDisk;
 use crate::image::{Spec, open as open_image};

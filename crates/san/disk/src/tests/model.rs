@@ -7,7 +7,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::{Loop, MODES, Mounted, Shape, root};
-use crate::backing::Backing;
+use crate::Backing;
 use crate::open::open;
 use crate::ram::RamDisk;
 use crate::request::{CacheMode, Disk, Extent, Request};

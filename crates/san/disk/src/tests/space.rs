@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use super::{Loop, MODES, Mounted, Shape, root, space_of};
+use crate::Backing;
 use crate::DeviceError;
-use crate::backing::Backing;
 use crate::block;
 use crate::limits::RESERVE_GRANULE;
 use crate::open::open;

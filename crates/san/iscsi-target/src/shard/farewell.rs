@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use iscsi::target::{Asynchronous, LoginPolicy, LoginStatus, SessionIdentity, SessionType};
+use san_config::redirect::{RedirectLoop, Route, route};
 
 use super::Shard;
 use crate::exports::Exports;
 use crate::message::{ConnectionId, Farewell};
-use crate::way::{Circle, Way, way};
 
 /// Sessions by their handles whose initiators were asked to log out, and until when they have time for that.
 pub(super) type Leaving = HashMap<u16, (Farewell, Instant)>;
@@ -29,17 +29,17 @@ impl Shard {
             return None;
         }
         let portals = &exports.config.portals;
-        match way(target, portals, &connection.portal.name, connection.local) {
-            Ok(Way::Here) => None,
-            Ok(Way::To { address, permanent }) => Some(LoginPolicy::Redirect {
+        match route(target, portals, &connection.portal.name, connection.local) {
+            Ok(Route::Local) => None,
+            Ok(Route::Redirect { address, permanent }) => Some(LoginPolicy::Redirect {
                 address: address.to_string(),
                 permanent,
             }),
-            Ok(Way::Closed) => {
+            Ok(Route::Closed) => {
                 self.tell_refused(index, identity, "its portal takes no new sessions");
                 Some(LoginPolicy::Refuse(LoginStatus::ServiceUnavailable))
             }
-            Err(Circle) => {
+            Err(RedirectLoop) => {
                 self.tell_refused(index, identity, "the redirects lead back here");
                 Some(LoginPolicy::Refuse(LoginStatus::TargetError))
             }

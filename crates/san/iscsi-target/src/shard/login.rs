@@ -7,20 +7,21 @@ use std::sync::Arc;
 use iscsi::chap;
 use iscsi::negotiation::Offer;
 use iscsi::target::{
-    Acceptance, Account, Algorithm, Authentication, ChapPolicy, Config, LoginPolicy, LoginReady,
-    LoginRefused, LoginStart, LoginStatus, Negotiated, Secret, SessionIdentity, SessionType,
+    Acceptance, Account, Authentication, ChapPolicy, Config, LoginPolicy, LoginReady, LoginRefused,
+    LoginStart, LoginStatus, Negotiated, Secret, SessionIdentity, SessionType,
 };
+use san_config::access::{self, Origin};
 
 use super::Shard;
 use super::memory::Purse;
 use super::session::Session;
-use crate::access::{self, Origin};
-use crate::config::{self, ChapAlgorithm};
+use crate::config;
 use crate::exports::Exports;
 use crate::limits;
 use crate::message::{ConnectionId, ControlRequest, Refusal};
 use crate::notice::Notice;
 use crate::proof::Proof;
+use crate::proof::wire_algorithm;
 use crate::registry::SessionShared;
 
 /// What every connection is offered.
@@ -311,7 +312,7 @@ fn allowed(exports: &Exports, identity: &SessionIdentity, origin: Origin<'_>) ->
     let name = identity.target_name.as_deref().unwrap_or_default();
     let target = exports
         .target(name)
-        .filter(|target| access::answers_on(target, origin.portal))
+        .filter(|target| target.answers_on(origin.portal))
         .ok_or((LoginStatus::NotFound, Refusal::NotFound.reason()))?;
     let permission = access::permission(target, origin)
         .ok_or((LoginStatus::Forbidden, Refusal::Forbidden.reason()))?;
@@ -347,33 +348,11 @@ fn prove(
         algorithms: asked
             .algorithms
             .iter()
-            .map(|algorithm| (*algorithm).into())
+            .map(|algorithm| wire_algorithm(*algorithm))
             .collect(),
         challenge: chap::marked(random),
         identifier: *identifier,
         mutual: asked.mutual.as_ref().and_then(account),
         mutual_required: asked.mutual_required,
     })))
-}
-
-impl From<Algorithm> for ChapAlgorithm {
-    fn from(algorithm: Algorithm) -> Self {
-        match algorithm {
-            Algorithm::Md5 => Self::Md5,
-            Algorithm::Sha1 => Self::Sha1,
-            Algorithm::Sha256 => Self::Sha256,
-            Algorithm::Sha3_256 => Self::Sha3_256,
-        }
-    }
-}
-
-impl From<ChapAlgorithm> for Algorithm {
-    fn from(algorithm: ChapAlgorithm) -> Self {
-        match algorithm {
-            ChapAlgorithm::Md5 => Self::Md5,
-            ChapAlgorithm::Sha1 => Self::Sha1,
-            ChapAlgorithm::Sha256 => Self::Sha256,
-            ChapAlgorithm::Sha3_256 => Self::Sha3_256,
-        }
-    }
 }

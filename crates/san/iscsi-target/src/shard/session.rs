@@ -6,6 +6,7 @@ use std::sync::Arc;
 use iscsi::target::{
     AbortReason, Event, LogoutReason, LogoutStatus, Membership, TargetRecord, TaskId, Which,
 };
+use san_config::access::{self, Origin};
 use scsi::change::Selector;
 use scsi::sense::{Code, Key};
 use scsi::{Attention, NexusState, Sense};
@@ -17,7 +18,6 @@ use super::connection::Payload;
 use super::login::may_discover;
 use super::memory::{Charge, Purse};
 use super::order::Line;
-use crate::access::{self, Origin};
 use crate::message::{ConnectionId, ControlRequest, Refusal, SeenUnit};
 use crate::notice::Notice;
 use crate::registry::SessionShared;
