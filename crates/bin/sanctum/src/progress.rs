@@ -23,7 +23,7 @@ pub(crate) async fn follow(client: &Client, mut task: Task) -> Result<Task, Fail
             after: Some(task.version),
         };
         tokio::select! {
-            next = client.task(task.id, query) => task = next?,
+            next = client.task(task.id, &query) => task = next?,
             interrupt = tokio::signal::ctrl_c(), if !asked_to_cancel => {
                 interrupt.map_err(|error| Failure::local("cannot wait for ctrl-C", &error))?;
                 asked_to_cancel = true;

@@ -1,15 +1,10 @@
 //! A typed client, over the Unix socket of this host or TLS to another one.
 //!
-//! Every method is one request. A client keeps idle connections, so a series of calls connects
-//! once.
+//! Every method is one request; the [table of operations](crate::operations::table) generates them.
+//! A client keeps idle connections, so a series of calls connects once.
 
-mod branch;
-mod cluster;
 mod pass;
-mod paths;
-mod people;
 mod serial;
-mod settings;
 mod web;
 
 use std::fmt;
@@ -19,27 +14,17 @@ use std::sync::Arc;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::redirect::Policy;
-use reqwest::{Method, Url};
+use reqwest::{RequestBuilder, Url};
 use rustls::{ClientConfig, RootCertStore};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trust::Fingerprint;
 
-use crate::config::{Authentication, Portal, Target};
-use crate::initiator::{
-    AttachmentChange, AttachmentView, Connect, Connected, Discover, Discovered, Disk, DiskQuery,
-    Initialize, InitiatorView, NewDiscoveryPortal, NewName, Rescanned, Wipe,
-};
+use crate::cluster::{ClusterQuery, ClusterView};
 use crate::limits;
-use crate::path::url;
-use crate::request::{
-    Change, DeviceChange, DeviceRemoval, EventQuery, LunChange, MoveRule, NewAccount, NewDevice,
-    NewLun, NewRule, NewSecret, PortalChange, TargetChange, TaskQuery, Visitor,
-};
-use crate::view::{
-    AccountView, Applied, Decision, DeviceView, LunAdded, NextEvents, PortalView, RuleView,
-    SecretStored, SessionInfo, Status, TargetView, Task,
-};
+use crate::operations::{Method, Operation};
+use crate::path::url_of;
+use crate::request::Change;
 use crate::{Code, Problem, Secret};
 
 pub use pass::Passed;
@@ -115,9 +100,6 @@ impl fmt::Debug for Client {
             .finish_non_exhaustive()
     }
 }
-
-/// What a request body is when there is none.
-const NOTHING: Option<&()> = None;
 
 impl Client {
     /// A client of the service behind `socket`. Nothing is connected yet.
@@ -228,415 +210,35 @@ impl Client {
         Ok(to)
     }
 
-    /// The service at a glance.
-    pub async fn status(&self) -> Result<Status, ClientError> {
-        self.read(&["status"], NOTHING).await
+    /// The cluster as this host sees it.
+    pub async fn cluster(&self) -> Result<ClusterView, ClientError> {
+        self.cluster_view(&ClusterQuery::default()).await
     }
 
-    /// All targets.
-    pub async fn targets(&self) -> Result<Vec<TargetView>, ClientError> {
-        self.read(&["targets"], NOTHING).await
-    }
-
-    /// One target.
-    pub async fn target(&self, name: &str) -> Result<TargetView, ClientError> {
-        self.read(&["targets", name], NOTHING).await
-    }
-
-    /// Adds a target.
-    pub async fn add_target(&self, target: &Target) -> Result<Applied, ClientError> {
-        self.change(Method::POST, &["targets"], Some(target)).await
-    }
-
-    /// Changes a target.
-    pub async fn change_target(
-        &self,
-        name: &str,
-        to: &TargetChange,
-    ) -> Result<Applied, ClientError> {
-        self.change(Method::PATCH, &["targets", name], Some(to))
-            .await
-    }
-
-    /// Removes a target; its sessions end, its devices stay.
-    pub async fn remove_target(&self, name: &str) -> Result<Applied, ClientError> {
-        self.change(Method::DELETE, &["targets", name], NOTHING)
-            .await
-    }
-
-    /// Adds a LUN to a target.
-    pub async fn add_lun(&self, target: &str, lun: &NewLun) -> Result<LunAdded, ClientError> {
-        self.change(Method::POST, &["targets", target, "luns"], Some(lun))
-            .await
-    }
-
-    /// Removes a LUN from a target; its device stays.
-    pub async fn remove_lun(&self, target: &str, number: u16) -> Result<Applied, ClientError> {
-        let number = number.to_string();
-        self.change(
-            Method::DELETE,
-            &["targets", target, "luns", &number],
-            NOTHING,
-        )
-        .await
-    }
-
-    /// The access rules of a target, in order.
-    pub async fn rules(&self, target: &str) -> Result<Vec<RuleView>, ClientError> {
-        self.read(&["targets", target, "access"], NOTHING).await
-    }
-
-    /// What the access rules of a target say to an initiator, portal by portal.
-    pub async fn decisions(
-        &self,
-        target: &str,
-        visitor: &Visitor,
-    ) -> Result<Vec<Decision>, ClientError> {
-        self.read(&["targets", target, "access", "decision"], Some(visitor))
-            .await
-    }
-
-    /// Adds an access rule.
-    pub async fn add_rule(&self, target: &str, rule: &NewRule) -> Result<Applied, ClientError> {
-        self.change(Method::POST, &["targets", target, "access"], Some(rule))
-            .await
-    }
-
-    /// Removes the access rule at `position`; sessions that it allowed end.
-    pub async fn remove_rule(&self, target: &str, position: usize) -> Result<Applied, ClientError> {
-        let position = position.to_string();
-        self.change(
-            Method::DELETE,
-            &["targets", target, "access", &position],
-            NOTHING,
-        )
-        .await
-    }
-
-    /// Moves the access rule at `position`.
-    pub async fn move_rule(
-        &self,
-        target: &str,
-        position: usize,
-        to: MoveRule,
-    ) -> Result<Applied, ClientError> {
-        let position = position.to_string();
-        self.change(
-            Method::POST,
-            &["targets", target, "access", &position, "move"],
-            Some(&to),
-        )
-        .await
-    }
-
-    /// All devices.
-    pub async fn devices(&self) -> Result<Vec<DeviceView>, ClientError> {
-        self.read(&["devices"], NOTHING).await
-    }
-
-    /// One device, with its reservations.
-    pub async fn device(&self, name: &str) -> Result<DeviceView, ClientError> {
-        self.read(&["devices", name], NOTHING).await
-    }
-
-    /// Starts to add a device; follow it with [`Self::task`].
-    pub async fn add_device(&self, device: &NewDevice) -> Result<Task, ClientError> {
-        self.change(Method::POST, &["devices"], Some(device)).await
-    }
-
-    /// Changes a device: grows it, sets its cache mode or its queue.
-    pub async fn change_device(
-        &self,
-        name: &str,
-        to: &DeviceChange,
-    ) -> Result<Applied, ClientError> {
-        self.change(Method::PATCH, &["devices", name], Some(to))
-            .await
-    }
-
-    /// Removes a device from the settings.
-    pub async fn remove_device(
-        &self,
-        name: &str,
-        how: DeviceRemoval,
-    ) -> Result<Applied, ClientError> {
-        let mut url = url(&["devices", name]);
-        if how.delete_file {
-            url.query_pairs_mut().append_pair("delete_file", "true");
+    /// The URL of an operation, with this client's [`Change`] unless the operation is read-only.
+    pub(crate) fn url_of(&self, operation: &Operation, parameters: &[&str]) -> Url {
+        let url = url_of(operation.path, parameters);
+        match operation.read_only {
+            true => url,
+            false => with_query(url, &self.change),
         }
-        self.send(Method::DELETE, self.with_query(url), NOTHING)
-            .await
     }
 
-    /// Loads the medium, or accepts an empty RAM disk.
-    pub async fn load_device(&self, name: &str) -> Result<(), ClientError> {
-        self.change(Method::POST, &["devices", name, "load"], NOTHING)
-            .await
+    pub(crate) fn request(&self, method: Method, url: &Url) -> Result<RequestBuilder, ClientError> {
+        let method = match method {
+            Method::Get => reqwest::Method::GET,
+            Method::Post => reqwest::Method::POST,
+            Method::Put => reqwest::Method::PUT,
+            Method::Patch => reqwest::Method::PATCH,
+            Method::Delete => reqwest::Method::DELETE,
+        };
+        Ok(self.http.request(method, self.at(url)?))
     }
 
-    /// Ejects the medium of a removable device.
-    pub async fn eject_device(&self, name: &str) -> Result<(), ClientError> {
-        self.change(Method::POST, &["devices", name, "eject"], NOTHING)
-            .await
-    }
-
-    /// Removes every registration and reservation of a device.
-    pub async fn clear_reservations(&self, name: &str) -> Result<(), ClientError> {
-        self.change(Method::DELETE, &["devices", name, "reservations"], NOTHING)
-            .await
-    }
-
-    /// Takes a device away from the failover cluster that it belongs to.
-    pub async fn release_device(&self, name: &str) -> Result<(), ClientError> {
-        self.change(Method::DELETE, &["devices", name, "cluster"], NOTHING)
-            .await
-    }
-
-    /// How a task stands; with `after`, waits for its next change.
-    pub async fn task(&self, id: u64, query: TaskQuery) -> Result<Task, ClientError> {
-        self.read(&["tasks", &id.to_string()], Some(&query)).await
-    }
-
-    /// Tasks that are at work or ended lately.
-    pub async fn tasks(&self) -> Result<Vec<Task>, ClientError> {
-        self.read(&["tasks"], NOTHING).await
-    }
-
-    /// Asks a task to end; its state tells when it did.
-    pub async fn cancel_task(&self, id: u64) -> Result<Task, ClientError> {
-        self.change(Method::DELETE, &["tasks", &id.to_string()], NOTHING)
-            .await
-    }
-
-    /// All portals.
-    pub async fn portals(&self) -> Result<Vec<PortalView>, ClientError> {
-        self.read(&["portals"], NOTHING).await
-    }
-
-    /// Adds a portal.
-    pub async fn add_portal(&self, portal: &Portal) -> Result<Applied, ClientError> {
-        self.change(Method::POST, &["portals"], Some(portal)).await
-    }
-
-    /// Enables or disables a portal.
-    pub async fn change_portal(
+    pub(crate) async fn send<A: DeserializeOwned>(
         &self,
-        name: &str,
-        to: PortalChange,
-    ) -> Result<Applied, ClientError> {
-        self.change(Method::PATCH, &["portals", name], Some(&to))
-            .await
-    }
-
-    /// Removes a portal; its sessions end.
-    pub async fn remove_portal(&self, name: &str) -> Result<Applied, ClientError> {
-        self.change(Method::DELETE, &["portals", name], NOTHING)
-            .await
-    }
-
-    /// All CHAP accounts, without their secrets.
-    pub async fn accounts(&self) -> Result<Vec<AccountView>, ClientError> {
-        self.read(&["chap"], NOTHING).await
-    }
-
-    /// Adds a CHAP account.
-    pub async fn add_account(&self, account: &NewAccount) -> Result<SecretStored, ClientError> {
-        self.change(Method::POST, &["chap"], Some(account)).await
-    }
-
-    /// Sets the secret of a CHAP account.
-    pub async fn set_secret(
-        &self,
-        user: &str,
-        to: &NewSecret,
-    ) -> Result<SecretStored, ClientError> {
-        self.change(Method::PUT, &["chap", user, "secret"], Some(to))
-            .await
-    }
-
-    /// Removes a CHAP account and its secret.
-    pub async fn remove_account(&self, user: &str) -> Result<Applied, ClientError> {
-        self.change(Method::DELETE, &["chap", user], NOTHING).await
-    }
-
-    /// Sessions open now.
-    pub async fn sessions(&self) -> Result<Vec<SessionInfo>, ClientError> {
-        self.read(&["sessions"], NOTHING).await
-    }
-
-    /// Ends a session.
-    pub async fn drop_session(&self, tsih: u16) -> Result<(), ClientError> {
-        self.change(Method::DELETE, &["sessions", &tsih.to_string()], NOTHING)
-            .await
-    }
-
-    /// Events, oldest first.
-    pub async fn events(&self, query: &EventQuery) -> Result<Vec<events::Event>, ClientError> {
-        self.read(&["events"], Some(query)).await
-    }
-
-    /// Events after a number as soon as there are any; none when none came within
-    /// [`EVENT_WAIT_MAX`](crate::limits::EVENT_WAIT_MAX).
-    pub async fn next_events(&self, query: &EventQuery) -> Result<NextEvents, ClientError> {
-        self.read(&["events", "next"], Some(query)).await
-    }
-
-    /// What initiators prove before they are told which targets there are.
-    pub async fn discovery(&self) -> Result<Authentication, ClientError> {
-        self.read(&["discovery"], NOTHING).await
-    }
-
-    /// Sets what initiators prove in discovery; an empty proof is none.
-    pub async fn set_discovery(&self, proof: &Authentication) -> Result<Applied, ClientError> {
-        self.change(Method::PUT, &["discovery"], Some(proof)).await
-    }
-
-    /// Changes a LUN.
-    pub async fn change_lun(
-        &self,
-        target: &str,
-        number: u16,
-        to: LunChange,
-    ) -> Result<Applied, ClientError> {
-        let number = number.to_string();
-        let place = ["targets", target, "luns", &number];
-        self.change(Method::PATCH, &place, Some(&to)).await
-    }
-
-    /// The initiator of this host.
-    pub async fn initiator(&self) -> Result<InitiatorView, ClientError> {
-        self.read(&["initiator"], NOTHING).await
-    }
-
-    /// Gives this host another initiator name.
-    pub async fn set_initiator_name(&self, to: &NewName) -> Result<Applied, ClientError> {
-        self.change(Method::PUT, &["initiator", "name"], Some(to))
-            .await
-    }
-
-    /// Adds a portal to look for targets at.
-    pub async fn add_discovery_portal(
-        &self,
-        portal: &NewDiscoveryPortal,
-    ) -> Result<Applied, ClientError> {
-        self.change(Method::POST, &["initiator", "portals"], Some(portal))
-            .await
-    }
-
-    /// Looks for targets at a portal no more.
-    pub async fn remove_discovery_portal(&self, address: &str) -> Result<Applied, ClientError> {
-        let place = ["initiator", "portals", address];
-        self.change(Method::DELETE, &place, NOTHING).await
-    }
-
-    /// Looks for targets.
-    pub async fn discover(&self, at: &Discover) -> Result<Discovered, ClientError> {
-        self.change(Method::POST, &["initiator", "discover"], Some(at))
-            .await
-    }
-
-    /// What this host attaches.
-    pub async fn attachments(&self) -> Result<Vec<AttachmentView>, ClientError> {
-        self.read(&["initiator", "attachments"], NOTHING).await
-    }
-
-    /// Makes LUNs disks of this host.
-    pub async fn connect(&self, what: &Connect) -> Result<Connected, ClientError> {
-        self.change(Method::POST, &["initiator", "attachments"], Some(what))
-            .await
-    }
-
-    /// Changes an attachment.
-    pub async fn change_attachment(
-        &self,
-        id: &str,
-        to: AttachmentChange,
-    ) -> Result<Applied, ClientError> {
-        let place = ["initiator", "attachments", id];
-        self.change(Method::PATCH, &place, Some(&to)).await
-    }
-
-    /// Takes an attachment offline and out of the settings; refused while its disk is used.
-    pub async fn disconnect(&self, id: &str) -> Result<Applied, ClientError> {
-        let place = ["initiator", "attachments", id];
-        self.change(Method::DELETE, &place, NOTHING).await
-    }
-
-    /// Brings the disk of an attachment online.
-    pub async fn disk_online(&self, name: &str) -> Result<AttachmentView, ClientError> {
-        self.change(Method::POST, &["disks", name, "online"], NOTHING)
-            .await
-    }
-
-    /// Takes the disk of an attachment offline; refused while it is used.
-    pub async fn disk_offline(&self, name: &str) -> Result<AttachmentView, ClientError> {
-        self.change(Method::POST, &["disks", name, "offline"], NOTHING)
-            .await
-    }
-
-    /// The disks of this host.
-    pub async fn disks(&self, query: DiskQuery) -> Result<Vec<Disk>, ClientError> {
-        self.read(&["disks"], Some(&query)).await
-    }
-
-    /// Starts to initialize a disk; follow it with [`Self::task`].
-    pub async fn initialize_disk(&self, name: &str, how: &Initialize) -> Result<Task, ClientError> {
-        self.change(Method::POST, &["disks", name, "initialize"], Some(how))
-            .await
-    }
-
-    /// Starts to wipe a disk; follow it with [`Self::task`].
-    pub async fn wipe_disk(&self, name: &str, how: &Wipe) -> Result<Task, ClientError> {
-        self.change(Method::POST, &["disks", name, "wipe"], Some(how))
-            .await
-    }
-
-    /// Looks at a disk's size and partitions anew.
-    pub async fn rescan_disk(&self, name: &str) -> Result<Rescanned, ClientError> {
-        self.change(Method::POST, &["disks", name, "rescan"], NOTHING)
-            .await
-    }
-
-    async fn read<Q, A>(&self, segments: &[&str], query: Option<&Q>) -> Result<A, ClientError>
-    where
-        Q: Serialize + ?Sized,
-        A: DeserializeOwned,
-    {
-        let mut url = url(segments);
-        if let Some(query) = query {
-            append_query(&mut url, query);
-        }
-        self.send(Method::GET, url, NOTHING).await
-    }
-
-    async fn change<B, A>(
-        &self,
-        method: Method,
-        segments: &[&str],
-        body: Option<&B>,
-    ) -> Result<A, ClientError>
-    where
-        B: Serialize + ?Sized,
-        A: DeserializeOwned,
-    {
-        self.send(method, self.with_query(url(segments)), body)
-            .await
-    }
-
-    fn with_query(&self, mut url: Url) -> Url {
-        append_query(&mut url, &self.change);
-        url
-    }
-
-    async fn send<B, A>(&self, method: Method, url: Url, body: Option<&B>) -> Result<A, ClientError>
-    where
-        B: Serialize + ?Sized,
-        A: DeserializeOwned,
-    {
-        let mut request = self.http.request(method, self.at(&url)?);
-        if let Some(body) = body {
-            request = request.json(body);
-        }
+        request: RequestBuilder,
+    ) -> Result<A, ClientError> {
         let response = request.send().await.map_err(|error| self.failure(error))?;
         self.answered(response).await
     }
@@ -707,21 +309,18 @@ fn no_tls() -> Result<ClientConfig, rustls::Error> {
 }
 
 /// Writes the fields of a flat value into the query of `url`; absent fields leave nothing behind.
-fn append_query<Q: Serialize + ?Sized>(url: &mut Url, query: &Q) {
+pub(crate) fn with_query<Q: Serialize>(mut url: Url, query: &Q) -> Url {
     let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(query) else {
-        return;
+        return url;
     };
-    if fields.is_empty() {
-        return;
-    }
-    let mut pairs = url.query_pairs_mut();
     for (name, value) in &fields {
         match value {
             serde_json::Value::Null => continue,
-            serde_json::Value::String(text) => pairs.append_pair(name, text),
-            other => pairs.append_pair(name, &other.to_string()),
+            serde_json::Value::String(text) => url.query_pairs_mut().append_pair(name, text),
+            other => url.query_pairs_mut().append_pair(name, &other.to_string()),
         };
     }
+    url
 }
 
 /// What lies at the bottom of a chain of causes.
@@ -750,12 +349,13 @@ fn io_cause(error: &(dyn std::error::Error + 'static)) -> Option<io::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operations::table;
+    use crate::request::EventQuery;
 
     #[test]
     fn query_holds_what_is_there() {
-        let mut url = url(&["events"]);
-        append_query(
-            &mut url,
+        let url = with_query(
+            url_of("/events", &[]),
             &EventQuery {
                 since_id: Some(7),
                 code: Some("a b&c".to_owned()),
@@ -776,7 +376,30 @@ mod tests {
     #[test]
     fn an_empty_change_adds_no_query() {
         let client = Client::new("/nowhere/api.sock").unwrap();
-        assert_eq!(client.with_query(url(&["targets"])).query(), None);
+        assert_eq!(client.url_of(&table::add_target(), &[]).query(), None);
+    }
+
+    #[test]
+    fn only_changes_carry_the_reason_and_precondition() {
+        let client = Client::new("/nowhere/api.sock")
+            .unwrap()
+            .with_change(Change {
+                reason: Some("why".to_owned()),
+                expect: Some(7),
+            });
+        for change in [table::add_target(), table::export_settings()] {
+            let url = client.url_of(&change, &[]);
+            let mut pairs: Vec<_> = url.query().unwrap().split('&').collect();
+            pairs.sort_unstable();
+            assert_eq!(pairs, ["expect=7", "reason=why"]);
+        }
+        for read in [
+            table::targets(),
+            table::diff_settings(),
+            table::diff_policy(),
+        ] {
+            assert_eq!(client.url_of(&read, &[]).query(), None);
+        }
     }
 
     #[tokio::test]

@@ -142,7 +142,7 @@ fn described(
         ),
     };
     let mut parameters = names_in(operation.path);
-    for query in operation.query {
+    for query in operation.shared_query.iter().chain(&operation.query) {
         parameters.extend(fields_of(query(requests), requests));
     }
     let mut described = json!({

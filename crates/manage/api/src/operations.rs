@@ -3,14 +3,13 @@
 //! The service lets nothing through that does not stand here, and asks it who may do what. The OpenAPI document
 //! is made of it ([`openapi`](crate::openapi)).
 
-mod table;
+mod define;
+pub mod table;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::people::UserRole;
 use crate::request::{Change, Page};
-
-use table::OPERATIONS;
 
 /// How something is asked for.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -69,8 +68,12 @@ pub struct Operation {
     pub about: &'static str,
     /// The request's body.
     pub body: Option<Shape>,
-    /// Its query strings.
-    pub query: &'static [Shape],
+    /// Query parameters that it shares with other operations: [`Change`] or [`Page`].
+    pub shared_query: Option<Shape>,
+    /// Its own query parameters.
+    pub query: Option<Shape>,
+    /// Whether it changes nothing. The client sends a [`Change`] with all other operations.
+    pub read_only: bool,
     /// It can rest on what somebody has seen (`If-Match`).
     pub conditional: bool,
     /// Its answer.
@@ -82,38 +85,49 @@ fn shape<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
 }
 
 impl Operation {
-    const fn new(method: Method, path: &'static str, about: &'static str) -> Self {
+    const fn new(method: Method, path: &'static str) -> Self {
         Self {
             method,
             path,
             least: Some(UserRole::Administrator),
-            about,
+            about: "",
             body: None,
-            query: &[],
+            shared_query: None,
+            query: None,
+            read_only: matches!(method, Method::Get),
             conditional: false,
             answer: Answer::Json(shape::<()>),
         }
     }
 
-    /// A question; viewers may ask it.
-    const fn get<T: JsonSchema>(path: &'static str, about: &'static str) -> Self {
+    const fn about(self, doc_comment: &'static str) -> Self {
         Self {
-            least: Some(UserRole::Viewer),
-            answer: Answer::Json(shape::<T>),
-            ..Self::new(Method::Get, path, about)
+            about: doc_comment.trim_ascii_start(),
+            ..self
         }
-    }
-
-    /// A change, which can be given a reason and a condition; administrators may make it.
-    const fn change(method: Method, path: &'static str, about: &'static str) -> Self {
-        Self::new(method, path, about).on_condition()
     }
 
     const fn on_condition(self) -> Self {
         Self {
-            query: &[shape::<Change>],
+            shared_query: Some(shape::<Change>),
             conditional: true,
             ..self
+        }
+    }
+
+    /// Leaves the parameters of [`Change`] out of the OpenAPI document.
+    const fn without_change_query(self) -> Self {
+        Self {
+            shared_query: None,
+            ..self
+        }
+    }
+
+    /// Reports what a change would do, without making it.
+    const fn dry_run(self) -> Self {
+        Self {
+            read_only: true,
+            ..self.without_change_query()
         }
     }
 
@@ -141,13 +155,16 @@ impl Operation {
     /// A list that can be asked for in parts.
     const fn paged(self) -> Self {
         Self {
-            query: &[shape::<Page>],
+            shared_query: Some(shape::<Page>),
             ..self
         }
     }
 
-    const fn asks(self, query: &'static [Shape]) -> Self {
-        Self { query, ..self }
+    const fn asks<T: JsonSchema>(self) -> Self {
+        Self {
+            query: Some(shape::<T>),
+            ..self
+        }
     }
 
     const fn answers<T: JsonSchema>(self) -> Self {
@@ -178,6 +195,16 @@ impl Operation {
         }
     }
 
+    /// The number of `{names}` in the path.
+    const fn parameter_count(&self) -> usize {
+        let (mut rest, mut count) = (self.path.as_bytes(), 0);
+        while let [first, tail @ ..] = rest {
+            count += (*first == b'{') as usize;
+            rest = tail;
+        }
+        count
+    }
+
     /// Whether a path leads here. Names in it may hold anything but a slash.
     fn is_at(&self, path: &str) -> bool {
         let (mut own, mut asked) = (self.path.split('/'), path.split('/'));
@@ -194,7 +221,7 @@ impl Operation {
 
 /// Everything, by what it is about.
 pub fn all() -> impl Iterator<Item = &'static Operation> {
-    OPERATIONS.iter().copied().flatten()
+    table::ALL.iter()
 }
 
 /// What was asked for.

@@ -21,6 +21,16 @@ pub fn url(segments: &[&str]) -> Url {
     url
 }
 
+/// The URL of an operation's path, with `parameters` in the place of its `{names}`, in order.
+pub(crate) fn url_of(path: &str, parameters: &[&str]) -> Url {
+    let mut parameters = parameters.iter().copied();
+    let fill = |segment| match str::starts_with(segment, '{') {
+        true => parameters.next().unwrap_or(segment),
+        false => segment,
+    };
+    url(&path.split('/').skip(1).map(fill).collect::<Vec<_>>())
+}
+
 /// A file's path as one word of a command line that a person can paste into a shell.
 pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
@@ -49,6 +59,12 @@ mod tests {
             "/api/v1/targets/iqn.2026-11.local.sanctum:a%2Fb%3Fc/luns"
         );
         assert_eq!(url.query(), None);
+    }
+
+    #[test]
+    fn parameters_are_filled_in_order() {
+        let url = url_of("/targets/{target}/luns/{number}", &["a/{b}", "3"]);
+        assert_eq!(url.path(), "/api/v1/targets/a%2F%7Bb%7D/luns/3");
     }
 
     #[test]

@@ -150,7 +150,9 @@ impl Command {
                 position,
                 to,
             } => {
-                let applied = client.move_rule(&target, position, MoveRule { to }).await?;
+                let applied = client
+                    .move_rule(&target, position, &MoveRule { to })
+                    .await?;
                 context.output.done(
                     &applied,
                     &format!("rule {position} of {target} is rule {to} now"),

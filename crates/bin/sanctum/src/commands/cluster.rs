@@ -302,7 +302,8 @@ async fn destroy(context: &Context, force: bool, consent: Consent) -> Result<(),
     if !consent.given(&what, "Destroy it?")? {
         return nothing_done(context);
     }
-    let ending = context.client.destroy_cluster(Removal { force });
+    let removal = Removal { force };
+    let ending = context.client.destroy_cluster(&removal);
     let report = progress::waiting("destroying the cluster", ending).await?;
     let sentence = format!("the cluster {} is gone", view.name);
     process::tell(context.output, &report, &sentence)

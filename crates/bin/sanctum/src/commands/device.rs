@@ -385,7 +385,7 @@ impl Command {
 
 async fn remove(context: &Context, name: &str, delete_file: bool) -> Result<(), Failure> {
     let how = DeviceRemoval { delete_file };
-    let applied = context.client.remove_device(name, how).await?;
+    let applied = context.client.remove_device(name, &how).await?;
     let file = if delete_file {
         ", its file too"
     } else {

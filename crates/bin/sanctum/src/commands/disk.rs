@@ -199,7 +199,7 @@ const COLUMNS: [&str; 10] = [
 ];
 
 async fn list(context: &Context, query: DiskQuery) -> Result<(), Failure> {
-    let disks = context.client.disks(query).await?;
+    let disks = context.client.disks(&query).await?;
     let mut rows: Vec<Vec<String>> = disks.iter().map(row).collect();
     // Those that are attached, and no disks at the moment.
     for view in context.client.attachments().await? {

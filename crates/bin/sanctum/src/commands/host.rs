@@ -217,7 +217,7 @@ async fn token_for(context: &Context, purpose: Purpose) -> Result<(), Failure> {
     let new = NewToken {
         purpose: purpose.into(),
     };
-    let made = context.client.make_token(new).await?;
+    let made = context.client.make_token(&new).await?;
     if context.output.format == Format::Json {
         return context.output.one(&made, Vec::new());
     }

@@ -285,7 +285,7 @@ impl Command {
                     let next = "name what is to change; see --help";
                     return Err(Failure::usage("nothing to change", next));
                 }
-                let applied = client.change_attachment(&id, to).await?;
+                let applied = client.change_attachment(&id, &to).await?;
                 context.output.done(&applied, &format!("{id} changed"))
             }
             Self::Sessions => sessions(context).await,

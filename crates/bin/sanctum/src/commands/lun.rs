@@ -81,7 +81,7 @@ impl Command {
                 read_only,
             } => {
                 let to = LunChange { read_only };
-                let applied = context.client.change_lun(&target, number, to).await?;
+                let applied = context.client.change_lun(&target, number, &to).await?;
                 let how = if read_only { "read-only" } else { "writable" };
                 let sentence = format!("LUN {number} of {target} is {how}");
                 context.output.done(&applied, &sentence)

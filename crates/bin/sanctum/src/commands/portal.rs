@@ -130,7 +130,7 @@ impl Command {
             }
             Self::Enable { name } => {
                 let applied = client
-                    .change_portal(&name, PortalChange { enabled: true })
+                    .change_portal(&name, &PortalChange { enabled: true })
                     .await?;
                 context
                     .output
@@ -138,7 +138,7 @@ impl Command {
             }
             Self::Disable { name } => {
                 let applied = client
-                    .change_portal(&name, PortalChange { enabled: false })
+                    .change_portal(&name, &PortalChange { enabled: false })
                     .await?;
                 context
                     .output
@@ -164,7 +164,7 @@ impl Command {
 }
 
 async fn drain(context: &Context, name: &str, drain: Drain, wait: bool) -> Result<(), Failure> {
-    let applied = context.client.drain_portal(name, drain).await?;
+    let applied = context.client.drain_portal(name, &drain).await?;
     let left = match wait {
         true => emptied(context, name, drain.seconds).await?,
         false => sessions(context, name).await?,

@@ -125,7 +125,7 @@ impl Command {
             }
             Self::Rollback { generation, expect } => {
                 let client = expecting(&context, expect);
-                let applied = client.roll_back(Rollback { generation }).await?;
+                let applied = client.roll_back(&Rollback { generation }).await?;
                 tell(&context, &applied)
             }
             Self::History => history(&context).await,

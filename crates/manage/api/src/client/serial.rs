@@ -16,7 +16,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 use super::{Client, ClientError};
 use crate::limits;
 use crate::machine::PIECES;
-use crate::path::url;
+use crate::operations::table;
 
 /// Somebody's end of a serial line. It ends when the machine moves or stops.
 #[derive(Debug)]
@@ -28,10 +28,11 @@ pub struct Line {
 impl Client {
     /// Connects to the serial line of a virtual machine, wherever it runs. One at a time has it.
     pub async fn serial(&self, role: &str) -> Result<Line, ClientError> {
-        let to = self.at(&url(&["cluster", "machines", role, "serial"]))?;
+        let operation = table::serial();
+        let request = self.request(operation.method, &self.url_of(&operation, &[role]))?;
         let key = generate_key();
-        let request = self.http.get(to).header(CONNECTION, "upgrade");
         let request = request
+            .header(CONNECTION, "upgrade")
             .header(UPGRADE, "websocket")
             .header(SEC_WEBSOCKET_VERSION, "13")
             .header(SEC_WEBSOCKET_PROTOCOL, PIECES)

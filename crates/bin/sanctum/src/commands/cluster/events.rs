@@ -30,7 +30,7 @@ impl Events {
             after: self.after,
             limit: Some(self.limit),
         };
-        let events = context.client.cluster_events(query).await?;
+        let events = context.client.cluster_events(&query).await?;
         if !self.follow {
             let rows = events.iter().map(cells).collect();
             return context.output.list(&events, &HEADER, rows);
@@ -71,7 +71,7 @@ async fn follow(
             after: Some(last),
             limit: Some(limits::EVENTS_LISTED),
         };
-        events = context.client.cluster_events(query).await?;
+        events = context.client.cluster_events(&query).await?;
     }
 }
 

@@ -31,7 +31,7 @@ impl Log {
         let query = LogQuery {
             seconds: self.since,
         };
-        let view = progress::waiting("collecting logs", context.client.cluster_log(query)).await?;
+        let view = progress::waiting("collecting logs", context.client.cluster_log(&query)).await?;
         match context.output.format {
             Format::Json => context.output.one(&view, Vec::new()),
             Format::Table => output::text(&merged(&view)),

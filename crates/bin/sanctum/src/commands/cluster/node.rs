@@ -97,7 +97,7 @@ async fn wish(
 ) -> Result<(), Failure> {
     let view = context
         .client
-        .change_node(node, NodeChange { wish })
+        .change_node(node, &NodeChange { wish })
         .await?;
     context.output.done(&view, sentence)
 }
@@ -120,7 +120,8 @@ async fn evict(
     if !consent.given(&what, "Evict it?")? {
         return super::nothing_done(context);
     }
-    let leaving = context.client.evict_node(name, Removal { force });
+    let removal = Removal { force };
+    let leaving = context.client.evict_node(name, &removal);
     let report = progress::waiting("taking the node out", leaving).await?;
     let sentence = format!("{name} is no node of {} any more", view.name);
     process::tell(context.output, &report, &sentence)

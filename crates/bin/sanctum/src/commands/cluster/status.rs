@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-use api::cluster::ClusterView;
+use api::cluster::{ClusterQuery, ClusterView};
 
 use super::{disk, events, network, node, role, troubles, word};
 use crate::cli::Context;
@@ -48,7 +48,12 @@ impl Mood {
 /// Shows the cluster as this host's service sees it, or whoever answers at one of its addresses.
 pub(super) async fn run(context: &Context, at: Option<IpAddr>) -> Result<(), Failure> {
     let view = match at {
-        Some(address) => context.client.cluster_at(address).await?,
+        Some(address) => {
+            context
+                .client
+                .cluster_view(&ClusterQuery { at: Some(address) })
+                .await?
+        }
         None => context.client.cluster().await?,
     };
     match context.output.format {

@@ -157,7 +157,7 @@ async fn follow(context: &Context, id: u64) -> Result<Value, Failure> {
     let mut query = ValidationQuery::default();
     loop {
         // Each answer comes within a bound.
-        let view: ValidationView = context.client.validation(id, query).await?;
+        let view: ValidationView = context.client.validation(id, &query).await?;
         query.after += view.progress.len();
         if let Some(line) = view.progress.last() {
             bar.set_message(line.clone());
