@@ -1,11 +1,11 @@
-//! Static checks of the settings: what can be known to be wrong without touching anything.
+//! Validation of the branch cache settings. It does no I/O.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Component, Path};
 
-use hyper::Uri;
-use hyper::http::uri::{Authority, Scheme};
+use http::Uri;
+use http::uri::{Authority, Scheme};
 
 use crate::config::{Account, Config, Content, Hashed, Server};
 use crate::limits;

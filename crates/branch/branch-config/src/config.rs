@@ -1,5 +1,4 @@
-//! What a host is told to do for its branch: the settings document's own words. Names of secrets,
-//! never secrets.
+//! The `[branch]` section of the settings, and changes to it. It holds names of secrets, never secrets.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -72,6 +71,93 @@ impl Config {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// What to change of the branch cache; what is absent stays, and what is there takes the whole place of what was.
+/// Contents are changed one by one.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct BranchChange {
+    /// What the client does with the branch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
+    /// Content from servers that answer faster than this is fetched without the branch, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latency_ms: Option<u32>,
+    /// Content of fewer bytes is fetched without the branch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_bytes: Option<u64>,
+    /// Which content information is asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub information: Option<Information>,
+    /// Serves other machines also while this one runs on its battery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub serve_on_battery: Option<bool>,
+    /// The hosted caches of this branch, best first; none: found in the network.
+    #[serde(rename = "server", skip_serializing_if = "Option::is_none")]
+    pub servers: Option<Vec<Server>>,
+    /// The cache of blocks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache: Option<Cache>,
+    /// The hashes of what is published.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hashes: Option<Hashes>,
+    /// Where programs of this host get content through the branch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<Proxy>,
+    /// What this host gives to others of its branch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<Peer>,
+    /// Where this host publishes content.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publish: Option<Publish>,
+    /// This host as the hosted cache of a branch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hosted: Option<Hosted>,
+}
+
+impl BranchChange {
+/// Names of the parts that this change sets, for the settings history.
+#[must_use]
+pub fn parts(&self) -> Vec<&'static str> {
+    let parts = [
+        ("mode", self.mode.is_some()),
+        ("latency", self.latency_ms.is_some()),
+        ("smallest content", self.min_bytes.is_some()),
+        ("content information", self.information.is_some()),
+        ("battery", self.serve_on_battery.is_some()),
+        ("hosted caches", self.servers.is_some()),
+        ("cache", self.cache.is_some()),
+        ("hashes", self.hashes.is_some()),
+        ("proxy", self.proxy.is_some()),
+        ("peer", self.peer.is_some()),
+        ("addresses of contents", self.publish.is_some()),
+        ("hosted cache", self.hosted.is_some()),
+    ];
+    let there = parts.into_iter().filter(|(_, there)| *there);
+    there.map(|(name, _)| name).collect()
+}
+
+/// Replaces the parts of `config` that this change sets.
+pub fn apply_to(self, config: &mut Config) {
+    fn set<T>(place: &mut T, to: Option<T>) {
+        if let Some(to) = to {
+            *place = to;
+        }
+    }
+    set(&mut config.mode, self.mode);
+    set(&mut config.latency_ms, self.latency_ms);
+    set(&mut config.min_bytes, self.min_bytes);
+    set(&mut config.information, self.information);
+    set(&mut config.serve_on_battery, self.serve_on_battery);
+    set(&mut config.servers, self.servers);
+    set(&mut config.cache, self.cache);
+    set(&mut config.hashes, self.hashes);
+    set(&mut config.proxy, self.proxy);
+    set(&mut config.peer, self.peer);
+    set(&mut config.publish, self.publish);
+    set(&mut config.hosted, self.hosted);
+}
 }
 
 /// Where the client looks for blocks before it asks the content server.
@@ -342,6 +428,51 @@ impl Default for Hosted {
             uploads: limits::HOSTED_UPLOADS,
             announce: true,
             verify: true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_absent_stays_and_the_rest_is_named() {
+        let mut config = Config {
+            latency_ms: 7,
+            ..Default::default()
+        };
+        let to = BranchChange {
+            mode: Some(Mode::Local),
+            servers: Some(Vec::new()),
+            hosted: Some(Hosted::default()),
+            ..Default::default()
+        };
+        assert_eq!(to.parts(), ["mode", "hosted caches", "hosted cache"]);
+        to.apply_to(&mut config);
+        assert_eq!((config.mode, config.latency_ms), (Mode::Local, 7));
+    }
+
+    /// Each part that can be changed changes something, and has a name.
+    #[test]
+    fn every_part_is_known() {
+        let all: BranchChange = serde_json::from_value(serde_json::json!({
+            "mode": "hosted", "latency_ms": 1, "min_bytes": 1, "information": "v1",
+            "serve_on_battery": true, "server": [{"address": "a"}], "cache": {"days": 1},
+            "hashes": {"percent": 9}, "proxy": {"listen": []}, "peer": {"uploads": 1},
+            "publish": {"listen": ["10.0.0.1:80"]}, "hosted": {"uploads": 1},
+        }))
+        .unwrap();
+        let fields = serde_json::to_value(&all).unwrap();
+        assert_eq!(all.parts().len(), fields.as_object().unwrap().len());
+        let mut config = Config::default();
+        all.apply_to(&mut config);
+        let (before, after) = (
+            serde_json::to_value(Config::default()).unwrap(),
+            serde_json::to_value(&config).unwrap(),
+        );
+        for key in fields.as_object().unwrap().keys() {
+            assert_ne!(before.get(key), after.get(key), "{key}");
         }
     }
 }

@@ -1,6 +1,5 @@
-//! What the branch cache tells of itself, for people and programs.
+//! Status and statistics of the branch cache.
 
-use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -38,7 +37,8 @@ pub struct Status {
 
 impl Status {
     /// What is wrong where nothing can be cached that should be.
-    pub(crate) fn full(&self) -> Option<Trouble> {
+    #[must_use]
+    pub fn full(&self) -> Option<Trouble> {
         let hosted = |listens: &Listens| listens.what == Purpose::HostedCache;
         let caches = self.mode != Mode::Disabled || self.listening.iter().any(hosted);
         (caches && self.cache.bytes_max == 0).then(|| Trouble {
@@ -126,12 +126,6 @@ impl Purpose {
     pub fn is_secure(self) -> bool {
         matches!(self, Self::ContentTls | Self::HostedCacheTls)
     }
-}
-
-/// An error with all that has led to it, in one line for people.
-pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
-    let all = std::iter::successors(Some(error), |error| (**error).source());
-    all.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 /// Something that does not work.

@@ -23,7 +23,8 @@ use crate::config::Server;
 use crate::dnssd::Browser;
 use crate::limits;
 use crate::peer::{AskError, Asker, Peer};
-use crate::status::{HostedCacheStatus, with_causes};
+use crate::causes::with_causes;
+use crate::status::HostedCacheStatus;
 use crate::web::{BodyError, collected};
 
 /// Why a cache is not asked whose name has no address.

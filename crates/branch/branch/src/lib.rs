@@ -16,9 +16,8 @@
 mod answer;
 mod branch;
 mod caches;
+mod causes;
 mod certificate;
-pub mod check;
-pub mod config;
 mod content;
 mod discovery;
 mod dnssd;
@@ -39,14 +38,12 @@ mod proxy;
 mod rate;
 mod service;
 mod source;
-pub mod status;
 pub mod store;
 mod visit;
 mod wanted;
 mod web;
 
-pub use check::{ConfigError, check};
-pub use config::Config;
+pub use branch_config::{Config, ConfigError, check, config, status};
 pub use folder::{Folder, FolderError};
 pub use key::NewKey;
 pub use proxy::{TRANSFER, TRANSFERS};

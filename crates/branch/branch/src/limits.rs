@@ -1,24 +1,10 @@
-//! Every bound of the branch cache, in one place. Those of the messages are in `peerdist::limits`.
+//! Every bound of the branch cache. Those of the settings come from `branch_config::limits`; those of the messages
+//! are in `peerdist::limits`.
 
 use std::num::NonZero;
 use std::time::Duration;
 
-/// Bytes below which nothing is gained by sharing (as Windows has it).
-pub const CONTENT_BYTES_MIN: u64 = 65_536;
-
-/// The usual port of the local proxy.
-pub const PROXY_PORT: u16 = 7281;
-/// The usual port at which a host answers others of its branch. Its answers to their questions tell it.
-pub const PEER_PORT: u16 = 7282;
-/// The port of hosted caches, for retrieval and offers of version 2.
-pub const HOSTED_PORT: u16 = 80;
-/// The port of hosted caches for offers of version 1.
-pub const HOSTED_TLS_PORT: u16 = 443;
-
-/// Machines that a peer serves at once (MS-PCCRR, product note 12).
-pub const PEER_UPLOADS: u16 = 64;
-/// Machines that a hosted cache serves at once (product note 13).
-pub const HOSTED_UPLOADS: u32 = 1024;
+pub use branch_config::limits::*;
 
 /// Of the places for them, an address of IPv4 or a network of IPv6 has one in so many at most, and always
 /// [`BLOCKS_FROM_ONE`]. Programs of this host may have all.
@@ -82,8 +68,6 @@ pub const STORE_PAUSE: Duration = Duration::from_secs(60);
 pub const STORE_PLACES: usize = 64;
 /// Blocks of one content that were passed on and are not kept yet.
 pub const BLOCKS_BEHIND: usize = 64;
-/// The share of a disk that no cache takes: it is left free.
-pub const DISK_FREE_PERCENT: u64 = 5;
 /// Segments that make room for one block at most; past them the block is not kept.
 pub const EVICTIONS_AT_ONCE: usize = 256;
 
@@ -263,22 +247,6 @@ pub const FETCHES_MAX: usize = 8;
 pub const SKIPPED_TIME_MAX: Duration = Duration::from_secs(45);
 /// Bytes that are gathered before they are hashed: few enough to be in the core's own cache still.
 pub const HASHED_AT_ONCE: usize = 256 * 1024;
-/// The highest threshold of latency that counts, in milliseconds.
-pub const LATENCY_MS_MAX: u32 = 60_000;
-/// Hosted caches that are named.
-pub const SERVERS_MAX: usize = 32;
-/// Addresses that are listened at for one thing.
-pub const LISTEN_MAX: usize = 16;
-/// Contents that are published, and servers that addresses stand for.
-pub const CONTENTS_MAX: usize = 256;
-/// Networks, or interfaces, of one list.
-pub const NETWORKS_MAX: usize = 64;
-/// Patterns and accounts of one content.
-pub const TAGS_MAX: usize = 64;
-/// See above.
-pub const ACCOUNTS_MAX: usize = 256;
-/// Paths, patterns, names and addresses in the settings, in bytes.
-pub const TEXT_BYTES_MAX: usize = 255;
 
 /// How long a program of ours waits for the reason of a refusal, and the bytes from which on it is none for people.
 pub const REASON_TIME_MAX: Duration = Duration::from_secs(5);

@@ -32,7 +32,7 @@ use crate::ledger::{Ledger, shown};
 use crate::limits;
 use crate::origin::{OriginError, Origins, Reach};
 use crate::source::Source;
-use crate::status::with_causes;
+use crate::causes::with_causes;
 use crate::web::{Answer, BodyError, Caller, Handler, dropped, passed, pieces, text, whole};
 
 /// A program names its transfer with this header, and asks for it below [`TRANSFERS`].

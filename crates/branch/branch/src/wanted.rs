@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use crate::config::{Config, Mode};
-use crate::status::{Purpose, Trouble, with_causes};
+use crate::causes::with_causes;
+use crate::status::{Purpose, Trouble};
 
 /// An address with what is there.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus::VoterId;
+use consensus_types::VoterId;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 

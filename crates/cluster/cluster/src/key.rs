@@ -3,7 +3,7 @@
 //! `tag (16) | node (16) | epoch (32)`, the most significant first. The tag says whose cluster it is, so
 //! that a stranger's key is known as one and never cleared as ours.
 
-use consensus::ClusterId;
+use consensus_types::ClusterId;
 
 use crate::model::{Epoch, NodeId};
 

@@ -8,7 +8,7 @@
 //! | type | what |
 //! |---|---|
 //! | [`model`] | the words: nodes, networks, disks, roles with their resources, placements |
-//! | [`State`] | the database: a state machine for [`consensus`], changed by [`Command`]s alone |
+//! | [`State`] | the database: a state machine for `consensus`, changed by [`Command`]s alone |
 //! | [`plan`] | the leader's decisions, from the state and what it [`Seen`] |
 //! | [`Signs`], [`Ears`] | what the leader sees of a node, and whom it does not answer meanwhile |
 //! | [`Agent`] | a node's part: what to start, look at and end, and what to report |

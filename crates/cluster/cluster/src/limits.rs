@@ -49,11 +49,11 @@ pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// What is told of a failure or an event, in bytes; the rest is cut.
 pub const WHY_BYTES_MAX: usize = 512;
 /// All definitions together, as JSON; half of what a snapshot may have.
-pub const STATE_BYTES_MAX: usize = consensus::limits::SNAPSHOT_BYTES_MAX / 2;
+pub const STATE_BYTES_MAX: usize = consensus_types::limits::SNAPSHOT_BYTES_MAX / 2;
 /// Commands in one [`Each`](crate::Command::Each).
 pub const EACH_MAX: usize = 512;
 /// What a plan may take as JSON, in bytes; the next one goes on.
-pub const PLAN_BYTES_MAX: usize = consensus::limits::COMMAND_BYTES_MAX / 2;
+pub const PLAN_BYTES_MAX: usize = consensus_types::limits::COMMAND_BYTES_MAX / 2;
 /// Events that the database keeps; older ones make room.
 pub const EVENTS_MAX: usize = 1000;
 /// Failures of a role and losses of a node that are remembered.

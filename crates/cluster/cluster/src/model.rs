@@ -6,7 +6,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use consensus::VoterId;
+use consensus_types::VoterId;
 use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ pub struct Settings {
     pub moves: Moves,
 }
 
-/// How soon a silent node is given up; [`consensus::Sensitivity`] with a name in files.
+/// How soon a silent node is given up; [`consensus_types::Sensitivity`] with a name in files.
 #[derive(
     Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize,
 )]
@@ -85,7 +85,7 @@ pub enum Sensitivity {
     Wide,
 }
 
-impl From<Sensitivity> for consensus::Sensitivity {
+impl From<Sensitivity> for consensus_types::Sensitivity {
     fn from(sensitivity: Sensitivity) -> Self {
         match sensitivity {
             Sensitivity::Fast => Self::Fast,

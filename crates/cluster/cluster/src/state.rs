@@ -9,7 +9,7 @@ mod roles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use consensus::{StateMachine, VoterId};
+use consensus_types::{StateMachine, VoterId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Answer, Command, Envelope, Founding, Refusal, VERSION, Voters};

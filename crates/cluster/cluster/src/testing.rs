@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus::VoterId;
+use consensus_types::VoterId;
 
 use crate::command::{Command, Founding};
 use crate::model::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::model::Sensitivity;
 
-/// The times of a cluster; those of its consensus are [`consensus::Timing`]'s.
+/// The times of a cluster; those of its consensus are [`consensus_types::Timing`]'s.
 ///
 /// A node holds its addresses by a *lease*: a quorum has confirmed, in a question that began then, that
 /// it still has the role. Whoever takes a role over from a node that was lost waits until that must
@@ -43,11 +43,11 @@ impl Timing {
     #[must_use]
     pub const fn of(sensitivity: Sensitivity) -> Self {
         let (engine, beat, silence, stop) = match sensitivity {
-            Sensitivity::Fast => (consensus::Sensitivity::Fast, 100, 1_000, 4_000),
-            Sensitivity::Normal => (consensus::Sensitivity::Normal, 250, 3_000, 10_000),
-            Sensitivity::Wide => (consensus::Sensitivity::Wide, 500, 8_000, 15_000),
+            Sensitivity::Fast => (consensus_types::Sensitivity::Fast, 100, 1_000, 4_000),
+            Sensitivity::Normal => (consensus_types::Sensitivity::Normal, 250, 3_000, 10_000),
+            Sensitivity::Wide => (consensus_types::Sensitivity::Wide, 500, 8_000, 15_000),
         };
-        let engine = consensus::Timing::of(engine);
+        let engine = consensus_types::Timing::of(engine);
         let election = millis(engine.silence) + millis(engine.election.1);
         let address = (election + SET).div_ceil(1000) * 1000;
         let lease = address + KERNEL + SET;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus::{Member, Members, VoterId};
+use consensus_types::{Member, Members, VoterId};
 
 use crate::limits;
 use crate::model::Life;

@@ -1,4 +1,4 @@
-//! Static checks of what is to be attached.
+//! Validation of the initiator settings. It does no I/O.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ fn fail(path: impl Into<String>, reason: impl Into<String>) -> Checked {
 /// The first thing found wrong, with its path.
 pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
     if let Some(name) = &config.name
-        && let Err(error) = iscsi::name::normalize(name)
+        && let Err(error) = iscsi_name::normalize(name)
     {
         return fail("name", error.to_string());
     }
@@ -100,18 +100,18 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
 /// # Errors
 /// Why it is none.
 pub fn initiator_name(name: &str) -> Result<String, String> {
-    iscsi::name::normalize(name).map_err(|error| error.to_string())
+    iscsi_name::normalize(name).map_err(|error| error.to_string())
 }
 
 fn attachment(path: &str, at: &Attachment, accounts: &HashSet<&str>) -> Checked {
     label(&format!("{path}.id"), &at.id)?;
-    if let Err(error) = iscsi::name::normalize(&at.target) {
+    if let Err(error) = iscsi_name::normalize(&at.target) {
         return fail(format!("{path}.target"), error.to_string());
     }
     if at.lun > 16_383 {
         return fail(format!("{path}.lun"), "is 0 to 16383");
     }
-    let most = initiator::limits::PATHS_MAX;
+    let most = limits::PATHS_MAX;
     if at.portals.is_empty() || at.portals.len() > most {
         return fail(
             format!("{path}.portals"),

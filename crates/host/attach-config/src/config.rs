@@ -1,5 +1,4 @@
-//! What a host is told to attach: the settings document's own words. Names of secrets, never
-//! secrets.
+//! The `[initiator]` section of the settings. It holds names of secrets, never secrets.
 
 use std::net::SocketAddr;
 

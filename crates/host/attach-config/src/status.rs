@@ -1,4 +1,4 @@
-//! How an attachment stands.
+//! Status of attachments and of attach methods.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Way;
 use crate::disks::Known;
-use crate::owner::Refusal;
 
 /// Where an attachment stands.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
@@ -154,19 +153,6 @@ impl Status {
         }
     }
 
-    /// The block device or socket of a cluster disk, where it can be used, or will be again by itself.
-    pub(crate) fn usable(self) -> Result<PathBuf, Refusal> {
-        match (self.state, self.device.or(self.nbd)) {
-            (State::Online | State::WaitingForPaths, Some(device)) => Ok(device),
-            (state, _) => Err(Refusal {
-                what: self.reason.unwrap_or_else(|| state.words().to_owned()),
-                next_step: self.next_step.unwrap_or_default(),
-                lasting: false,
-                taken: state == State::Fenced,
-            }),
-        }
-    }
-
     /// With its reason and what to do.
     #[must_use]
     pub fn because(mut self, reason: impl Into<String>, next_step: impl Into<String>) -> Self {
@@ -175,3 +161,15 @@ impl Status {
         self
     }
 }
+
+/// What is known of one way on this host.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct WayReport {
+    /// The way.
+    pub way: Way,
+    /// It can be gone.
+    pub usable: bool,
+    /// Why, or why not.
+    pub reason: String,
+}
+

@@ -25,50 +25,15 @@ mod kernel;
 mod look;
 pub mod wipe;
 
+pub use attach_config::disks::{Contents, Disk, DiskKind, FileSystem, Initialized, Known, Mount, Partition, Signature, Zeroing};
+
 pub use self::claim::ClaimError;
-pub use self::initialize::{FileSystem, Initialize, InitializeError, Initialized, initialize};
+pub use self::initialize::{Initialize, InitializeError, initialize};
 pub use self::judge::{Refusal, Wish};
 pub use self::kernel::{rescan_partitions, settle_partitions};
 pub(crate) use self::look::used_by;
 pub use self::look::{
-    Contents, Disk, DiskKind, LookError, Mount, Partition, Signature, find, list, look,
+    LookError, find, list, look,
 };
-pub use self::wipe::{Wipe, WipeError, Wiped, Zeroing, wipe};
+pub use self::wipe::{Wipe, WipeError, Wiped, wipe};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-/// What is known of a disk beside what the kernel shows: from its attachment.
-#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[schemars(rename = "KnownUnit")]
-pub struct Known {
-    /// The attachment.
-    pub attachment: String,
-    /// Kernel name of the block device, such as `loop3`.
-    pub device: String,
-    /// Name of the unit (`naa.…`).
-    pub identity: String,
-    /// Unit serial number.
-    pub serial: String,
-    /// Vendor and product.
-    pub model: String,
-    /// The unit's size in bytes, as the target told last.
-    pub size: u64,
-    /// Paths in use, and paths in all.
-    pub paths: (usize, usize),
-    /// Keys registered by all hosts.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keys: Vec<String>,
-    /// Who holds the reservation, for people; nobody where `None`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holder: Option<String>,
-    /// It is reserved by another host, in a way that forbids this one to write.
-    #[serde(default)]
-    pub reserved_by_other: bool,
-    /// Why it is dead for good.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fenced: Option<String>,
-    /// The unit may not be written.
-    #[serde(default)]
-    pub read_only: bool,
-}

@@ -8,8 +8,6 @@
 
 #![forbid(unsafe_code)]
 
-mod check;
-pub mod config;
 pub mod control;
 pub mod disks;
 mod durable;
@@ -30,7 +28,7 @@ mod until;
 pub mod wanted;
 pub mod ways;
 
-pub use check::{ConfigError, check, initiator_name};
+pub use attach_config::{ConfigError, check, config, initiator_name};
 pub use finder::{FindError, Finder, Proven};
 pub use initiator::limits::PATHS_MAX;
 pub use owner::{Owner, Refusal};

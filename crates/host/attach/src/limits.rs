@@ -1,6 +1,8 @@
-//! Every bound of this crate in one place.
+//! Every bound of this crate in one place. Those of the settings come from `attach_config::limits`.
 
 use std::time::Duration;
+
+pub use attach_config::limits::*;
 
 /// Most that is read of what a tool of the system writes, in bytes.
 pub const TOOL_OUTPUT_BYTES_MAX: u64 = 1024 * 1024;
@@ -36,18 +38,6 @@ pub const PARTITION_TIME_MAX: Duration = Duration::from_secs(10);
 /// What a wipe zeroes at each end of a disk, in bytes.
 pub const EDGE_BYTES: u64 = 1 << 20;
 
-/// Smallest disk that ext4 is made on, in bytes.
-pub const EXT4_BYTES_MIN: u64 = 32 << 20;
-
-/// Smallest disk that XFS is made on, in bytes: its tool wants 300 MiB of partition.
-pub const XFS_BYTES_MIN: u64 = 304 << 20;
-
-/// Longest label of an ext4 file system, in bytes.
-pub const EXT4_LABEL_BYTES_MAX: usize = 16;
-
-/// Longest label of an XFS file system, in bytes.
-pub const XFS_LABEL_BYTES_MAX: usize = 12;
-
 /// Disks that are listed.
 pub const DISKS_MAX: usize = 4096;
 
@@ -56,24 +46,6 @@ pub const PARTITIONS_MAX: usize = 256;
 
 /// Processes with a disk open that are named.
 pub const USERS_NAMED_MAX: usize = 8;
-
-/// Attachments of a host.
-pub const ATTACHMENTS_MAX: usize = 256;
-
-/// Discovery portals of a host.
-pub const PORTALS_MAX: usize = 64;
-
-/// Accounts that this host proves itself with.
-pub const ACCOUNTS_MAX: usize = 256;
-
-/// Longest label of an attachment or an account, in bytes.
-pub const NAME_BYTES_MAX: usize = 64;
-
-/// Longest CHAP user, in bytes: what a text value of a login may hold.
-pub const USER_BYTES_MAX: usize = 255;
-
-/// Longest patience that can be set, in seconds; 0 is for ever.
-pub const PATIENCE_SECONDS_MAX: u32 = 24 * 3600;
 
 /// Longest line on a control socket, in bytes.
 pub const CONTROL_LINE_BYTES_MAX: usize = 256 * 1024;
@@ -188,3 +160,4 @@ const _: () = assert!(
 );
 const _: () = assert!(RESTART_AFTER_MIN.as_millis() < RESTART_AFTER_MAX.as_millis());
 const _: () = assert!(EXT4_BYTES_MIN > 4 * EDGE_BYTES);
+const _: () = assert!(PATHS_MAX == initiator::limits::PATHS_MAX);

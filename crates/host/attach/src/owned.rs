@@ -298,7 +298,7 @@ impl Owned {
                 return Err(failed("it was not started", "start it"));
             }
             match control::ask(&disk.directory, Verb::Status) {
-                Ok(status) => status.usable(),
+                Ok(status) => crate::status::usable(status),
                 Err(ControlError::Absent(_)) if !disk.is_served() => {
                     // Without its process the disk may keep its users waiting.
                     let _turn = disk.turn();

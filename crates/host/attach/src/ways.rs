@@ -2,23 +2,10 @@
 
 use std::fs::File;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use attach_config::status::WayReport as Report;
 
 use crate::config::Way;
 use crate::kernel;
-
-/// What is known of one way on this host.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[schemars(rename = "WayReport")]
-pub struct Report {
-    /// The way.
-    pub way: Way,
-    /// It can be gone.
-    pub usable: bool,
-    /// Why, or why not.
-    pub reason: String,
-}
 
 /// Looks at all ways, best first. Changes nothing. Blocks.
 #[must_use]

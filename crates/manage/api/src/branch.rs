@@ -7,13 +7,13 @@ use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use branch::check::host_and_port;
-pub use branch::config::{
-    Account, Cache, Config, Content, Hashed, Hashes, Hosted, Information, Mode, Origin, Peer,
+pub use branch_config::check::host_and_port;
+pub use branch_config::config::{
+    Account, BranchChange, Cache, Config, Content, Hashed, Hashes, Hosted, Information, Mode, Origin, Peer,
     Proxy, Publish, Server,
 };
-pub use branch::limits::{HOSTED_PORT, HOSTED_TLS_PORT, LATENCY_MS_MAX};
-pub use branch::status::{
+pub use branch_config::limits::{HOSTED_PORT, HOSTED_TLS_PORT, LATENCY_MS_MAX};
+pub use branch_config::status::{
     Brought, CacheStatus, Fetched, Figures, HostedCacheStatus, Listens, Purpose, SegmentStatus,
     Status, Trouble,
 };
@@ -27,49 +27,6 @@ pub struct BranchSettings {
     pub generation: u64,
     /// The settings.
     pub settings: Config,
-}
-
-/// What to change of the branch cache; what is absent stays, and what is there takes the whole place of what was.
-/// Contents are changed one by one.
-#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct BranchChange {
-    /// What the client does with the branch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<Mode>,
-    /// Content from servers that answer faster than this is fetched without the branch, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub latency_ms: Option<u32>,
-    /// Content of fewer bytes is fetched without the branch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub min_bytes: Option<u64>,
-    /// Which content information is asked for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub information: Option<Information>,
-    /// Serves other machines also while this one runs on its battery.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub serve_on_battery: Option<bool>,
-    /// The hosted caches of this branch, best first; none: found in the network.
-    #[serde(rename = "server", skip_serializing_if = "Option::is_none")]
-    pub servers: Option<Vec<Server>>,
-    /// The cache of blocks.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cache: Option<Cache>,
-    /// The hashes of what is published.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hashes: Option<Hashes>,
-    /// Where programs of this host get content through the branch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub proxy: Option<Proxy>,
-    /// What this host gives to others of its branch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub peer: Option<Peer>,
-    /// Where this host publishes content.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub publish: Option<Publish>,
-    /// This host as the hosted cache of a branch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hosted: Option<Hosted>,
 }
 
 /// Content to publish.

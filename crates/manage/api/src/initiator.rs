@@ -5,13 +5,12 @@ use std::net::SocketAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use attach::config::{Attachment, Digest, Proof, Way};
-pub use attach::disks::{
+pub use attach_config::config::{Attachment, Digest, Proof, Way};
+pub use attach_config::disks::{
     Contents, Disk, DiskKind, FileSystem, Initialized, Known, Partition, Zeroing,
 };
-pub use attach::limits::{PATIENCE_SECONDS_MAX, PORTALS_MAX};
-pub use attach::status::{Path, State, Status};
-pub use attach::ways::Report as WayReport;
+pub use attach_config::limits::{PATIENCE_SECONDS_MAX, PORTALS_MAX};
+pub use attach_config::status::{Path, State, Status, WayReport};
 
 use crate::{Problem, Secret};
 

@@ -56,7 +56,7 @@ pub use trust::{Fingerprint, FingerprintError};
 
 /// The settings document's own words.
 pub mod config {
-    pub use iscsi_target::config::{
+    pub use san_config::{
         AccessRule, AccessState, Action, Authentication, Backing, CacheMode, ChapAccount,
         ChapAlgorithm, Device, Drain, Isns, Lun, LunMapping, Portal, PortalGroup, Provisioning,
         Redirect, ReservationsBy, Target,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use iscsi_target::limits::{
+pub use san_config::limits::{
     BLOCK_SIZE_DEFAULT, CACHE_LIMIT_DEFAULT, QUEUE_DEPTH_DEFAULT, QUEUE_DEPTH_MAX,
 };
 

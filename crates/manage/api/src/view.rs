@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use iscsi_target::Decision;
-pub use iscsi_target::info::{
+pub use san_config::Decision;
+pub use san_config::info::{
     ClusterInfo, DeviceInfo, DeviceState, ErasingInfo, IsnsInfo, ReservationInfo, SessionInfo,
 };
 

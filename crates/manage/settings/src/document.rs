@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use iscsi_target::config::Config;
+use san_config::Config;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::{self, Alert};
@@ -30,11 +30,11 @@ pub struct Document {
     #[serde(default)]
     pub iscsi: Config,
     /// What this host attaches.
-    #[serde(default, skip_serializing_if = "attach::config::Config::is_empty")]
-    pub initiator: attach::config::Config,
+    #[serde(default, skip_serializing_if = "attach_config::Config::is_empty")]
+    pub initiator: attach_config::Config,
     /// The branch cache; only of a service whose role that is.
-    #[serde(default, skip_serializing_if = "branch::Config::is_empty")]
-    pub branch: branch::Config,
+    #[serde(default, skip_serializing_if = "branch_config::Config::is_empty")]
+    pub branch: branch_config::Config,
     /// Whom to tell of events.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
@@ -49,8 +49,8 @@ impl Default for Document {
             version: VERSION,
             service: ServiceSettings::default(),
             iscsi: Config::default(),
-            initiator: attach::config::Config::default(),
-            branch: branch::Config::default(),
+            initiator: attach_config::Config::default(),
+            branch: branch_config::Config::default(),
             alerts: Vec::new(),
             sealed_secrets: None,
         }
@@ -187,7 +187,7 @@ impl Document {
             );
             return Err(CheckError::new("service.name", reason));
         }
-        let most = iscsi_target::limits::SHARDS_MAX;
+        let most = san_config::limits::SHARDS_MAX;
         if usize::from(service.shards) > most {
             let reason = format!("at most {most}; 0 is one per core");
             return Err(CheckError::new("service.shards", reason));

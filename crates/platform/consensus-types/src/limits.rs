@@ -1,4 +1,4 @@
-//! Every bound of this crate, and the times that derive from one setting.
+//! Limits of consensus, and the timeouts that derive from [`Sensitivity`].
 //!
 //! Memory that they imply, for a voter: proposals 64 MiB at worst ([`PROPOSALS_MAX`] commands of
 //! [`COMMAND_BYTES_MAX`]), requests of peers 64 MiB at worst, two images of the state (one being

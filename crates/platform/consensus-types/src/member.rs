@@ -1,4 +1,4 @@
-//! Who takes part: identities of clusters and voters, and what a membership says of each.
+//! Identities of clusters and voters, and the membership of a cluster.
 
 use std::fmt;
 

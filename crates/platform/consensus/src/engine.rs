@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::{Member, VoterId};
+use crate::{Member, VoterId};
 pub(crate) use crate::runtime::Runtime;
 
 /// A command as it lies in the log: opaque bytes of the state machine above.

@@ -1,6 +1,6 @@
 //! What can go wrong for a caller, and whether its command may have taken effect.
 
-use crate::member::VoterId;
+use crate::VoterId;
 use crate::store::StoreError;
 
 /// Why a voter has ended its part. It stays so until it is started again.

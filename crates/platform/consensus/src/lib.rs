@@ -92,9 +92,7 @@
 
 mod engine;
 mod error;
-pub mod limits;
 mod machine;
-mod member;
 mod message;
 mod network;
 mod peers;
@@ -106,10 +104,9 @@ mod store;
 mod tests;
 mod voter;
 
+pub use consensus_types::{ClusterId, Identity, Member, Members, Sensitivity, StateMachine, Timing, VoterId, limits};
+
 pub use self::error::{ChangeError, Failure, ProposeError, ReadError, StartError};
-pub use self::limits::{Sensitivity, Timing};
-pub use self::machine::StateMachine;
-pub use self::member::{ClusterId, Identity, Member, Members, VoterId};
 pub use self::message::{MessageError, VERSION, is_sound, sender};
 pub use self::network::{SendError, Sending, Transport};
 pub use self::state::State;

@@ -13,7 +13,7 @@ use openraft::raft::{
 
 use crate::engine::{Entry, SnapshotMeta, Types, Vote, bytes};
 use crate::limits;
-use crate::member::{ClusterId, VoterId};
+use crate::{ClusterId, VoterId};
 use crate::peers::Opening;
 
 /// The version of the messages that this release speaks.

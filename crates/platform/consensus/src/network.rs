@@ -21,7 +21,7 @@ use crate::engine::{Snapshot, Types, Vote};
 use crate::error::Failure;
 use crate::limits::{self, Timing};
 use crate::machine::Image;
-use crate::member::{Member, VoterId};
+use crate::{Member, VoterId};
 use crate::message::{self, Answer, Header, MessageError, Part, Refusal, Request};
 use crate::store::Store;
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::limits;
-use crate::member::VoterId;
+use crate::VoterId;
 
 /// One life of a store, from when it was opened until it is let go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use tokio::time::Instant;
 
 use crate::engine::{Snapshot, SnapshotMeta, Types, Vote};
 use crate::error::{Failure, ProposeError};
-use crate::machine::{Image, StateMachine};
-use crate::member::VoterId;
+use crate::{StateMachine, VoterId};
+use crate::machine::{Image};
 use crate::message::{self, Answer, Header, Part, Refusal, Request};
 use crate::voter::{Inner, Voter};
 

@@ -11,8 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::engine::{Runtime, Types};
 use crate::error::Failure;
 use crate::limits::{NEWS_AT_ONCE, NEWS_PAUSE};
-use crate::machine::StateMachine;
-use crate::member::{Member, Members, VoterId};
+use crate::{StateMachine, Member, Members, VoterId};
 use crate::voter::Inner;
 
 /// What [`Voter::watch`](crate::Voter::watch) tells.

@@ -1,6 +1,6 @@
 //! Commands about nodes: who is one, and who takes part.
 
-use consensus::VoterId;
+use consensus_types::VoterId;
 
 use super::{Outcome, State, unknown};
 use crate::command::{Answer, Command, Hello, Refusal};

@@ -445,7 +445,7 @@ fn machines_need_all_members() {
     state.apply(1, &hello(None)).unwrap();
     // Neither can a witness of that release come or stay behind.
     let mut witness = helper("san1");
-    witness.voter = Some(consensus::VoterId(77));
+    witness.voter = Some(consensus_types::VoterId(77));
     witness.feature_level = 1;
     let set = |helper: &crate::model::Helper| Command::SetHelper {
         helper: helper.clone(),

@@ -1,6 +1,6 @@
 //! What commands do, and what is refused.
 
-use consensus::StateMachine;
+use consensus_types::StateMachine;
 
 use crate::command::{Cause, Command, Envelope, Founding, Refusal, Report, VERSION};
 use crate::model::{
@@ -59,7 +59,7 @@ fn founded_once() {
 fn a_host_that_joins_again_keeps_its_number() {
     let mut state = cluster(2);
     let mut again = node(2);
-    again.voter = consensus::VoterId(99);
+    again.voter = consensus_types::VoterId(99);
     let answer = state.apply(
         1,
         &Command::AddNode {
@@ -67,7 +67,7 @@ fn a_host_that_joins_again_keeps_its_number() {
         },
     );
     assert_eq!(answer, Ok(Answer::Node { node: B }));
-    assert_eq!(state.nodes[&B].voter, consensus::VoterId(99));
+    assert_eq!(state.nodes[&B].voter, consensus_types::VoterId(99));
     state.apply(1, &Command::RemoveNode { node: B }).unwrap();
     let answer = state.apply(
         1,
@@ -374,7 +374,7 @@ fn who_was_put_out_is_not_heard_and_who_is_not_known_is() {
 #[test]
 fn a_witness_that_is_one_no_more_is_not_heard() {
     let mut state = cluster(2);
-    let voter = Some(consensus::VoterId(77));
+    let voter = Some(consensus_types::VoterId(77));
     let mut witness = helper("san1");
     for (now, certificate) in [(voter, "1"), (voter, "2"), (None, "2"), (voter, "3")] {
         witness.voter = now;
@@ -390,7 +390,7 @@ fn a_witness_that_is_one_no_more_is_not_heard() {
 fn a_host_of_the_same_name_replaces_none_that_is_needed() {
     let mut state = cluster(2);
     let witness = Helper {
-        voter: Some(consensus::VoterId(77)),
+        voter: Some(consensus_types::VoterId(77)),
         ..helper("san1")
     };
     let set = |helper: &Helper| Command::SetHelper {
@@ -414,7 +414,7 @@ fn a_host_of_the_same_name_replaces_none_that_is_needed() {
 fn a_node_that_goes_on_alone_gives_epochs_that_nobody_has_given() {
     let mut state = cluster(2);
     let before = state.epoch;
-    let voter = consensus::VoterId(99);
+    let voter = consensus_types::VoterId(99);
     let host = state.nodes[&A].host.clone();
     state.apply(1, &Command::Reform { host, voter }).unwrap();
     assert_eq!(state.nodes[&A].voter, voter);

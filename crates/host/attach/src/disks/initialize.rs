@@ -4,72 +4,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use super::claim::Claim;
-use super::{ClaimError, Disk, Known, LookError, Refusal, Wish, judge, kernel, look};
+use super::{ClaimError, Disk, FileSystem, Initialized, Known, LookError, Refusal, Wish, judge, kernel, look};
 use crate::limits;
 use crate::tool::{Tool, ToolError};
-
-/// A file system that can be made.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum FileSystem {
-    /// ext4.
-    #[default]
-    Ext4,
-    /// XFS.
-    Xfs,
-}
-
-impl FileSystem {
-    /// As tools name it.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ext4 => "ext4",
-            Self::Xfs => "xfs",
-        }
-    }
-
-    /// Smallest disk that it is made on, in bytes.
-    #[must_use]
-    pub const fn min_size(self) -> u64 {
-        match self {
-            Self::Ext4 => limits::EXT4_BYTES_MIN,
-            Self::Xfs => limits::XFS_BYTES_MIN,
-        }
-    }
-
-    const fn label_max(self) -> usize {
-        match self {
-            Self::Ext4 => limits::EXT4_LABEL_BYTES_MAX,
-            Self::Xfs => limits::XFS_LABEL_BYTES_MAX,
-        }
-    }
-
-    /// Whether a file system of this kind may be labelled so.
-    ///
-    /// # Errors
-    /// Why not.
-    pub fn check_label(self, label: &str) -> Result<(), String> {
-        let most = self.label_max();
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        let starts_well = label
-            .bytes()
-            .next()
-            .is_some_and(|byte| byte.is_ascii_alphanumeric());
-        if starts_well && label.len() <= most && label.bytes().all(plain) {
-            return Ok(());
-        }
-        Err(format!(
-            "a label of {} is 1 to {most} letters, digits, hyphens, underscores and dots, and \
-             starts with a letter or a digit",
-            self.name()
-        ))
-    }
-}
 
 /// What to make.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -82,22 +20,6 @@ pub struct Initialize {
     pub destroy: Option<String>,
     /// The size that the disk must have.
     pub expect_size: Option<u64>,
-}
-
-/// What was made.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Initialized {
-    /// The disk.
-    pub disk: String,
-    /// Its one partition.
-    pub partition: PathBuf,
-    /// The file system.
-    pub file_system: FileSystem,
-    /// Its id: what belongs into /etc/fstab.
-    pub uuid: String,
-    /// Its label.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub label: Option<String>,
 }
 
 /// Why a disk was not initialized. Each says what state it is in.

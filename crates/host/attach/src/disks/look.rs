@@ -7,10 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use export::loopdev::{self, User};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::Known;
+use super::{Contents, Disk, DiskKind, Known, Mount, Partition, Signature};
 use crate::limits;
 use crate::tool::{Tool, ToolError};
 
@@ -55,194 +53,14 @@ pub enum LookError {
     },
 }
 
-/// How a disk comes to this host.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum DiskKind {
-    /// One of our attachments.
-    Attached,
-    /// The kernel's own iSCSI.
-    KernelIscsi,
-    /// A loop device of somebody else.
-    Loop,
-    /// Any other disk.
-    Local,
-}
-
-/// What stands on a disk or a partition.
-#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Contents {
-    /// Kind of the partition table (`gpt`, `dos`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub table: Option<String>,
-    /// Its id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub table_id: Option<String>,
-    /// File system, member of a RAID or volume group, swap …: what the whole holds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holds: Option<String>,
-    /// Its label.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub label: Option<String>,
-    /// Its id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uuid: Option<String>,
-    /// Every signature that is found, also stale ones.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub signatures: Vec<Signature>,
-}
-
-impl Contents {
-    /// Nothing that is known stands there.
-    #[must_use]
-    pub fn is_blank(&self) -> bool {
-        self.table.is_none() && self.holds.is_none() && self.signatures.is_empty()
-    }
-
-    /// What stands there, in a few words; none where nothing does.
-    #[must_use]
-    pub fn words(&self) -> Option<String> {
-        if let Some(holds) = &self.holds {
-            let label = self.label.as_ref().map(|label| format!(" `{label}`"));
-            return Some(format!("{holds}{}", label.unwrap_or_default()));
-        }
-        if let Some(table) = &self.table {
-            return Some(format!("a {table} partition table"));
-        }
-        let first = self.signatures.first()?;
-        Some(format!("a signature of {}", first.kind))
-    }
-}
-
-/// A magic number on a disk.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Signature {
-    /// What has such.
-    pub kind: String,
-    /// Where, in bytes.
-    pub offset: u64,
-}
-
-/// A partition.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Partition {
-    /// Kernel name.
-    pub name: String,
-    /// Its number.
-    pub number: u32,
-    /// Where it begins, in bytes.
-    pub start: u64,
-    /// Its size in bytes.
-    pub size: u64,
-    /// What is on it.
-    pub contents: Contents,
-}
-
-/// A mount of a disk or of a partition of it, or swap on it.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Mount {
-    /// Kernel name of what is mounted.
-    pub device: String,
-    /// Where; `swap` for swap.
-    pub at: PathBuf,
-}
-
-/// A disk of this host.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Disk {
-    /// Kernel name.
-    pub name: String,
-    /// Device node.
-    pub path: PathBuf,
-    /// Major and minor number.
-    pub number: (u32, u32),
-    /// How it comes here.
-    pub kind: DiskKind,
-    /// Size in bytes.
-    pub size: u64,
-    /// Logical block in bytes.
-    pub block: u32,
-    /// Physical block in bytes.
-    pub physical_block: u32,
-    /// It may not be written.
-    pub read_only: bool,
-    /// Vendor and model.
-    pub model: String,
-    /// Serial number, where the kernel or the attachment knows it.
-    pub serial: String,
-    /// World-wide name, where there is one.
-    pub identity: String,
-    /// The file behind a loop device.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backing_file: Option<PathBuf>,
-    /// What is on the whole of it.
-    pub contents: Contents,
-    /// Why it is not known what is on it; it is not blank then.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unread: Option<String>,
-    /// Its partitions.
-    pub partitions: Vec<Partition>,
-    /// Where it, or a part of it, is mounted as far as this process sees.
-    pub mounts: Vec<Mount>,
-    /// Devices made of it, or of a part: volumes, RAID, encryption.
-    pub holders: Vec<String>,
-    /// Processes that have it open, or mounted in a namespace of their own, in words.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub users: Vec<String>,
-    /// What its attachment knows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub known: Option<Known>,
-}
-
-impl Disk {
-    /// The word that confirms its destruction: the serial number; where there is none, its kernel
-    /// name.
-    #[must_use]
-    pub fn word(&self) -> &str {
-        if self.serial.is_empty() {
-            &self.name
-        } else {
-            &self.serial
-        }
-    }
-
-    /// What is on it, in a few words; none where it is blank.
-    #[must_use]
-    pub fn words(&self) -> Option<String> {
-        if let Some(why) = &self.unread {
-            return Some(format!("not known: {why}"));
-        }
-        if self.partitions.is_empty() {
-            return self.contents.words();
-        }
-        let parts = self.partitions.iter().map(|part| {
-            let holds = part.contents.words();
-            format!(
-                "{} ({})",
-                part.name,
-                holds.unwrap_or_else(|| "blank".to_owned())
-            )
-        });
-        Some(format!(
-            "partitions {}",
-            parts.collect::<Vec<_>>().join(", ")
-        ))
-    }
-
-    /// Whether nothing known is on it.
-    #[must_use]
-    pub fn is_blank(&self) -> bool {
-        self.unread.is_none() && self.partitions.is_empty() && self.contents.is_blank()
-    }
-
-    fn is_called(&self, name: &str) -> bool {
-        let known = self.known.as_ref();
-        self.name == name
-            || (!self.serial.is_empty() && self.serial == name)
-            || (!self.identity.is_empty() && self.identity == name)
+/// Whether `name` is the kernel name, serial number, identity or attachment of `disk`.
+    fn is_called(disk: &Disk, name: &str) -> bool {
+        let known = disk.known.as_ref();
+        disk.name == name
+            || (!disk.serial.is_empty() && disk.serial == name)
+            || (!disk.identity.is_empty() && disk.identity == name)
             || known.is_some_and(|known| known.attachment == name)
     }
-}
 
 /// All disks, loop devices that are not ours only when `all`. What is on them is told by tools, for
 /// several disks at once, so that one that does not answer keeps the others waiting for some seconds
@@ -342,7 +160,7 @@ pub fn find(text: &str, known: &[Known]) -> Result<String, LookError> {
             });
         }
         if let Some(disk) = shape(&name, known)?
-            && disk.is_called(&word)
+            && is_called(disk, &word)
         {
             found.push(name);
         }

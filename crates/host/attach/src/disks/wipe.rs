@@ -2,25 +2,11 @@
 
 use super::claim::Claim;
 use super::initialize::{StepError, clear};
-use super::{ClaimError, Disk, Known, LookError, Refusal, Wish, judge, look};
+use super::{ClaimError, Disk, Known, LookError, Refusal, Wish, Zeroing, judge, look};
 use crate::limits;
 use crate::tool::Tool;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-/// What happens to the blocks between the ends of a disk.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Zeroing {
-    /// They stay: what was there can still be read block by block.
-    #[default]
-    Edges,
-    /// All are written with zeros.
-    Zero,
-    /// All are given back to a thin disk.
-    Discard,
-}
 
 /// What to do.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

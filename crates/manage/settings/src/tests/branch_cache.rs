@@ -1,6 +1,6 @@
 //! `[branch]`: what stands there, whose it is, and what a policy does with it.
 
-use branch::config::Mode;
+use branch_config::config::Mode;
 
 use super::{BASE, anything, noon};
 use crate::*;
@@ -106,7 +106,7 @@ fn the_page_about_settings_is_right() {
     let thumbprint = document.branch.servers[0].thumbprint.clone().unwrap();
     let whole = text.replace(&thumbprint, &"0".repeat(64));
     let branch = parse(whole.as_bytes()).unwrap().branch;
-    assert_eq!(branch::check(&branch, &|_| true), Ok(()));
+    assert_eq!(branch_config::check(&branch, &|_| true), Ok(()));
 }
 
 #[test]

@@ -178,7 +178,7 @@ fn every_default_is_spelled_out_in_the_canonical_form() {
 #[test]
 fn a_number_that_toml_has_no_room_for_is_refused() {
     let mut document = parse(BASE.as_bytes()).expect("a document");
-    document.iscsi.devices[0].backing = iscsi_target::config::Backing::Ram {
+    document.iscsi.devices[0].backing = san_config::Backing::Ram {
         size: u64::MAX,
         block_size: 512,
     };

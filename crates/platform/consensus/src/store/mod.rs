@@ -28,7 +28,7 @@ use self::tables::{Reading, Writing};
 use crate::engine::{Entry, LogId, SnapshotMeta, Vote};
 use crate::limits;
 use crate::machine::Image;
-use crate::member::{Identity, Member};
+use crate::{Identity, Member};
 use crate::peers::{Opening, Peers};
 
 /// The format of the store that this release reads and writes.

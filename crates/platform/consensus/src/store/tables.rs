@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use super::{FORMAT, StoreError};
 use crate::engine::{Entry, LogId, SnapshotMeta, Vote};
 use crate::machine::Image;
-use crate::member::{Identity, VoterId};
+use crate::{Identity, VoterId};
 use crate::peers::{Mark, Opening};
 
 const FACTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("facts");

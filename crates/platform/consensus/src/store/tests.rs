@@ -7,7 +7,7 @@ use openraft::{EntryPayload, Membership, StorageError};
 use super::*;
 use crate::engine::{Command, StoredMembership, Types};
 use crate::machine::Driver;
-use crate::member::{ClusterId, VoterId};
+use crate::{ClusterId, VoterId};
 use crate::tests::{Register, simulate};
 
 const IDENTITY: Identity = Identity {
