@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use iscsi_target::config::{
+use san_config::{
     AccessRule, AccessState, Action, Authentication, Backing, ChapAccount, ChapAlgorithm, Config,
     Device, Drain, Isns, Lun, LunMapping, Portal, PortalGroup, Provisioning, Redirect, Target,
 };
@@ -103,26 +103,26 @@ fn device() -> impl Strategy<Value = Device> {
         any::<u16>(),
     )
         .prop_map(
-            |(name, backing, cache, removable, asynchronous, queue_depth)| Device {
-                name,
-                backing,
-                cache: match cache {
-                    0 => iscsi_target::config::CacheMode::None,
-                    1 => iscsi_target::config::CacheMode::WriteThrough,
-                    _ => iscsi_target::config::CacheMode::WriteBack,
-                },
-                cache_limit: u64::from(queue_depth) << 20,
-                removable,
-                asynchronous,
-                queue_depth,
-                physical_blocks: queue_depth % 2 == 0,
-                encryption: (queue_depth % 3 == 0).then(|| format!("key-{queue_depth}")),
-                reservations_by: match queue_depth % 3 {
-                    0 => iscsi_target::config::ReservationsBy::Port,
-                    _ => iscsi_target::config::ReservationsBy::Initiator,
-                },
-                spc3: queue_depth % 3 == 0,
-                space_threshold: u64::from(queue_depth % 5) << 30,
+            |(name, backing, cache, removable, asynchronous, queue_depth)| {
+                let mut device = Device::new(name, backing);
+                device.cache = match cache {
+                    0 => san_config::CacheMode::None,
+                    1 => san_config::CacheMode::WriteThrough,
+                    _ => san_config::CacheMode::WriteBack,
+                };
+                device.cache_limit = u64::from(queue_depth) << 20;
+                device.removable = removable;
+                device.asynchronous = asynchronous;
+                device.queue_depth = queue_depth;
+                device.physical_blocks = queue_depth % 2 == 0;
+                device.encryption = (queue_depth % 3 == 0).then(|| format!("key-{queue_depth}"));
+                device.reservations_by = match queue_depth % 3 {
+                    0 => san_config::ReservationsBy::Port,
+                    _ => san_config::ReservationsBy::Initiator,
+                };
+                device.spc3 = queue_depth % 3 == 0;
+                device.space_threshold = u64::from(queue_depth % 5) << 30;
+                device
             },
         )
 }
@@ -237,7 +237,7 @@ fn document() -> impl Strategy<Value = Document> {
     let ring = prop::sample::select(vec![Ring::Auto, Ring::Uring, Ring::Epoll]);
     let service = (
         "[a-z0-9.-]{1,12}",
-        0..=u16::try_from(iscsi_target::limits::SHARDS_MAX).expect("few"),
+        0..=u16::try_from(san_config::limits::SHARDS_MAX).expect("few"),
         ring,
         0..=limits::SPIN_US,
     )
@@ -274,8 +274,8 @@ fn document() -> impl Strategy<Value = Document> {
         version: VERSION,
         service,
         iscsi,
-        initiator: attach::config::Config::default(),
-        branch: branch::Config::default(),
+        initiator: attach_config::Config::default(),
+        branch: branch_config::Config::default(),
         alerts: Vec::new(),
         sealed_secrets: None,
     })
