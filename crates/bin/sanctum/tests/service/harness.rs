@@ -21,12 +21,12 @@ pub(crate) fn sanctum_path() -> &'static str {
 }
 
 /// The service's binary, beside the client's. Built where it is missing or older than its sources,
-/// which cargo lists beside it.
+/// which cargo lists beside it, unless `SANCTUM_TEST_PREBUILT` is set.
 pub(crate) fn sanctumd_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| {
         let path = Path::new(sanctum_path()).with_file_name("sanctumd");
-        if !is_fresh(&path) {
+        if std::env::var_os("SANCTUM_TEST_PREBUILT").is_none() && !is_fresh(&path) {
             build(&path);
         }
         path
