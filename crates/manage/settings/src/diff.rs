@@ -157,10 +157,6 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "how long it takes is what is tested"
-    )]
     fn a_long_list_is_compared_in_time() {
         let list = |from: usize| {
             let members = (from..from + 200_000).map(|n| {
@@ -169,9 +165,10 @@ mod tests {
             });
             Table::from_iter([("chap".to_owned(), Value::Array(members.collect()))])
         };
-        let begun = std::time::Instant::now();
+        let cpu_seconds = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).tv_sec;
+        let begun = cpu_seconds();
         assert_eq!(changes(&list(0), &list(100_000)).len(), 200_000);
-        // Each with each would be some minutes.
-        assert!(begun.elapsed() < std::time::Duration::from_secs(20));
+        // A quadratic comparison takes minutes. CPU time does not depend on the load of the machine.
+        assert!(cpu_seconds() - begun < 20);
     }
 }

@@ -49,7 +49,7 @@ fn strangers_are_kept_out_and_group_members_let_in() {
     service.run("status").ok();
     if !geteuid().is_root() {
         // What can be seen without being several users is seen by now.
-        eprintln!("skipped from here: only root can run a client as another user");
+        eprintln!("skipped: the rest of this test needs root to run a client as another user");
         return;
     }
     run(&mut stranger(&site, &service)).fails(3, &["Permission denied", "group"]);

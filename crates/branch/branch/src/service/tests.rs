@@ -335,6 +335,7 @@ async fn a_listener_moves_at_once_to_what_overlaps_its_address() {
 #[tokio::test]
 async fn another_users_program_is_told_nothing() {
     if !rustix::process::geteuid().is_root() {
+        eprintln!("skipped: connecting as another user needs root");
         return;
     }
     let alone = Alone::new("file", b"abc").await;

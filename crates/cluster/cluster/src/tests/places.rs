@@ -286,9 +286,11 @@ fn a_thousand_roles() {
     }
     settle(&mut state, &[]);
     let lost = seen(&state, &[7]);
-    let start = crate::testing::now();
+    // CPU time does not depend on the load of the machine.
+    let cpu_time = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    let start = cpu_time();
     let commands = plan(&state, &lost);
-    let took = start.elapsed();
+    let took = std::time::Duration::try_from(cpu_time() - start).unwrap();
     println!(
         "1000 roles, 64 nodes, one lost: {} commands in {took:?}",
         commands.len()

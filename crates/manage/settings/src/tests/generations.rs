@@ -403,7 +403,8 @@ fn there_is_a_last_number() {
 #[test]
 fn settings_that_another_user_wrote_are_not_read() {
     if !rustix::process::geteuid().is_root() {
-        return; // Only root can give a file away to see it refused.
+        eprintln!("skipped: changing the owner of a file needs root");
+        return;
     }
     let directory = tempfile::tempdir().expect("a directory");
     let store = Store::open(directory.path()).expect("opens");
