@@ -4,11 +4,12 @@
 //! change stays.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use api::{Client, Code, Fingerprint, KnownBy, Problem, Secret};
+use atomic_file::AtomicFile;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
@@ -141,13 +142,10 @@ impl Hosts {
                 .recursive(true)
                 .mode(0o700)
                 .create(directory)?;
-            // Made for its owner alone.
-            let mut new = tempfile::NamedTempFile::new_in(directory)?;
-            new.write_all(text.as_bytes())?;
-            new.as_file().sync_all()?;
-            new.persist(file).map_err(io::Error::from)
+            // Mode 0600; two commands may write at once.
+            Ok(AtomicFile::new(file).unique_temporary().write(text.as_bytes())?)
         };
-        write().map(drop).map_err(|error| failed(&error))
+        write().map_err(|error: io::Error| failed(&error))
     }
 
     /// One by its name.

@@ -61,7 +61,7 @@ use crate::status::{self, State, Status};
 use crate::tool::{Tool, ToolError};
 use crate::until::until;
 use crate::wanted::{Secrets, Wanted};
-use crate::{durable, limits};
+use crate::limits;
 
 /// Name of the note in an attachment's directory.
 const NOTE: &str = "kernel.json";
@@ -652,7 +652,7 @@ impl Kernel {
     fn write_note(&self, note: &Note) -> Result<(), KernelError> {
         let written = serde_json::to_vec(note)
             .map_err(io::Error::from)
-            .and_then(|text| durable::write(&self.directory, NOTE, &text));
+            .and_then(|text| Ok(atomic_file::write(&self.directory.join(NOTE), &text)?));
         written.map_err(|source| KernelError::Note {
             path: self.directory.join(NOTE),
             source,
@@ -739,7 +739,7 @@ pub(crate) fn probe() -> Result<String, String> {
     }
     Ok(format!(
         "{}; one path, the kernel's own session",
-        version.out.trim()
+        version.stdout.trim()
     ))
 }
 

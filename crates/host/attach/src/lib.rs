@@ -10,7 +10,6 @@
 
 pub mod control;
 pub mod disks;
-mod durable;
 mod fence;
 mod finder;
 mod kernel;

@@ -4,13 +4,11 @@
 //! that waits for a disk that does not answer cannot be, and is left behind then.
 
 use std::ffi::OsStr;
-use std::io::{self, Read, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::io;
+use std::process::Command;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use ::process::{Error, Limits, Output, SYSTEM_PATH};
 
 use crate::limits;
 
@@ -54,14 +52,6 @@ pub enum ToolError {
     },
 }
 
-/// What a tool said when it ended.
-#[derive(Debug)]
-pub(crate) struct Said {
-    pub(crate) status: ExitStatus,
-    pub(crate) out: String,
-    pub(crate) err: String,
-}
-
 /// A call of a tool.
 #[derive(Debug)]
 pub(crate) struct Tool {
@@ -74,13 +64,8 @@ pub(crate) struct Tool {
 impl Tool {
     pub(crate) fn new(name: &'static str, package: &'static str) -> Self {
         let mut command = Command::new(name);
-        // Administrators' tools lie where a service's path may not lead; words as programs read
-        // them.
-        command
-            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
-            .env("LC_ALL", "C")
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+        // The PATH of a service may lack the sbin directories.
+        command.env("PATH", SYSTEM_PATH);
         Self {
             name,
             package,
@@ -111,16 +96,16 @@ impl Tool {
     }
 
     /// Runs it to its end; a status other than success is an error with its words.
-    pub(crate) fn run(self, bound: Duration) -> Result<Said, ToolError> {
+    pub(crate) fn run(self, bound: Duration) -> Result<Output, ToolError> {
         let tool = self.name;
         let said = self.status(bound)?;
         if said.status.success() {
             return Ok(said);
         }
-        let words = if said.err.trim().is_empty() {
-            said.out.trim()
+        let words = if said.stderr.trim().is_empty() {
+            said.stdout.trim()
         } else {
-            said.err.trim()
+            said.stderr.trim()
         };
         let words = match words {
             "" => said.status.to_string(),
@@ -130,73 +115,18 @@ impl Tool {
     }
 
     /// Runs it to its end, whatever its status.
-    pub(crate) fn status(mut self, bound: Duration) -> Result<Said, ToolError> {
-        let tool = self.name;
-        let pipe = |source| ToolError::Pipe { tool, source };
-        self.command.stdin(if self.input.is_empty() {
-            Stdio::null()
-        } else {
-            Stdio::piped()
-        });
-        let mut child = self.command.spawn().map_err(|source| ToolError::Missing {
-            tool,
-            package: self.package,
-            source,
-        })?;
-        let out = child.stdout.take().map(reader);
-        let err = child.stderr.take().map(reader);
-        if let Some(mut stdin) = child.stdin.take() {
-            // All inputs are far smaller than a pipe. One that ended early says why by itself.
-            let _ = stdin.write_all(&self.input);
-        }
-        if !ended(&child, bound).map_err(pipe)? {
-            let _ = child.kill();
-            // One that waits for a disk does not even die; whoever waited would hang with it.
-            if ended(&child, limits::CONTROL_TIME_MAX).map_err(pipe)? {
-                let _ = child.wait();
-            }
-            return Err(ToolError::Late { tool, bound });
-        }
-        let status = child.wait().map_err(pipe)?;
-        let text = |from: Option<Receiver<String>>| {
-            from.and_then(|from| from.recv_timeout(limits::CONTROL_TIME_MAX).ok())
-                .unwrap_or_default()
+    pub(crate) fn status(self, bound: Duration) -> Result<Output, ToolError> {
+        let (tool, package) = (self.name, self.package);
+        let limits = Limits {
+            time: bound,
+            output_bytes: limits::TOOL_OUTPUT_BYTES_MAX,
+            kill_time: limits::CONTROL_TIME_MAX,
         };
-        Ok(Said {
-            status,
-            out: text(out),
-            err: text(err),
+        ::process::run_blocking(self.command, &self.input, limits).map_err(|error| match error {
+            Error::Spawn(source) => ToolError::Missing { tool, package, source },
+            Error::Wait(source) => ToolError::Pipe { tool, source },
+            Error::Timeout => ToolError::Late { tool, bound },
         })
-    }
-}
-
-/// Reads a pipe to its end on a thread of its own; what is past the bound is not kept.
-fn reader(mut from: impl Read + Send + 'static) -> Receiver<String> {
-    let (tell, told) = sync_channel(1);
-    std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        let _ = (&mut from)
-            .take(limits::TOOL_OUTPUT_BYTES_MAX)
-            .read_to_end(&mut bytes);
-        let _ = tell.send(String::from_utf8_lossy(&bytes).into_owned());
-        let _ = io::copy(&mut from, &mut io::sink());
-    });
-    told
-}
-
-/// Waits until a child has ended, up to a bound.
-fn ended(child: &Child, bound: Duration) -> io::Result<bool> {
-    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-    let Some(pid) = pid else { return Ok(true) };
-    let descriptor = pidfd_open(pid, PidfdFlags::empty())?;
-    let mut waited = [PollFd::new(&descriptor, PollFlags::IN)];
-    let bound = Timespec::try_from(bound).map_err(io::Error::other)?;
-    loop {
-        match poll(&mut waited, Some(&bound)) {
-            Ok(ready) => return Ok(ready > 0),
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
     }
 }
 
@@ -214,7 +144,7 @@ mod tests {
             .status(BOUND)
             .unwrap();
         assert_eq!(
-            (said.out.as_str(), said.err.as_str()),
+            (said.stdout.as_str(), said.stderr.as_str()),
             ("got seven\n", "no\n")
         );
         assert_eq!(said.status.code(), Some(3));
@@ -243,6 +173,6 @@ mod tests {
     fn a_flood_is_cut() {
         let said = Tool::new("head", "coreutils").args(["-c", "3000000", "/dev/zero"]);
         let said = said.run(BOUND).unwrap();
-        assert_eq!(said.out.len() as u64, limits::TOOL_OUTPUT_BYTES_MAX);
+        assert_eq!(said.stdout.len() as u64, limits::TOOL_OUTPUT_BYTES_MAX);
     }
 }

@@ -13,7 +13,7 @@ use zeroize::Zeroize;
 
 use crate::config::{Attachment, Config, Digest, Way};
 use crate::owner::Owner;
-use crate::{durable, limits};
+use crate::limits;
 
 /// Name of the file in an attachment's directory.
 pub const FILE: &str = "attachment.json";
@@ -111,7 +111,7 @@ impl Wanted {
     /// The disk's.
     pub fn write(&self, directory: &Path) -> io::Result<()> {
         let text = serde_json::to_vec_pretty(self).map_err(io::Error::other)?;
-        durable::write(directory, FILE, &text)
+        Ok(atomic_file::write(&directory.join(FILE), &text)?)
     }
 
     /// Reads the file.

@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use atomic_file::{AtomicFile, FileSystem};
 use rustix::fs::OFlags;
 
 use crate::limits::SECRETS_FILE_BYTES;
@@ -87,26 +88,43 @@ pub(crate) fn replace(
     path: &Path,
     content: &[u8],
 ) -> Result<(), ReplaceError> {
-    let temporary = temporary(path);
-    let written = remove_leftover(storage, &temporary)
-        .and_then(|()| storage.create(&temporary, content))
-        .and_then(|()| storage.sync_file(&temporary))
-        .and_then(|()| storage.rename(&temporary, path));
-    if let Err(source) = written {
-        // Best effort: a leftover is removed by the next replacement.
-        let _ = storage.remove(&temporary);
-        return Err(ReplaceError {
-            renamed: false,
-            source,
-        });
+    let file = AtomicFile::new(path).temporary(temporary(path));
+    file.write_on(&Replacing(storage), content).map_err(|error| ReplaceError {
+        renamed: error.renamed(),
+        source: error.source,
+    })
+}
+
+/// Runs the steps of a replacement on a [`Storage`], which addresses files by path.
+struct Replacing<'a>(&'a dyn Storage);
+
+impl FileSystem for Replacing<'_> {
+    type File = PathBuf;
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.remove(path)
     }
-    let directory = path.parent().unwrap_or(path);
-    storage
-        .sync_directory(directory)
-        .map_err(|source| ReplaceError {
-            renamed: true,
-            source,
-        })
+
+    /// [`Storage::create`] creates and writes in one call, always with mode 0600, so `write` does both.
+    fn create(&self, path: &Path, _mode: u32) -> io::Result<PathBuf> {
+        Ok(path.to_owned())
+    }
+
+    fn write(&self, file: &mut PathBuf, content: &[u8]) -> io::Result<()> {
+        self.0.create(file, content)
+    }
+
+    fn sync(&self, file: &mut PathBuf) -> io::Result<()> {
+        self.0.sync_file(file)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn sync_directory(&self, path: &Path) -> io::Result<()> {
+        self.0.sync_directory(path)
+    }
 }
 
 /// The temporary name of a file: in the same directory, hidden.

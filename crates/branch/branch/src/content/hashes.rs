@@ -4,14 +4,15 @@
 //! goes when room is needed. Nothing here is the only copy of anything: what is damaged is forgotten, and made anew.
 //! Content information decrypts the content, so these files are for this user alone.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use atomic_file::AtomicFile;
 use hyper::body::Bytes;
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -326,12 +327,10 @@ impl Hashes {
         let path = key.path(&self.0.directory);
         let new = path.with_extension("new");
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let mut options = OpenOptions::new();
-        options.create(true).truncate(true).write(true).mode(0o600);
-        let mut file = options.open(&new)?;
+        let (pending, mut file) = AtomicFile::new(path).temporary(new).no_sync().begin()?;
         file.write_all(&key.checksum(wire))?;
         file.write_all(wire)?;
-        fs::rename(new, path)
+        Ok(pending.commit()?)
     }
 
     /// Forgets hashes that are not true.

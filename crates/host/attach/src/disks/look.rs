@@ -336,11 +336,11 @@ fn contents(path: &Path, bound: Duration) -> Result<Contents, ToolError> {
         .arg(path)
         .status(bound)?;
     let mut found = match said.status.code() {
-        Some(0) => exported(&said.out),
+        Some(0) => exported(&said.stdout),
         // 2: nothing is found; 8: several things that exclude each other, which wipefs lists.
         Some(2 | 8) => Contents::default(),
         _ => {
-            let said = said.err.trim().to_owned();
+            let said = said.stderr.trim().to_owned();
             let tool = "blkid";
             return Err(ToolError::Failed { tool, said });
         }
@@ -386,7 +386,7 @@ fn signatures(path: &Path, bound: Duration) -> Result<Vec<Signature>, ToolError>
         .args(["--no-act", "--json"])
         .arg(path)
         .run(bound)?;
-    read_signatures(&said.out).map_err(|said| ToolError::Failed {
+    read_signatures(&said.stdout).map_err(|said| ToolError::Failed {
         tool: "wipefs",
         said,
     })

@@ -3,13 +3,13 @@
 //! All that is made carries our own interface record's name, so nothing of the host's own records is
 //! read, changed or deleted. Secrets get into a node record by its file, never as an argument.
 
-use std::fs::{File, Permissions};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::net::SocketAddr;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use atomic_file::AtomicFile;
 use zeroize::Zeroizing;
 
 use super::{KernelError, Places};
@@ -207,7 +207,7 @@ fn called(
         return Ok(());
     }
     let words = said
-        .err
+        .stderr
         .lines()
         .map(|line| line.trim_start_matches("iscsiadm: ").trim());
     let words: Vec<&str> = words.filter(|line| !line.is_empty()).collect();
@@ -234,7 +234,7 @@ pub(super) fn count(places: &Places, session: u32) -> Option<Counted> {
     let number = session.to_string();
     let asked = tool.args(["-m", "session", "-r", &number, "-s"]);
     let said = asked.run(limits::CONTROL_TIME_MAX).ok()?;
-    Some(counted(&said.out))
+    Some(counted(&said.stdout))
 }
 
 fn counted(text: &str) -> Counted {
@@ -356,25 +356,7 @@ fn rewrite(database: &Path, path: &Path, iface: &str, settings: &Settings) -> io
     kept.push_str("# END RECORD\n");
     // Beside the directories that are searched for records.
     let new = database.join(format!(".{iface}.new"));
-    match std::fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?;
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    let written = file
-        .write_all(kept.as_bytes())
-        .and_then(|()| file.sync_all());
-    let placed = written.and_then(|()| std::fs::rename(&new, path));
-    if placed.is_err() {
-        let _ = std::fs::remove_file(&new);
-    }
-    placed?;
-    File::open(path.parent().unwrap_or(database))?.sync_all()
+    Ok(AtomicFile::new(path).temporary(new).write(kept.as_bytes())?)
 }
 
 fn read(path: &Path) -> io::Result<Zeroizing<String>> {

@@ -12,13 +12,13 @@ mod tables;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use atomic_file::AtomicFile;
 use openraft::{EntryPayload, Membership};
 use parking_lot::{Mutex, RwLock};
 use redb::{Database, DatabaseError, StorageBackend};
@@ -138,24 +138,13 @@ impl Store {
             return Err(StoreError::Exists { path });
         }
         // Under another name first, so that there is a whole store or none.
-        let new = path.with_extension("new");
-        match std::fs::remove_file(&new) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(file(error)),
-            _ => {}
-        }
-        let mut options = OpenOptions::new();
-        let options = options.read(true).write(true).create_new(true).mode(0o600);
-        drop(options.open(&new).map_err(file)?);
-        let database = builder().create(&new).map_err(opening_error)?;
+        let new = AtomicFile::new(path).temporary(path.with_extension("new"));
+        let (pending, _) = new.begin().map_err(|error| file(error.source))?;
+        let database = builder().create(pending.path()).map_err(opening_error)?;
+        // The commit of the format syncs the file.
         Writing::begin(&database)?.format(identity)?;
         drop(database);
-        std::fs::rename(&new, path).map_err(file)?;
-        let folder = match path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
-            _ => Path::new("."),
-        };
-        let synced = File::open(folder).and_then(|folder| folder.sync_all());
-        synced.map_err(file)?;
+        pending.commit().map_err(|error| file(error.source))?;
         Self::open(path)
     }
 

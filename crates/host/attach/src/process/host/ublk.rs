@@ -12,7 +12,6 @@ use initiator::Lun;
 use tokio::sync::Mutex;
 
 use super::{Host, Trouble, WRITTEN_STEP, tell_partitions};
-use crate::durable;
 
 /// Name of the note of the device.
 const NOTE: &str = "ublk";
@@ -128,7 +127,7 @@ pub(crate) fn clean(directory: &Path) -> Result<(), Trouble> {
 /// Remembers a device, durably: what is not noted can never be taken over.
 fn note(directory: &Path, state: &State) -> io::Result<()> {
     let text = serde_json::to_vec(state).map_err(io::Error::other)?;
-    durable::write(directory, NOTE, &text)
+    Ok(atomic_file::write(&directory.join(NOTE), &text)?)
 }
 
 fn noted(directory: &Path) -> io::Result<Option<State>> {
