@@ -143,7 +143,9 @@ impl Hosts {
                 .mode(0o700)
                 .create(directory)?;
             // Mode 0600; two commands may write at once.
-            Ok(AtomicFile::new(file).unique_temporary().write(text.as_bytes())?)
+            Ok(AtomicFile::new(file)
+                .unique_temporary()
+                .write(text.as_bytes())?)
         };
         write().map_err(|error: io::Error| failed(&error))
     }

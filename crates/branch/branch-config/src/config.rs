@@ -117,47 +117,47 @@ pub struct BranchChange {
 }
 
 impl BranchChange {
-/// Names of the parts that this change sets, for the settings history.
-#[must_use]
-pub fn parts(&self) -> Vec<&'static str> {
-    let parts = [
-        ("mode", self.mode.is_some()),
-        ("latency", self.latency_ms.is_some()),
-        ("smallest content", self.min_bytes.is_some()),
-        ("content information", self.information.is_some()),
-        ("battery", self.serve_on_battery.is_some()),
-        ("hosted caches", self.servers.is_some()),
-        ("cache", self.cache.is_some()),
-        ("hashes", self.hashes.is_some()),
-        ("proxy", self.proxy.is_some()),
-        ("peer", self.peer.is_some()),
-        ("addresses of contents", self.publish.is_some()),
-        ("hosted cache", self.hosted.is_some()),
-    ];
-    let there = parts.into_iter().filter(|(_, there)| *there);
-    there.map(|(name, _)| name).collect()
-}
-
-/// Replaces the parts of `config` that this change sets.
-pub fn apply_to(self, config: &mut Config) {
-    fn set<T>(place: &mut T, to: Option<T>) {
-        if let Some(to) = to {
-            *place = to;
-        }
+    /// Names of the parts that this change sets, for the settings history.
+    #[must_use]
+    pub fn parts(&self) -> Vec<&'static str> {
+        let parts = [
+            ("mode", self.mode.is_some()),
+            ("latency", self.latency_ms.is_some()),
+            ("smallest content", self.min_bytes.is_some()),
+            ("content information", self.information.is_some()),
+            ("battery", self.serve_on_battery.is_some()),
+            ("hosted caches", self.servers.is_some()),
+            ("cache", self.cache.is_some()),
+            ("hashes", self.hashes.is_some()),
+            ("proxy", self.proxy.is_some()),
+            ("peer", self.peer.is_some()),
+            ("addresses of contents", self.publish.is_some()),
+            ("hosted cache", self.hosted.is_some()),
+        ];
+        let there = parts.into_iter().filter(|(_, there)| *there);
+        there.map(|(name, _)| name).collect()
     }
-    set(&mut config.mode, self.mode);
-    set(&mut config.latency_ms, self.latency_ms);
-    set(&mut config.min_bytes, self.min_bytes);
-    set(&mut config.information, self.information);
-    set(&mut config.serve_on_battery, self.serve_on_battery);
-    set(&mut config.servers, self.servers);
-    set(&mut config.cache, self.cache);
-    set(&mut config.hashes, self.hashes);
-    set(&mut config.proxy, self.proxy);
-    set(&mut config.peer, self.peer);
-    set(&mut config.publish, self.publish);
-    set(&mut config.hosted, self.hosted);
-}
+
+    /// Replaces the parts of `config` that this change sets.
+    pub fn apply_to(self, config: &mut Config) {
+        fn set<T>(place: &mut T, to: Option<T>) {
+            if let Some(to) = to {
+                *place = to;
+            }
+        }
+        set(&mut config.mode, self.mode);
+        set(&mut config.latency_ms, self.latency_ms);
+        set(&mut config.min_bytes, self.min_bytes);
+        set(&mut config.information, self.information);
+        set(&mut config.serve_on_battery, self.serve_on_battery);
+        set(&mut config.servers, self.servers);
+        set(&mut config.cache, self.cache);
+        set(&mut config.hashes, self.hashes);
+        set(&mut config.proxy, self.proxy);
+        set(&mut config.peer, self.peer);
+        set(&mut config.publish, self.publish);
+        set(&mut config.hosted, self.hosted);
+    }
 }
 
 /// Where the client looks for blocks before it asks the content server.

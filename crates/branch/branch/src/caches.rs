@@ -17,13 +17,13 @@ use peerdist::hosted::{self, Message, Offer, OfferedSegment};
 use peerdist::{ContentInformation, SegmentId};
 use tokio::time::{Instant, timeout};
 
+use crate::causes::with_causes;
 use crate::certificate::pinned;
 use crate::check::host_and_port;
 use crate::config::Server;
 use crate::dnssd::Browser;
 use crate::limits;
 use crate::peer::{AskError, Asker, Peer};
-use crate::causes::with_causes;
 use crate::status::HostedCacheStatus;
 use crate::web::{BodyError, collected};
 

@@ -25,6 +25,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use crate::causes::with_causes;
 use crate::config::{Information, Mode};
 use crate::fetch::{Engine, FetchError, Transfer};
 use crate::figures::{Counters, Of};
@@ -32,7 +33,6 @@ use crate::ledger::{Ledger, shown};
 use crate::limits;
 use crate::origin::{OriginError, Origins, Reach};
 use crate::source::Source;
-use crate::causes::with_causes;
 use crate::web::{Answer, BodyError, Caller, Handler, dropped, passed, pieces, text, whole};
 
 /// A program names its transfer with this header, and asks for it below [`TRANSFERS`].

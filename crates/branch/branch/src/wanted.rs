@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::config::{Config, Mode};
 use crate::causes::with_causes;
+use crate::config::{Config, Mode};
 use crate::status::{Purpose, Trouble};
 
 /// An address with what is there.

@@ -310,4 +310,3 @@ pub enum Zeroing {
     /// All are given back to a thin disk.
     Discard,
 }
-

@@ -172,4 +172,3 @@ pub struct WayReport {
     /// Why, or why not.
     pub reason: String,
 }
-

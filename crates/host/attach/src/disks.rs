@@ -25,15 +25,14 @@ mod kernel;
 mod look;
 pub mod wipe;
 
-pub use attach_config::disks::{Contents, Disk, DiskKind, FileSystem, Initialized, Known, Mount, Partition, Signature, Zeroing};
+pub use attach_config::disks::{
+    Contents, Disk, DiskKind, FileSystem, Initialized, Known, Mount, Partition, Signature, Zeroing,
+};
 
 pub use self::claim::ClaimError;
 pub use self::initialize::{Initialize, InitializeError, initialize};
 pub use self::judge::{Refusal, Wish};
 pub use self::kernel::{rescan_partitions, settle_partitions};
 pub(crate) use self::look::used_by;
-pub use self::look::{
-    LookError, find, list, look,
-};
+pub use self::look::{LookError, find, list, look};
 pub use self::wipe::{Wipe, WipeError, Wiped, wipe};
-

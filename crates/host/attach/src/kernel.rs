@@ -57,11 +57,11 @@ use self::sysfs::{Session, Unit};
 use crate::config::{Attachment, Way};
 use crate::control::{ControlError, Refused, Verb};
 use crate::disks::{self, Known, LookError};
+use crate::limits;
 use crate::status::{self, State, Status};
 use crate::tool::{Tool, ToolError};
 use crate::until::until;
 use crate::wanted::{Secrets, Wanted};
-use crate::limits;
 
 /// Name of the note in an attachment's directory.
 const NOTE: &str = "kernel.json";

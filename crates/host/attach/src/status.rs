@@ -6,16 +6,15 @@ pub use attach_config::status::{Path, State, Status};
 
 use crate::owner::Refusal;
 
-    /// The block device or socket of a cluster disk, where it can be used, or will be again by itstatus.
-    pub(crate) fn usable(status: Status) -> Result<PathBuf, Refusal> {
-        match (status.state, status.device.or(status.nbd)) {
-            (State::Online | State::WaitingForPaths, Some(device)) => Ok(device),
-            (state, _) => Err(Refusal {
-                what: status.reason.unwrap_or_else(|| state.words().to_owned()),
-                next_step: status.next_step.unwrap_or_default(),
-                lasting: false,
-                taken: state == State::Fenced,
-            }),
-        }
+/// The block device or socket of a cluster disk, where it can be used, or will be again by itstatus.
+pub(crate) fn usable(status: Status) -> Result<PathBuf, Refusal> {
+    match (status.state, status.device.or(status.nbd)) {
+        (State::Online | State::WaitingForPaths, Some(device)) => Ok(device),
+        (state, _) => Err(Refusal {
+            what: status.reason.unwrap_or_else(|| state.words().to_owned()),
+            next_step: status.next_step.unwrap_or_default(),
+            lasting: false,
+            taken: state == State::Fenced,
+        }),
     }
-
+}

@@ -123,7 +123,11 @@ impl Tool {
             kill_time: limits::CONTROL_TIME_MAX,
         };
         ::process::run_blocking(self.command, &self.input, limits).map_err(|error| match error {
-            Error::Spawn(source) => ToolError::Missing { tool, package, source },
+            Error::Spawn(source) => ToolError::Missing {
+                tool,
+                package,
+                source,
+            },
             Error::Wait(source) => ToolError::Pipe { tool, source },
             Error::Timeout => ToolError::Late { tool, bound },
         })

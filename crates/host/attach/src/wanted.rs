@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
 
 use crate::config::{Attachment, Config, Digest, Way};
-use crate::owner::Owner;
 use crate::limits;
+use crate::owner::Owner;
 
 /// Name of the file in an attachment's directory.
 pub const FILE: &str = "attachment.json";

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 pub use branch_config::check::host_and_port;
 pub use branch_config::config::{
-    Account, BranchChange, Cache, Config, Content, Hashed, Hashes, Hosted, Information, Mode, Origin, Peer,
-    Proxy, Publish, Server,
+    Account, BranchChange, Cache, Config, Content, Hashed, Hashes, Hosted, Information, Mode,
+    Origin, Peer, Proxy, Publish, Server,
 };
 pub use branch_config::limits::{HOSTED_PORT, HOSTED_TLS_PORT, LATENCY_MS_MAX};
 pub use branch_config::status::{

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 use crate::config::{
-    AccessRule, AccessState, CacheMode, ChapAlgorithm, Device, PortalGroup, Provisioning, Redirect, ReservationsBy, Target,
+    AccessRule, AccessState, CacheMode, ChapAlgorithm, Device, PortalGroup, Provisioning, Redirect,
+    ReservationsBy, Target,
 };
 
 /// Query of every changing request.
@@ -68,52 +69,52 @@ pub struct TargetChange {
 }
 
 impl TargetChange {
-/// Sets the fields of `target` that this change names.
-pub fn apply_to(self, target: &mut Target) {
-    let optional = |text: String| (!text.is_empty()).then_some(text);
-    let authentication = &mut target.authentication;
-    if let Some(alias) = self.alias {
-        target.alias = optional(alias);
-    }
-    if let Some(allow_multiple) = self.allow_multiple {
-        target.allow_multiple = allow_multiple;
-    }
-    if let Some(max_connections) = self.max_connections {
-        target.max_connections = max_connections;
-    }
-    if let Some(level) = self.error_recovery_level {
-        target.error_recovery_level = level;
-    }
-    if let Some(portals) = self.portals {
-        target.portals = portals;
-    }
-    if let Some(redirects) = self.redirects {
-        target.redirects = redirects;
-    }
-    if let Some(accounts) = self.accounts {
-        authentication.accounts = accounts;
-    }
-    if let Some(mutual) = self.mutual {
-        authentication.mutual = optional(mutual);
-    }
-    if let Some(mutual_required) = self.mutual_required {
-        authentication.mutual_required = mutual_required;
-    }
-    if let Some(algorithms) = self.algorithms {
-        authentication.algorithms = algorithms;
-    }
-    if let Some(explicit_alua) = self.explicit_alua {
-        target.explicit_alua = explicit_alua;
-    }
-    if let Some(group) = self.group {
-        target.groups.retain(|other| other.tag != group.tag);
-        // What every group has by itself need not be said.
-        if group.state != AccessState::default() || group.preferred {
-            target.groups.push(group);
-            target.groups.sort_by_key(|group| group.tag);
+    /// Sets the fields of `target` that this change names.
+    pub fn apply_to(self, target: &mut Target) {
+        let optional = |text: String| (!text.is_empty()).then_some(text);
+        let authentication = &mut target.authentication;
+        if let Some(alias) = self.alias {
+            target.alias = optional(alias);
+        }
+        if let Some(allow_multiple) = self.allow_multiple {
+            target.allow_multiple = allow_multiple;
+        }
+        if let Some(max_connections) = self.max_connections {
+            target.max_connections = max_connections;
+        }
+        if let Some(level) = self.error_recovery_level {
+            target.error_recovery_level = level;
+        }
+        if let Some(portals) = self.portals {
+            target.portals = portals;
+        }
+        if let Some(redirects) = self.redirects {
+            target.redirects = redirects;
+        }
+        if let Some(accounts) = self.accounts {
+            authentication.accounts = accounts;
+        }
+        if let Some(mutual) = self.mutual {
+            authentication.mutual = optional(mutual);
+        }
+        if let Some(mutual_required) = self.mutual_required {
+            authentication.mutual_required = mutual_required;
+        }
+        if let Some(algorithms) = self.algorithms {
+            authentication.algorithms = algorithms;
+        }
+        if let Some(explicit_alua) = self.explicit_alua {
+            target.explicit_alua = explicit_alua;
+        }
+        if let Some(group) = self.group {
+            target.groups.retain(|other| other.tag != group.tag);
+            // What every group has by itself need not be said.
+            if group.state != AccessState::default() || group.preferred {
+                target.groups.push(group);
+                target.groups.sort_by_key(|group| group.tag);
+            }
         }
     }
-}
 }
 
 /// A LUN to add to a target.
@@ -181,18 +182,18 @@ pub struct NewDevice {
 }
 
 impl NewDevice {
-/// Sets the options of `device` that this request names. The caller handles name, backing and encryption.
-pub fn apply_to(&self, device: &mut Device) {
-device.cache = self.cache.unwrap_or(device.cache);
-device.cache_limit = self.cache_limit.unwrap_or(device.cache_limit);
-device.removable = self.removable.unwrap_or(device.removable);
-device.asynchronous = self.asynchronous.unwrap_or(device.asynchronous);
-device.queue_depth = self.queue_depth.unwrap_or(device.queue_depth);
-device.physical_blocks = self.physical_blocks.unwrap_or(device.physical_blocks);
-device.reservations_by = self.reservations_by.unwrap_or(device.reservations_by);
-device.spc3 = self.spc3.unwrap_or(device.spc3);
-device.space_threshold = self.space_threshold.unwrap_or(device.space_threshold);
-}
+    /// Sets the options of `device` that this request names. The caller handles name, backing and encryption.
+    pub fn apply_to(&self, device: &mut Device) {
+        device.cache = self.cache.unwrap_or(device.cache);
+        device.cache_limit = self.cache_limit.unwrap_or(device.cache_limit);
+        device.removable = self.removable.unwrap_or(device.removable);
+        device.asynchronous = self.asynchronous.unwrap_or(device.asynchronous);
+        device.queue_depth = self.queue_depth.unwrap_or(device.queue_depth);
+        device.physical_blocks = self.physical_blocks.unwrap_or(device.physical_blocks);
+        device.reservations_by = self.reservations_by.unwrap_or(device.reservations_by);
+        device.spc3 = self.spc3.unwrap_or(device.spc3);
+        device.space_threshold = self.space_threshold.unwrap_or(device.space_threshold);
+    }
 }
 
 /// What a device to add is made of.
@@ -289,18 +290,18 @@ pub struct DeviceChange {
 }
 
 impl DeviceChange {
-/// Sets the options of `device` that this change names. The caller handles the size.
-pub fn apply_to(&self, device: &mut Device) {
-device.cache = self.cache.unwrap_or(device.cache);
-device.cache_limit = self.cache_limit.unwrap_or(device.cache_limit);
-device.removable = self.removable.unwrap_or(device.removable);
-device.asynchronous = self.asynchronous.unwrap_or(device.asynchronous);
-device.queue_depth = self.queue_depth.unwrap_or(device.queue_depth);
-device.physical_blocks = self.physical_blocks.unwrap_or(device.physical_blocks);
-device.reservations_by = self.reservations_by.unwrap_or(device.reservations_by);
-device.spc3 = self.spc3.unwrap_or(device.spc3);
-device.space_threshold = self.space_threshold.unwrap_or(device.space_threshold);
-}
+    /// Sets the options of `device` that this change names. The caller handles the size.
+    pub fn apply_to(&self, device: &mut Device) {
+        device.cache = self.cache.unwrap_or(device.cache);
+        device.cache_limit = self.cache_limit.unwrap_or(device.cache_limit);
+        device.removable = self.removable.unwrap_or(device.removable);
+        device.asynchronous = self.asynchronous.unwrap_or(device.asynchronous);
+        device.queue_depth = self.queue_depth.unwrap_or(device.queue_depth);
+        device.physical_blocks = self.physical_blocks.unwrap_or(device.physical_blocks);
+        device.reservations_by = self.reservations_by.unwrap_or(device.reservations_by);
+        device.spc3 = self.spc3.unwrap_or(device.spc3);
+        device.space_threshold = self.space_threshold.unwrap_or(device.space_threshold);
+    }
 }
 
 /// Query of a device's removal.

@@ -165,7 +165,8 @@ mod tests {
             });
             Table::from_iter([("chap".to_owned(), Value::Array(members.collect()))])
         };
-        let cpu_seconds = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).tv_sec;
+        let cpu_seconds =
+            || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).tv_sec;
         let begun = cpu_seconds();
         assert_eq!(changes(&list(0), &list(100_000)).len(), 200_000);
         // A quadratic comparison takes minutes. CPU time does not depend on the load of the machine.

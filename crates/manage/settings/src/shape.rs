@@ -119,7 +119,9 @@ impl Walk<'_> {
                 self.unknown(key, path, own().map(|known| known.name.as_str()));
             }
         }
-        for missing in own().filter(|known| known.required && !table.contains_key(known.name.as_str())) {
+        for missing in
+            own().filter(|known| known.required && !table.contains_key(known.name.as_str()))
+        {
             let reason = format!(
                 "required key `{}` is missing in this device of kind \"{}\"",
                 missing.name, kind.name

@@ -89,10 +89,11 @@ pub(crate) fn replace(
     content: &[u8],
 ) -> Result<(), ReplaceError> {
     let file = AtomicFile::new(path).temporary(temporary(path));
-    file.write_on(&Replacing(storage), content).map_err(|error| ReplaceError {
-        renamed: error.renamed(),
-        source: error.source,
-    })
+    file.write_on(&Replacing(storage), content)
+        .map_err(|error| ReplaceError {
+            renamed: error.renamed(),
+            source: error.source,
+        })
 }
 
 /// Runs the steps of a replacement on a [`Storage`], which addresses files by path.

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Member, VoterId};
 pub(crate) use crate::runtime::Runtime;
+use crate::{Member, VoterId};
 
 /// A command as it lies in the log: opaque bytes of the state machine above.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

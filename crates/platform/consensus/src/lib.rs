@@ -104,7 +104,9 @@ mod store;
 mod tests;
 mod voter;
 
-pub use consensus_types::{ClusterId, Identity, Member, Members, Sensitivity, StateMachine, Timing, VoterId, limits};
+pub use consensus_types::{
+    ClusterId, Identity, Member, Members, Sensitivity, StateMachine, Timing, VoterId, limits,
+};
 
 pub use self::error::{ChangeError, Failure, ProposeError, ReadError, StartError};
 pub use self::message::{MessageError, VERSION, is_sound, sender};

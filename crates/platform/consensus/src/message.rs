@@ -13,8 +13,8 @@ use openraft::raft::{
 
 use crate::engine::{Entry, SnapshotMeta, Types, Vote, bytes};
 use crate::limits;
-use crate::{ClusterId, VoterId};
 use crate::peers::Opening;
+use crate::{ClusterId, VoterId};
 
 /// The version of the messages that this release speaks.
 pub const VERSION: u16 = 1;

@@ -21,9 +21,9 @@ use crate::engine::{Snapshot, Types, Vote};
 use crate::error::Failure;
 use crate::limits::{self, Timing};
 use crate::machine::Image;
-use crate::{Member, VoterId};
 use crate::message::{self, Answer, Header, MessageError, Part, Refusal, Request};
 use crate::store::Store;
+use crate::{Member, VoterId};
 
 /// What [`Transport::send`] returns.
 pub type Sending<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, SendError>> + Send + 'a>>;

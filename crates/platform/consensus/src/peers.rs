@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::limits;
 use crate::VoterId;
+use crate::limits;
 
 /// One life of a store, from when it was opened until it is let go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

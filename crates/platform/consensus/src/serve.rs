@@ -5,10 +5,10 @@ use tokio::time::Instant;
 
 use crate::engine::{Snapshot, SnapshotMeta, Types, Vote};
 use crate::error::{Failure, ProposeError};
-use crate::{StateMachine, VoterId};
-use crate::machine::{Image};
+use crate::machine::Image;
 use crate::message::{self, Answer, Header, Part, Refusal, Request};
 use crate::voter::{Inner, Voter};
+use crate::{StateMachine, VoterId};
 
 /// A snapshot of which not all pieces are there.
 #[derive(Debug)]

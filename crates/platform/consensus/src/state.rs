@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::engine::{Runtime, Types};
 use crate::error::Failure;
 use crate::limits::{NEWS_AT_ONCE, NEWS_PAUSE};
-use crate::{StateMachine, Member, Members, VoterId};
 use crate::voter::Inner;
+use crate::{Member, Members, StateMachine, VoterId};
 
 /// What [`Voter::watch`](crate::Voter::watch) tells.
 #[derive(Clone, Debug, PartialEq, Eq)]

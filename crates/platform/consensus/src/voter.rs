@@ -18,13 +18,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::engine::{Command, Runtime, Types};
 use crate::error::{ChangeError, Failure, ProposeError, ReadError, StartError};
 use crate::limits::{self, Sensitivity, Timing};
-use crate::{StateMachine, ClusterId, Member, Members, VoterId};
 use crate::machine::{Applied, Driver};
 use crate::message::{Answer, Refusal, Request};
 use crate::network::{AskError, Links, Post, SendError, Transport};
 use crate::serve::Incoming;
 use crate::state::{Heard, State};
 use crate::store::Store;
+use crate::{ClusterId, Member, Members, StateMachine, VoterId};
 
 /// How a voter runs.
 #[derive(Clone, Copy, Debug)]

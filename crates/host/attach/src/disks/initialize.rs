@@ -5,7 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::claim::Claim;
-use super::{ClaimError, Disk, FileSystem, Initialized, Known, LookError, Refusal, Wish, judge, kernel, look};
+use super::{
+    ClaimError, Disk, FileSystem, Initialized, Known, LookError, Refusal, Wish, judge, kernel, look,
+};
 use crate::limits;
 use crate::tool::{Tool, ToolError};
 

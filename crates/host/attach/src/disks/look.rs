@@ -54,13 +54,13 @@ pub enum LookError {
 }
 
 /// Whether `name` is the kernel name, serial number, identity or attachment of `disk`.
-    fn is_called(disk: &Disk, name: &str) -> bool {
-        let known = disk.known.as_ref();
-        disk.name == name
-            || (!disk.serial.is_empty() && disk.serial == name)
-            || (!disk.identity.is_empty() && disk.identity == name)
-            || known.is_some_and(|known| known.attachment == name)
-    }
+fn is_called(disk: &Disk, name: &str) -> bool {
+    let known = disk.known.as_ref();
+    disk.name == name
+        || (!disk.serial.is_empty() && disk.serial == name)
+        || (!disk.identity.is_empty() && disk.identity == name)
+        || known.is_some_and(|known| known.attachment == name)
+}
 
 /// All disks, loop devices that are not ours only when `all`. What is on them is told by tools, for
 /// several disks at once, so that one that does not answer keeps the others waiting for some seconds

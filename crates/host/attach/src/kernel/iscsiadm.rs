@@ -356,7 +356,9 @@ fn rewrite(database: &Path, path: &Path, iface: &str, settings: &Settings) -> io
     kept.push_str("# END RECORD\n");
     // Beside the directories that are searched for records.
     let new = database.join(format!(".{iface}.new"));
-    Ok(AtomicFile::new(path).temporary(new).write(kept.as_bytes())?)
+    Ok(AtomicFile::new(path)
+        .temporary(new)
+        .write(kept.as_bytes())?)
 }
 
 fn read(path: &Path) -> io::Result<Zeroizing<String>> {

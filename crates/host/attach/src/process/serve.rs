@@ -154,8 +154,7 @@ async fn raise(
     shared.raised(raised, waited_for);
     drop(turn);
     if let Some(service) = service {
-        let word = crate::status::usable(shared.status())
-            .map_or_else(Word::Refused, Word::Raised);
+        let word = crate::status::usable(shared.status()).map_or_else(Word::Refused, Word::Raised);
         // Who does not wait any more finds it by its directory.
         let _ = service.say(&word).await;
         if shared.wanted.arrives {

@@ -19,7 +19,9 @@ const TAG: &str = "kind";
 pub(super) static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
     let device = schemars::schema_for!(Device).to_value();
     let backings = device["oneOf"].as_array().into_iter().flatten();
-    backings.map(|backing| Kind::new(&device, backing)).collect()
+    backings
+        .map(|backing| Kind::new(&device, backing))
+        .collect()
 });
 
 /// A key of a device.
@@ -43,13 +45,25 @@ impl Kind {
         let name = name.unwrap_or_default().to_owned();
         let mut keys: Vec<Key> = keys_of(device).chain(keys_of(backing)).collect();
         let required = keys.iter().filter(|key| key.required);
-        let entry = |key: &Key| (unplaced(Cow::Owned(key.name.clone())), placeholder(&key.schema));
+        let entry = |key: &Key| {
+            (
+                unplaced(Cow::Owned(key.name.clone())),
+                placeholder(&key.schema),
+            )
+        };
         let sample: DeTable<'static> = required.map(entry).collect();
         // A schema sorts its keys by name. Messages list them as declared, which is how `Debug` prints
         // them: the name and the kind, the common keys, then those of the backing.
-        let printed = format!("{:?}", deserialize::<Device>(DeValue::Table(sample.clone())));
+        let printed = format!(
+            "{:?}",
+            deserialize::<Device>(DeValue::Table(sample.clone()))
+        );
         keys.sort_by_key(|key| {
-            let field = if key.name == TAG { "backing" } else { &key.name };
+            let field = if key.name == TAG {
+                "backing"
+            } else {
+                &key.name
+            };
             let of_backing = key.name != TAG && device["properties"].get(&key.name).is_none();
             (of_backing, printed.find(&format!(" {field}: ")))
         });
@@ -135,7 +149,11 @@ mod tests {
             for name in device.keys() {
                 assert!(kind.keys.iter().any(|key| key.name == *name), "{name}");
             }
-            for key in kind.keys.iter().filter(|key| !device.contains_key(&key.name)) {
+            for key in kind
+                .keys
+                .iter()
+                .filter(|key| !device.contains_key(&key.name))
+            {
                 assert!(!key.required, "{}.{}", kind.name, key.name);
             }
         }

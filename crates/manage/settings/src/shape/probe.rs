@@ -33,10 +33,15 @@ impl Shape {
     fn at<T: DeserializeOwned>(path: &[&'static str]) -> Self {
         let mut found = Self::Value;
         // The probe always fails; its result is in `found`.
-        let _ = T::deserialize(Probe { path, found: &mut found });
+        let _ = T::deserialize(Probe {
+            path,
+            found: &mut found,
+        });
         let below = |step| Self::at::<T>(&[path, &[step]].concat());
         match found {
-            Self::Table(keys) => Self::Table(keys.into_iter().map(|(key, _)| (key, below(key))).collect()),
+            Self::Table(keys) => {
+                Self::Table(keys.into_iter().map(|(key, _)| (key, below(key))).collect())
+            }
             Self::List(_) => Self::List(Box::new(below(ELEMENT))),
             other => other,
         }
@@ -95,8 +100,12 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match self.path {
-            [] => self.finish(Shape::Table(fields.iter().map(|key| (*key, Shape::Value)).collect())),
-            [key, path @ ..] => visitor.visit_map(MapDeserializer::new(once((*key, Self { path, ..self })))),
+            [] => self.finish(Shape::Table(
+                fields.iter().map(|key| (*key, Shape::Value)).collect(),
+            )),
+            [key, path @ ..] => {
+                visitor.visit_map(MapDeserializer::new(once((*key, Self { path, ..self }))))
+            }
         }
     }
 
@@ -124,7 +133,15 @@ mod tests {
         assert_eq!(keys(&lun), ["number", "device", "read_only"]);
         assert_eq!(
             keys(&Shape::of::<Document>()),
-            ["version", "service", "iscsi", "initiator", "branch", "alert", "sealed_secrets"]
+            [
+                "version",
+                "service",
+                "iscsi",
+                "initiator",
+                "branch",
+                "alert",
+                "sealed_secrets"
+            ]
         );
         assert_eq!(Shape::of::<String>(), Shape::Value);
     }
@@ -132,11 +149,16 @@ mod tests {
     #[test]
     fn options_lists_and_devices_are_found_at_any_depth() {
         let at = Shape::at::<Document>;
-        let mapping = at(&["iscsi", "target", ELEMENT, "access", ELEMENT, "luns", ELEMENT]);
+        let mapping = at(&[
+            "iscsi", "target", ELEMENT, "access", ELEMENT, "luns", ELEMENT,
+        ]);
         assert_eq!(mapping, Shape::of::<san_config::LunMapping>());
         assert!(!keys(&mapping).is_empty());
         let account = at(&["branch", "content", ELEMENT, "account", ELEMENT]);
         assert_eq!(keys(&account), ["user", "secret"]);
-        assert_eq!(at(&["iscsi", "device"]), Shape::List(Box::new(Shape::Device)));
+        assert_eq!(
+            at(&["iscsi", "device"]),
+            Shape::List(Box::new(Shape::Device))
+        );
     }
 }

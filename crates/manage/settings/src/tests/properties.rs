@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
 use san_config::{
     AccessRule, AccessState, Action, Authentication, Backing, ChapAccount, ChapAlgorithm, Config,
     Device, Drain, Isns, Lun, LunMapping, Portal, PortalGroup, Provisioning, Redirect, Target,
 };
-use proptest::collection::vec;
-use proptest::option;
-use proptest::prelude::*;
 
 use super::disk::Disk;
 use super::{BASE, anything, store_on};

@@ -28,8 +28,8 @@ use self::tables::{Reading, Writing};
 use crate::engine::{Entry, LogId, SnapshotMeta, Vote};
 use crate::limits;
 use crate::machine::Image;
-use crate::{Identity, Member};
 use crate::peers::{Opening, Peers};
+use crate::{Identity, Member};
 
 /// The format of the store that this release reads and writes.
 pub const FORMAT: u32 = 1;

@@ -21,8 +21,8 @@ use serde::de::DeserializeOwned;
 use super::{FORMAT, StoreError};
 use crate::engine::{Entry, LogId, SnapshotMeta, Vote};
 use crate::machine::Image;
-use crate::{Identity, VoterId};
 use crate::peers::{Mark, Opening};
+use crate::{Identity, VoterId};
 
 const FACTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("facts");
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");

@@ -7,8 +7,8 @@ use openraft::{EntryPayload, Membership, StorageError};
 use super::*;
 use crate::engine::{Command, StoredMembership, Types};
 use crate::machine::Driver;
-use crate::{ClusterId, VoterId};
 use crate::tests::{Register, simulate};
+use crate::{ClusterId, VoterId};
 
 const IDENTITY: Identity = Identity {
     cluster: ClusterId(5),
