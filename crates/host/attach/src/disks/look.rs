@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use export::loopdev::{self, User};
+use serde::Deserialize;
 
 use super::{Contents, Disk, DiskKind, Known, Mount, Partition, Signature};
 use crate::limits;
@@ -160,7 +161,7 @@ pub fn find(text: &str, known: &[Known]) -> Result<String, LookError> {
             });
         }
         if let Some(disk) = shape(&name, known)?
-            && is_called(disk, &word)
+            && is_called(&disk, &word)
         {
             found.push(name);
         }
