@@ -8,15 +8,15 @@ use std::process::ExitCode;
 
 use api::Problem;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use monitoring::log_file::LogFile;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::journal::Journal;
-use crate::{init, limits, repair, run};
+use crate::{init, limits, log_filter, repair, run};
 
 /// What is logged where nothing else is said: of libraries that tell each step, only what is wrong.
-const LOG: &str = "info,openraft=warn,netlink_proto=error";
+pub(crate) const LOG: &str = "info,openraft=warn,netlink_proto=error";
 
 /// The Sanctum service.
 ///
@@ -239,10 +239,10 @@ fn log(filter: &str, data_dir: Option<&Path>) {
         .with_ansi(!plain && stderr().is_terminal());
     let kept = data_dir.map(|data_dir| {
         let layer = tracing_subscriber::fmt::layer().with_ansi(false);
-        layer.with_writer(Journal::open(data_dir))
+        layer.with_writer(LogFile::open(data_dir))
     });
     let logger = tracing_subscriber::registry()
-        .with(EnvFilter::new(filter))
+        .with(EnvFilter::new(log_filter::translate(filter)))
         .with(shown)
         .with(kept);
     // Fails only where there is a logger already, and then that one logs.

@@ -10,19 +10,19 @@ use std::path::{Path, PathBuf};
 
 use api::view::SetupReport;
 use api::{Code, Problem};
+use auth::Caller;
+use changes::data_dir::DataDir;
+use changes::errors;
 use ipnet::IpNet;
-use iscsi_target::config::{
+use iscsi_target::provision;
+use san_config::{
     AccessRule, Action, Authentication, Backing, ChapAccount, Device, Lun, Portal, Provisioning,
     Target,
 };
-use iscsi_target::provision;
 use settings::{Document, LoadError, Secrets, Store};
 
-use crate::admin;
 use crate::cli::{Init, Role};
-use crate::data_dir::DataDir;
-use crate::peer::Caller;
-use crate::{limits, trouble};
+use crate::limits;
 
 /// What a data directory may hold before it is one: what a run that was cut off leaves.
 const OURS: [&str; 6] = ["lock", "settings", "secrets", "images", "devices", "events"];
@@ -47,21 +47,21 @@ pub(crate) fn init(wanted: &Init) -> Result<SetupReport, Problem> {
     only_ours(&wanted.data_dir)?;
     let dir = DataDir::make(&wanted.data_dir)?;
     let _lock = dir.lock()?;
-    let store = Store::open(dir.path()).map_err(|error| trouble::internal(&error))?;
+    let store = Store::open(dir.path()).map_err(|error| tasks::internal(&error))?;
     match store.load() {
         Err(LoadError::Absent { .. }) => {}
-        Err(error) => return Err(trouble::load(&error, dir.path())),
+        Err(error) => return Err(errors::load(&error, dir.path())),
         // Another run was faster, between our look and our lock.
         Ok(loaded) => return Ok(report(&dir, &loaded.document, wanted.portal.port(), false)),
     }
-    let mut secrets = Secrets::load(dir.path()).map_err(|error| trouble::secrets(&error))?;
+    let mut secrets = Secrets::load(dir.path()).map_err(|error| errors::secrets(&error))?;
     let mut document = host_document(wanted);
     if wanted.role == Role::San {
         for name in [USER, MUTUAL] {
             if !secrets.contains(name) {
                 secrets
                     .generate(name)
-                    .map_err(|error| trouble::secrets(&error))?;
+                    .map_err(|error| errors::secrets(&error))?;
             }
         }
         let port = free_port(wanted.portal)?;
@@ -70,13 +70,13 @@ pub(crate) fn init(wanted: &Init) -> Result<SetupReport, Problem> {
     }
     let plan = store
         .propose(document.clone(), &|document| {
-            admin::check_new(document, &dir, &|name| secrets.contains(name))
+            changes::check_new(document, &dir, &|name| secrets.contains(name))
         })
-        .map_err(|error| trouble::propose(&error))?;
+        .map_err(|error| errors::propose(&error))?;
     let who = Caller::this_user();
     store
         .commit(plan, &who, "set up")
-        .map_err(|error| trouble::commit(&error))?;
+        .map_err(|error| errors::commit(&error))?;
     Ok(report(&dir, &document, wanted.portal.port(), true))
 }
 
@@ -175,11 +175,11 @@ fn free_port(wanted: SocketAddr) -> Result<u16, Problem> {
 fn image(dir: &DataDir, size: u64) -> Result<(PathBuf, u64), Problem> {
     let path = dir.images()?.join("disk0.img");
     if path.exists() {
-        let size = provision::image_size(&path).map_err(|error| trouble::provision(&error))?;
+        let size = provision::image_size(&path).map_err(|error| errors::provision(&error))?;
         return Ok((path, size));
     }
     provision::create_image(&path, size, Provisioning::Thin, &mut |_, _| true)
-        .map_err(|error| trouble::provision(&error))?;
+        .map_err(|error| errors::provision(&error))?;
     Ok((path, size))
 }
 
@@ -223,7 +223,7 @@ fn serve_first_lun(
             path,
             size,
             provisioning: Provisioning::Thin,
-            block_size: iscsi_target::limits::BLOCK_SIZE_DEFAULT,
+            block_size: san_config::limits::BLOCK_SIZE_DEFAULT,
             read_only: false,
         },
     ));
@@ -249,10 +249,7 @@ fn serve_first_lun(
             .into_iter()
             .map(rule)
             .collect(),
-        ..Target::new(format!(
-            "iqn.2026-11.local.sanctum:{host}-{}",
-            distinction()
-        ))
+        ..Target::new(services::names::target_name(&host))
     });
 }
 
@@ -300,20 +297,6 @@ fn host_label(nodename: &str) -> String {
     } else {
         label.to_owned()
     }
-}
-
-/// A name for a host's initiator, unlike that of any other.
-pub(crate) fn initiator_name(host: &str) -> String {
-    let host = host.to_lowercase().replace('_', "-");
-    format!("iqn.2026-11.local.sanctum:host.{host}-{}", distinction())
-}
-
-/// Four hexadecimal digits that tell two directories on one host, or two hosts of one name, apart.
-fn distinction() -> String {
-    let mut bytes = [0; 2];
-    // Uninitialized chance cannot happen for so few bytes; a host without any gets a fixed answer.
-    let _ = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
-    format!("{:04x}", u16::from_be_bytes(bytes))
 }
 
 fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -> SetupReport {

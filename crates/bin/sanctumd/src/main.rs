@@ -1,8 +1,7 @@
 //! `sanctumd`: the Sanctum service.
 //!
-//! Wires the floors together: settings, secrets and events from the data directory, the data path
-//! (crate `target`), and the management API on a Unix socket and, for who signs in, on the network. Nothing about
-//! iSCSI is decided here.
+//! This crate only wires the others together: it opens the data directory, starts the services that the host's role
+//! needs (`services`, `cluster_ops`), and serves the management API (`server`).
 //!
 //! ```text
 //! data directory locked ─► settings, secrets, events ─► data path serves ─► socket open ─► ready
@@ -12,31 +11,12 @@
 
 #![forbid(unsafe_code)]
 
-mod admin;
-mod alerts;
-mod attached;
-mod branched;
-mod certificate;
 mod cli;
-mod cluster;
-mod data_dir;
-mod door;
 mod init;
-mod journal;
 mod limits;
-mod listen;
-mod metrics;
-mod notices;
-mod peer;
-mod people;
-mod performance;
-mod reached;
+mod log_filter;
 mod repair;
 mod run;
-mod server;
-mod socket;
-mod tasks;
-mod trouble;
 mod watchdog;
 
 use std::process::ExitCode;

@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use api::{Code, Problem};
+use auth::Caller;
+use changes::data_dir::{DataDir, Lock};
+use changes::errors;
 use settings::{Document, LoadError, Secrets, Store};
-
-use crate::admin;
-use crate::data_dir::{DataDir, Lock};
-use crate::peer::Caller;
-use crate::trouble;
 
 /// Brings a generation back; the newest that is whole unless one is named.
 ///
@@ -35,15 +33,15 @@ pub(crate) fn restore(data_dir: &Path, generation: Option<u64>) -> Result<(), Pr
             )));
         }
         (Err(_), Some(number)) => number,
-        (Err(error), None) => newest(&error).ok_or_else(|| trouble::load(&error, dir.path()))?,
+        (Err(error), None) => newest(&error).ok_or_else(|| errors::load(&error, dir.path()))?,
     };
     let plan = store
         .propose_restore(number, &|document| checked(document, &dir, &secrets))
-        .map_err(|error| trouble::propose(&error))?;
+        .map_err(|error| errors::propose(&error))?;
     let why = format!("restore generation {number}");
     let made = store
         .commit(plan, &Caller::this_user(), &why)
-        .map_err(|error| trouble::commit(&error))?;
+        .map_err(|error| errors::commit(&error))?;
     println!("generation {number} is back, as generation {}", made.number);
     Ok(())
 }
@@ -60,10 +58,10 @@ pub(crate) fn adopt(data_dir: &Path) -> Result<(), Problem> {
     }
     let plan = store
         .propose_adoption(&|document| checked(document, &dir, &secrets))
-        .map_err(|error| trouble::propose(&error))?;
+        .map_err(|error| errors::propose(&error))?;
     let made = store
         .commit(plan, &Caller::this_user(), "adopt the edited file")
-        .map_err(|error| trouble::commit(&error))?;
+        .map_err(|error| errors::commit(&error))?;
     println!("the edited settings are generation {} now", made.number);
     Ok(())
 }
@@ -71,8 +69,8 @@ pub(crate) fn adopt(data_dir: &Path) -> Result<(), Problem> {
 fn open(data_dir: &Path) -> Result<(DataDir, Lock, Store, Secrets), Problem> {
     let dir = DataDir::open(data_dir)?;
     let lock = dir.lock()?;
-    let store = Store::open(dir.path()).map_err(|error| trouble::internal(&error))?;
-    let secrets = Secrets::load(dir.path()).map_err(|error| trouble::secrets(&error))?;
+    let store = Store::open(dir.path()).map_err(|error| tasks::internal(&error))?;
+    let secrets = Secrets::load(dir.path()).map_err(|error| errors::secrets(&error))?;
     Ok((dir, lock, store, secrets))
 }
 
@@ -81,7 +79,7 @@ fn checked(
     dir: &DataDir,
     secrets: &Secrets,
 ) -> Result<(), settings::CheckError> {
-    admin::check_new(document, dir, &|name| secrets.contains(name))
+    changes::check_new(document, dir, &|name| secrets.contains(name))
 }
 
 fn newest(error: &LoadError) -> Option<u64> {

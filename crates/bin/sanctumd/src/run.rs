@@ -10,35 +10,38 @@
 //! | `cluster` | votes, heartbeats and roles, and other machines' requests |
 //! | `branch` | the branch cache, where that is the service's role |
 //!
-//! None of their workers waits for a disk; what does has a thread of its own ([`admin::blocking`]).
+//! None of their workers waits for a disk; what does has a thread of its own ([`tasks::blocking`]).
 
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Code, Problem};
+use auth::socket::Socket;
+use auth::socket_access::SocketAccess;
+use changes::data_dir::DataDir;
+use changes::{Admin, Keys, Parts, StopBounds, errors};
+use cluster_ops::{ClusterHost, HostOptions};
 use events::Draft;
-use iscsi_target::{Driver, Notice, Opener, Options, Service};
+use iscsi_target::{Driver, Notice, Opener, Options};
+use monitoring::{alerts, performance};
 use sd_notify::NotifyState;
-use settings::{Document, Loaded, Role, Secrets, Store};
+use server::{App, Listeners};
+use services::attachments::Initiator;
+use services::branch_cache::{self, BranchCache};
+use services::san::{San, notices};
+use settings::{Document, Loaded, Secrets, Store};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
-use crate::admin::{self, Admin, Keys, Parts, StopBounds};
-use crate::attached::Attached;
-use crate::branched::{self, Branched};
 use crate::cli::{Ring, Run};
-use crate::cluster::{Clustered, Place};
-use crate::data_dir::DataDir;
-use crate::door::Door;
-use crate::listen::Listeners;
-use crate::reached::served;
-use crate::socket::Socket;
-use crate::{limits, notices, server, trouble, watchdog};
+use crate::{limits, watchdog};
 
 /// Serves until a signal ends it.
 ///
@@ -47,21 +50,21 @@ use crate::{limits, notices, server, trouble, watchdog};
 pub(crate) fn run(flags: &Run) -> Result<(), Problem> {
     let dir = DataDir::open(&flags.data_dir)?;
     let _lock = dir.lock()?;
-    let store = Store::open(dir.path()).map_err(|error| trouble::internal(&error))?;
+    let store = Store::open(dir.path()).map_err(|error| tasks::internal(&error))?;
     let loaded = store
         .load()
-        .map_err(|error| trouble::load(&error, dir.path()))?;
-    let secrets = Secrets::load(dir.path()).map_err(|error| trouble::secrets(&error))?;
+        .map_err(|error| errors::load(&error, dir.path()))?;
+    let secrets = Secrets::load(dir.path()).map_err(|error| errors::secrets(&error))?;
     usable(&loaded.document, &secrets, dir.path())?;
     let events = events::Store::open(&dir.events(), events::Options::default())
-        .map_err(|error| trouble::internal(&error))?;
+        .map_err(|error| tasks::internal(&error))?;
     know_policy(&store, &events);
     let main = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| trouble::internal(&error))?;
+        .map_err(|error| tasks::internal(&error))?;
     let (api, control, cluster) = (workers("api")?, workers("control")?, workers("cluster")?);
-    let branch = branched::runtime(&loaded.document)?;
+    let branch = branch_cache::runtime(&loaded.document)?;
     let opened = Opened {
         dir,
         store,
@@ -101,12 +104,12 @@ fn workers(name: &str) -> Result<Runtime, Problem> {
         .thread_name(name)
         .enable_all()
         .build()
-        .map_err(|error| trouble::internal(&error))
+        .map_err(|error| tasks::internal(&error))
 }
 
 /// What the settings name must be there; a secret that was removed by hand is found here.
 fn usable(document: &Document, secrets: &Secrets, dir: &Path) -> Result<(), Problem> {
-    admin::check(document, &|name| secrets.contains(name)).map_err(|error| {
+    changes::check(document, &|name| secrets.contains(name)).map_err(|error| {
         Problem::new(
             Code::InvalidSettings,
             format!("the settings in {} cannot be served", dir.join("settings/current.toml").display()),
@@ -128,13 +131,8 @@ fn options(flags: &Run, dir: &DataDir, document: &Document) -> Options {
         (Some(Ring::Epoll), _) | (None, settings::Ring::Epoll) => Some(Driver::Epoll),
         (Some(Ring::Auto), _) | (None, settings::Ring::Auto) => None,
     };
-    // A branch cache has threads of its own, and no LUNs.
-    let shards = match service.role {
-        Role::Branch => 1,
-        _ => flags.shards.unwrap_or(service.shards),
-    };
     Options {
-        shards: usize::from(shards),
+        shards: usize::from(flags.shards.unwrap_or(service.shards)),
         driver,
         spin: Duration::from_micros(service.spin_us.into()),
         opener: Opener::default().checked(move |path, file| own.may_serve(path, file)),
@@ -173,7 +171,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     let recorder = tokio::spawn(notices::record(receiver, events.clone()));
     let ticker = tokio::spawn(tick(events.clone()));
     let opening = Box::pin(open(flags, opened, loaded, sender));
-    let (admin, listener) = match unless_stopped(&mut signals, opening).await {
+    let (app, listener) = match unless_stopped(&mut signals, opening).await {
         Ok(opened) => opened?,
         Err(cause) => {
             // What waits for a disk is left behind; nothing was served yet.
@@ -184,10 +182,11 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     };
     let (stop, stopping) = watch::channel(false);
     let people = api.clone();
-    let serving = api.spawn(server::serve(admin.clone(), listener, stopping));
-    let watchdog = watchdog::start(&admin, &people, serving.abort_handle());
-    let listeners = Listeners::start(admin.clone(), people);
-    started(&admin, loaded);
+    let serving = api.spawn(server::serve(app.clone(), listener, stopping));
+    let watchdog = watchdog::start(&app, &people, serving.abort_handle());
+    let monitors = start_monitoring(&app, &people);
+    let listeners = Listeners::start(app.clone(), people);
+    started(&app, loaded);
 
     let cause = signals.wait().await;
     tracing::info!(cause, "stopping");
@@ -204,8 +203,8 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         Ok(Ok(Ok(()))) => {}
         left => tracing::error!(?left, "the management socket's server broke off"),
     }
-    drop(listeners);
-    let clustered = admin.clustered().clone();
+    drop((listeners, monitors));
+    let clustered = app.cluster().clone();
     let left = clustered
         .runtime()
         .clone()
@@ -213,13 +212,13 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     if timeout(limits::LEAVE_TIME_MAX, left).await.is_err() {
         tracing::warn!("the cluster's store is still in use");
     }
-    let (stopped, ()) = tokio::join!(admin.stop(StopBounds::default()), async {
-        if let Ok(branched) = admin.branched() {
+    let (stopped, ()) = tokio::join!(app.stop(StopBounds::default()), async {
+        if let Ok(branched) = app.branch_cache() {
             branched.stop().await;
         }
     });
     // The last of it removes the socket, which lies on a disk, too.
-    let gone = tokio::task::spawn_blocking(move || drop(admin));
+    let gone = tokio::task::spawn_blocking(move || drop(app));
     if timeout(limits::LEAVE_TIME_MAX, gone).await.is_err() {
         tracing::warn!("the management socket stays; the next start replaces it");
     }
@@ -273,7 +272,7 @@ async fn open(
     opened: Opened,
     loaded: &Loaded,
     notices: mpsc::Sender<Notice>,
-) -> Result<(Admin, UnixListener), Problem> {
+) -> Result<(App, UnixListener), Problem> {
     let Opened {
         dir,
         store,
@@ -287,15 +286,16 @@ async fn open(
     let keys = Keys::default();
     let mut options = options(flags, &dir, &loaded.document);
     options.renewal = keys.renewal();
-    let config = served(&loaded.document);
-    let handed = admin::handed_over(secrets.iter());
-    let service = control.spawn(Service::start(options, config, handed, notices));
-    let service = service.await.map_err(|error| trouble::internal(&error))?;
-    let service = service.map_err(|error| trouble::service(&error))?;
+    let handed = changes::handed_over(secrets.iter());
+    let document = loaded.document.clone();
+    let service =
+        control.spawn(async move { San::open(options, &document, handed, notices).await });
+    let service = service.await.map_err(|error| tasks::internal(&error))?;
+    let service = service.map_err(|error| errors::service(&error))?;
     let document = loaded.document.clone();
     let path = flags.socket.clone().unwrap_or_else(|| dir.socket());
     let (at, heard) = (dir.clone(), events.clone());
-    let door = admin::blocking(move || open_door(&path, &at, &document, &heard));
+    let door = tasks::blocking(move || open_door(&path, &at, &document, &heard));
     let (door, listener) = match door.await.and_then(|opened| opened) {
         Ok(opened) => opened,
         Err(problem) => {
@@ -309,23 +309,18 @@ async fn open(
     let attached = {
         // Its keepers run there.
         let _within = api.enter();
-        Attached::start(&dir, &loaded.document, &secrets, events.clone())
+        Initiator::start(
+            dir.attachments(),
+            &loaded.document,
+            &secrets,
+            events.clone(),
+        )
     };
-    let place = Place {
-        data_dir: dir.path().to_owned(),
-        run_dir: flags.run_dir.clone(),
-        name: loaded.document.service.name.clone(),
-        listen: loaded.document.service.listen.clone(),
-    };
-    let clustered = cluster.spawn(Clustered::open(place, cluster.clone()));
-    let clustered = clustered
-        .await
-        .map_err(|error| trouble::internal(&error))??;
-    let branched = Branched::open(&dir, &loaded.document, &secrets, &events, branch).await?;
+    let clustered = open_cluster(flags, &dir, &loaded.document, cluster).await?;
+    let branched = open_branch_cache(&dir, &loaded.document, &secrets, &events, branch).await?;
     let parts = Parts {
         attached,
         branched,
-        clustered,
         data_dir: dir,
         service,
         store,
@@ -336,13 +331,54 @@ async fn open(
     let admin = Admin::new(parts, secrets);
     keys.kept_by(&admin);
     know_people(&admin).await;
-    Ok((admin, listener))
+    Ok((App::new(admin, clustered, Arc::default()), listener))
+}
+
+async fn open_cluster(
+    flags: &Run,
+    dir: &DataDir,
+    document: &Document,
+    runtime: Handle,
+) -> Result<ClusterHost, Problem> {
+    let options = HostOptions {
+        data_dir: dir.path().to_owned(),
+        run_dir: flags.run_dir.clone(),
+        name: document.service.name.clone(),
+        listen: document.service.listen.clone(),
+    };
+    let opened = runtime.spawn(ClusterHost::open(options, runtime.clone()));
+    let opened = opened.await.map_err(|error| tasks::internal(&error))?;
+    opened.map_err(|error| server::cluster_problem(&error))
+}
+
+/// Starts the branch cache. Only a host with the role `branch` has a runtime for it.
+async fn open_branch_cache(
+    dir: &DataDir,
+    document: &Document,
+    secrets: &Secrets,
+    events: &events::Store,
+    runtime: Option<Handle>,
+) -> Result<Option<Arc<BranchCache>>, Problem> {
+    let Some(runtime) = runtime else {
+        return Ok(None);
+    };
+    let started = BranchCache::start(dir.branch()?, document, secrets, events.clone(), runtime);
+    Ok(Some(Arc::new(started.await?)))
+}
+
+/// Starts the performance history and the alerts. They end when the set is dropped.
+fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
+    let mut monitors = JoinSet::new();
+    let history = Arc::clone(app.history());
+    monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
+    monitors.spawn_on(alerts::follow(Admin::clone(app)), runtime);
+    monitors
 }
 
 /// Where nobody can be known, LUNs are served all the same.
 async fn know_people(admin: &Admin) {
     let people = admin.clone();
-    let known = admin::blocking(move || people.people().load()).await;
+    let known = tasks::blocking(move || people.auth().load()).await;
     if let Err(problem) = known.and_then(|known| known) {
         let message = "Nobody can sign in over the network";
         let draft = Draft::error("people-unusable", "people", message).cause(&problem.what);
@@ -356,7 +392,7 @@ fn open_door(
     dir: &DataDir,
     document: &Document,
     events: &events::Store,
-) -> Result<(Door, UnixListener), Problem> {
+) -> Result<(SocketAccess, UnixListener), Problem> {
     let group = document.service.api_group.as_deref();
     let mut socket = Socket::listen(path)?;
     if group.is_some() && socket.path().starts_with(dir.path()) {
@@ -369,7 +405,7 @@ fn open_door(
     let listener = socket
         .take_listener()
         .ok_or_else(|| Problem::new(Code::Internal, "the management socket was taken already"))?;
-    let door = Door::new(socket);
+    let door = SocketAccess::new(socket);
     // A group that went must not keep the disks from being served: root and this user come in.
     if let Err(problem) = door.open_to(group) {
         let message = "The management socket is not open to the group of service.api_group";
@@ -386,19 +422,22 @@ fn open_door(
 
 /// Says on every way that the service is up: events, service manager, standard output.
 fn started(admin: &Admin, loaded: &Loaded) {
-    let socket = admin.door().socket().path();
-    let status = admin.service().status();
+    let socket = admin.socket_access().socket().path();
+    let status = admin.san().status();
     let portals: Vec<SocketAddr> = admin
-        .service()
+        .san()
         .portals()
         .into_iter()
         .filter(|portal| portal.listening)
         .map(|portal| portal.address)
         .collect();
-    let message = format!(
-        "The service started with generation {} of the settings, {} shards on {}",
-        loaded.generation.number, status.shards, status.ring
-    );
+    let data_path = match status.shards {
+        0 => "without an iSCSI service".to_owned(),
+        shards => format!("{shards} shards on {}", status.ring),
+    };
+    let generation = loaded.generation.number;
+    let message =
+        format!("The service started with generation {generation} of the settings, {data_path}");
     admin
         .events()
         .record(Draft::info("service-started", "sanctumd", &message));
@@ -443,7 +482,7 @@ struct Signals {
 
 impl Signals {
     fn catch() -> Result<Self, Problem> {
-        let catch = |kind| signal(kind).map_err(|error| trouble::internal(&error));
+        let catch = |kind| signal(kind).map_err(|error| tasks::internal(&error));
         Ok(Self {
             terminate: catch(SignalKind::terminate())?,
             interrupt: catch(SignalKind::interrupt())?,
@@ -484,8 +523,8 @@ mod tests {
         run: Run,
     }
 
-    fn image(path: &Path, size: u64) -> iscsi_target::config::Device {
-        use iscsi_target::config::{Backing, Device, Provisioning};
+    fn image(path: &Path, size: u64) -> san_config::Device {
+        use san_config::{Backing, Device, Provisioning};
         let backing = Backing::Image {
             path: path.into(),
             size,
@@ -499,7 +538,8 @@ mod tests {
     /// Put there while the service was down.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn secrets_in_the_place_of_an_image_are_not_served() {
-        use iscsi_target::info::DeviceState;
+        use iscsi_target::Service;
+        use san_config::info::DeviceState;
         const SIZE: u64 = 1 << 20;
         let temporary = tempfile::tempdir().unwrap();
         let dir = DataDir::make(&temporary.path().join("data")).unwrap();

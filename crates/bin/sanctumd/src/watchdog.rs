@@ -9,11 +9,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
+use server::App;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{sleep, timeout};
 
-use crate::admin::Admin;
 use crate::limits;
 
 /// Somebody who has to answer, and the question.
@@ -23,12 +23,12 @@ type Part = (
 );
 
 /// Watches while the service manager asks for it; ends with the runtime that it is called in.
-pub(crate) fn start(admin: &Admin, api: &Handle, socket: AbortHandle) -> Option<JoinHandle<()>> {
+pub(crate) fn start(app: &App, api: &Handle, socket: AbortHandle) -> Option<JoinHandle<()>> {
     let bound = sd_notify::watchdog_enabled()?;
-    let (control, service) = (admin.control().clone(), admin.service().clone());
+    let (control, service) = (app.control().clone(), app.san().clone());
     let mut parts = vec![
         runtime("the API", api.clone()),
-        runtime("the cluster's part", admin.clustered().runtime().clone()),
+        runtime("the cluster's part", app.cluster().runtime().clone()),
         part("the management socket", move || {
             let ended = socket.is_finished();
             async move { !ended }
@@ -39,7 +39,7 @@ pub(crate) fn start(admin: &Admin, api: &Handle, socket: AbortHandle) -> Option<
             async move { turn.await.is_ok() }
         }),
     ];
-    if let Ok(branched) = admin.branched() {
+    if let Ok(branched) = app.branch_cache() {
         parts.push(runtime("the branch cache", branched.runtime().clone()));
     }
     Some(tokio::spawn(watch(parts, bound, || {

@@ -1,25 +1,16 @@
-//! What this host is to failover clusters: a node of one, the witness of some, a SAN with their disks.
+//! A host's part in failover clusters: it is a node of at most one, and the witness or SAN of any number.
 //!
-//! All of it runs on a runtime of its own: what a cluster waits for keeps no LUN waiting.
-
-mod connector;
-mod grant;
-pub(crate) mod machine;
-pub(crate) mod tests;
+//! This work runs on its own runtime, so that waiting for a cluster never delays a LUN.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ::cluster::events::{Code as Event, Note};
-use api::cluster::NewDisk;
-use api::{Code, Problem};
-use attach::Proven;
-use attach::wanted::Secrets;
+use cluster::events::{Code as Event, Note};
 use node::consensus::Failure;
 use node::home::Home;
-use node::node::{Node, NodeError, Options, initiator_name, initiator_prefix};
-use node::trust::{MakeError, Purpose, Token, Tokens, Trust};
+use node::node::{Node, NodeError, Options};
+use node::trust::{Purpose, Token, Tokens, Trust};
 use node::wire::{Introduction, Join, Joined};
 use node::witness::Witness;
 use parking_lot::RwLock;
@@ -27,18 +18,14 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::admin::Admin;
-use crate::attached::find_trouble;
-
-pub(crate) use grant::dismiss;
-pub(crate) use machine::read_log;
+use crate::error::Error;
 
 /// What the log says where a node cannot be one.
 const NO_PART: &str = "this host does not take part in its cluster; it tries again";
 
 /// This host's part in clusters. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Clustered(Arc<Inner>);
+pub struct ClusterHost(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -53,24 +40,27 @@ struct Inner {
     /// Held while this host becomes a node, or ends to be one.
     changing: tokio::sync::Mutex<()>,
     runtime: Handle,
-    tests: tests::Tests,
     /// Opens the node anew when a setting asks for it.
     keeper: parking_lot::Mutex<Option<JoinHandle<()>>>,
 }
 
 /// Where things lie, and who this host is.
 #[derive(Debug)]
-pub(crate) struct Place {
-    pub(crate) data_dir: PathBuf,
-    pub(crate) run_dir: PathBuf,
-    pub(crate) name: String,
-    pub(crate) listen: Vec<SocketAddr>,
+pub struct HostOptions {
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The runtime directory, which is empty after a boot.
+    pub run_dir: PathBuf,
+    /// The host's name.
+    pub name: String,
+    /// Addresses at which other hosts reach this one.
+    pub listen: Vec<SocketAddr>,
 }
 
-impl Clustered {
+impl ClusterHost {
     /// Goes on with what this host was. A membership that cannot be used keeps no LUN from being served: it
     /// is told.
-    pub(crate) async fn open(place: Place, runtime: Handle) -> Result<Self, Problem> {
+    pub async fn open(place: HostOptions, runtime: Handle) -> Result<Self, Error> {
         let (mut listen, mut lost) = (place.listen, None);
         let (trust, witness) = match identify_itself(&place.data_dir).await {
             Ok(own) => own,
@@ -83,9 +73,7 @@ impl Clustered {
                 // Nobody is to know it by what it is until then.
                 listen.clear();
                 let own = identify_itself(&place.run_dir.join("nobody")).await;
-                own.map_err(|why| {
-                    Problem::new(Code::Internal, why).next("see whether /run is full")
-                })?
+                own.map_err(Error::NoTemporaryIdentity)?
             }
         };
         let options = Options {
@@ -107,7 +95,6 @@ impl Clustered {
             trouble: RwLock::default(),
             changing: tokio::sync::Mutex::default(),
             runtime,
-            tests: tests::Tests::default(),
             keeper: parking_lot::Mutex::default(),
         }));
         if clustered.0.lost.is_some() {
@@ -127,54 +114,49 @@ impl Clustered {
     }
 
     /// Where work for clusters runs.
-    pub(crate) fn runtime(&self) -> &Handle {
+    pub fn runtime(&self) -> &Handle {
         &self.0.runtime
     }
 
-    pub(crate) fn trust(&self) -> Trust {
+    /// The host's key and certificates.
+    pub fn trust(&self) -> Trust {
         self.0.options.read().trust.clone()
     }
 
-    pub(crate) fn tokens(&self) -> &Tokens {
+    /// One-time tokens that this host has issued.
+    pub fn tokens(&self) -> &Tokens {
         &self.0.tokens
     }
 
-    pub(crate) fn tests(&self) -> &tests::Tests {
-        &self.0.tests
-    }
-
-    pub(crate) fn witness(&self) -> &Witness {
+    /// The clusters that this host is the witness of.
+    pub fn witness(&self) -> &Witness {
         &self.0.witness
     }
 
     /// The node that this host is.
-    pub(crate) fn node(&self) -> Option<Node> {
+    pub fn node(&self) -> Option<Node> {
         self.0.node.read().clone()
     }
 
     /// As [`node`](Self::node), for requests that need one.
-    pub(crate) fn needed(&self) -> Result<Node, Problem> {
+    pub fn needed(&self) -> Result<Node, Error> {
         self.is_itself()?;
         self.node().ok_or_else(|| match &*self.0.trouble.read() {
-            Some(why) => Problem::new(Code::Refused, "this node does not take part in its cluster")
-                .detail(why.clone())
-                .next("mend that; or put it out of the cluster, `sanctum cluster forget`, and let it join anew"),
-            None => Problem::new(Code::NotFound, "this host is no node of a cluster")
-                .next("ask on a node; to make a cluster here: sanctum cluster create"),
+            Some(why) => Error::NotParticipating(why.clone()),
+            None => Error::NotANode,
         })
     }
 
     /// Whether other machines can know this host.
-    pub(crate) fn is_itself(&self) -> Result<(), Problem> {
+    pub fn is_itself(&self) -> Result<(), Error> {
         match &self.0.lost {
             None => Ok(()),
-            Some(why) => Err(Problem::new(Code::Refused, why.clone())
-                .next("put that right, then restart this service")),
+            Some(why) => Err(Error::NoIdentity(why.clone())),
         }
     }
 
     /// The same, where a node that cannot be opened will do.
-    pub(crate) fn needs_membership(&self) -> Result<(), Problem> {
+    pub fn needs_membership(&self) -> Result<(), Error> {
         let homes = Home::all(&self.options().directory);
         match homes.is_ok_and(|homes| homes.is_empty()) {
             true => self.needed().map(drop),
@@ -182,12 +164,13 @@ impl Clustered {
         }
     }
 
-    pub(crate) fn options(&self) -> Options {
+    /// The node's current options.
+    pub fn options(&self) -> Options {
         self.0.options.read().clone()
     }
 
     /// Other machines reach this host there from now on.
-    pub(crate) fn listen_at(&self, addresses: Vec<SocketAddr>) {
+    pub fn listen_at(&self, addresses: Vec<SocketAddr>) {
         self.0.options.write().listen = addresses;
         if let Some(node) = self.node() {
             node.make_stale();
@@ -195,39 +178,28 @@ impl Clustered {
     }
 
     /// What this host says of itself to those who may ask.
-    pub(crate) fn introduction(&self) -> Introduction {
+    pub fn introduction(&self) -> Introduction {
         let options = self.options();
         Introduction {
             name: options.name,
             public_key: node::wire::text(&options.trust.public_key()),
             addresses: options.listen,
             version: options.version.clone(),
-            feature_level: ::cluster::FEATURE_LEVEL,
+            feature_level: cluster::FEATURE_LEVEL,
             cluster: self.node().map(|node| node.cluster().to_owned()),
         }
     }
 
     /// Makes a token that others come to this host with.
-    pub(crate) fn make_token(&self, purpose: Purpose) -> Result<Token, Problem> {
+    pub fn make_token(&self, purpose: Purpose) -> Result<Token, Error> {
         self.is_itself()?;
         let addresses = self.options().listen;
         let made = self.0.tokens.make(purpose, &addresses, node::now());
-        made.map_err(|error| {
-            let next = match error {
-                MakeError::Nowhere => {
-                    "let it listen, in each network: sanctum host listen ADDRESS [ADDRESS …]"
-                }
-                MakeError::TooMany => {
-                    "use one of them, or start this service anew: it forgets them"
-                }
-                _ => "try again",
-            };
-            Problem::new(Code::Refused, error.to_string()).next(next)
-        })
+        made.map_err(Error::MakeToken)
     }
 
     /// Makes this host the first node of a cluster.
-    pub(crate) async fn found(&self, new: &node::node::NewCluster) -> Result<Node, NodeError> {
+    pub async fn found(&self, new: &node::node::NewCluster) -> Result<Node, NodeError> {
         let _changing = self.0.changing.lock().await;
         let node = Node::found(self.options(), new).await?;
         self.keep(node.clone());
@@ -235,7 +207,7 @@ impl Clustered {
     }
 
     /// Takes an invitation to a cluster.
-    async fn join(&self, invitation: Join) -> Result<Joined, NodeError> {
+    pub async fn join(&self, invitation: Join) -> Result<Joined, NodeError> {
         let _changing = self.0.changing.lock().await;
         let before = self.node();
         // One that came to nothing before: the cluster never noted it.
@@ -249,7 +221,7 @@ impl Clustered {
     }
 
     /// Ends this host's membership. What it ran for the cluster has ended, or is cut off.
-    pub(crate) async fn leave(&self) -> Result<(), NodeError> {
+    pub async fn leave(&self) -> Result<(), NodeError> {
         let _changing = self.0.changing.lock().await;
         match self.node() {
             Some(node) => self.end(node).await,
@@ -266,7 +238,7 @@ impl Clustered {
     }
 
     /// Makes this node decide alone, for the others are lost.
-    pub(crate) async fn force(&self) -> Result<(), NodeError> {
+    pub async fn force(&self) -> Result<(), NodeError> {
         let _changing = self.0.changing.lock().await;
         if let Some(keeper) = self.0.keeper.lock().take() {
             keeper.abort();
@@ -360,7 +332,7 @@ impl Clustered {
     }
 
     /// Ends this service's part; roles go on, for the next start to find.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         if let Some(keeper) = self.0.keeper.lock().take() {
             keeper.abort();
         }
@@ -386,49 +358,27 @@ async fn end_all(options: &Options) {
     }
 }
 
-/// What a LUN of somebody else's array says that it is.
-pub(crate) async fn identify(admin: &Admin, node: &Node, new: &NewDisk) -> Result<String, Problem> {
-    let name = initiator_name(node.cluster(), &admin.clustered().options().name);
-    let proven = Proven {
-        user: new.chap_user.clone(),
-        mutual_user: None,
-        secrets: Secrets {
-            secret: new
-                .chap_secret
-                .as_ref()
-                .map(|secret| secret.expose().to_owned()),
-            mutual: None,
-        },
-    };
-    let finder = &admin.attached().finder;
-    let luns = finder.luns(&name, &new.target, &new.portals, &proven).await;
-    let luns = luns.map_err(|error| find_trouble(&error))?;
-    let found = luns.into_iter().find(|found| found.number == Some(new.lun));
-    found.map(|found| found.identity).ok_or_else(|| {
-        let what = format!("{} shows no LUN {} to this node", new.target, new.lun);
-        Problem::new(Code::NotFound, what).next(format!(
-            "let the nodes in, whose names begin with {}",
-            initiator_prefix(node.cluster())
-        ))
-    })
-}
-
 #[cfg(test)]
-mod damaged {
+mod tests {
     use super::*;
-    use crate::admin::waiting::tests::serving;
 
     #[tokio::test]
-    async fn a_lost_identity_keeps_no_lun_from_being_served() {
+    async fn a_damaged_host_key_does_not_prevent_the_start() {
         let directory = tempfile::tempdir().unwrap();
         let trust = directory.path().join("trust");
         std::fs::create_dir(&trust).unwrap();
         std::fs::write(trust.join("host.key"), "no key").unwrap();
-        let admin = serving(directory.path()).await;
-        let problem = admin.clustered().needed().unwrap_err();
-        assert!(problem.what.contains("host.key"), "{problem:?}");
-        let refused = admin.clustered().make_token(Purpose::Join);
-        assert_eq!(refused.unwrap_err().what, problem.what);
+        let options = HostOptions {
+            data_dir: directory.path().to_owned(),
+            run_dir: directory.path().join("run"),
+            name: "test".to_owned(),
+            listen: Vec::new(),
+        };
+        let host = ClusterHost::open(options, Handle::current()).await.unwrap();
+        let error = host.needed().unwrap_err().to_string();
+        assert!(error.contains("host.key"), "{error}");
+        let refused = host.make_token(Purpose::Join);
+        assert_eq!(refused.unwrap_err().to_string(), error);
         assert_eq!(std::fs::read(trust.join("host.key")).unwrap(), b"no key");
     }
 }

@@ -1,7 +1,7 @@
-//! Users and tokens, as they are kept.
+//! Stored users and API tokens.
 //!
-//! In a file of their own (`people/people.json`, for the service's user alone) and not among the settings: a
-//! rollback, or the import of an old export, must bring back no user, password or token that was taken away.
+//! They are kept in `people/people.json` (mode 0600) and not in the settings: a rollback, or the import of an old
+//! export, must not restore a removed user, password or token.
 
 use std::collections::BTreeSet;
 
@@ -10,41 +10,43 @@ use api::{Code, Problem, Secret};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::sessions::{same, sum};
 use crate::limits;
+use crate::sessions::{same, sum};
 
 /// A person.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct User {
+pub struct User {
     /// What they sign in as.
-    pub(crate) name: String,
-    pub(crate) role: UserRole,
+    pub name: String,
+    /// The user's role.
+    pub role: UserRole,
     /// The argon2id hash of their password.
-    pub(crate) password: Secret,
+    pub password: Secret,
 }
 
 /// A program, or a person's command line on another host.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Token {
+pub struct Token {
     /// What it is for.
-    pub(crate) name: String,
+    pub name: String,
     /// What it may do; never more than its user.
-    pub(crate) role: UserRole,
+    pub role: UserRole,
     /// The SHA-256 of what is shown.
-    pub(crate) sum: Secret,
+    pub sum: Secret,
     /// Whose it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// Who made it.
     #[serde(default)]
-    pub(crate) made_by: String,
+    pub made_by: String,
+    /// When the token expires. `None`: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) expires: Option<Timestamp>,
+    pub expires: Option<Timestamp>,
 }
 
 impl Token {
     /// Whether it counts no more.
-    pub(crate) fn expired(&self) -> bool {
+    pub fn expired(&self) -> bool {
         self.expires.is_some_and(|end| end <= Timestamp::now())
     }
 
@@ -55,27 +57,31 @@ impl Token {
 
 /// All of them.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Book {
-    pub(crate) users: Vec<User>,
-    pub(crate) tokens: Vec<Token>,
+pub struct Accounts {
+    /// All users.
+    pub users: Vec<User>,
+    /// All API tokens.
+    pub tokens: Vec<Token>,
 }
 
-impl Book {
-    pub(crate) fn user(&self, name: &str) -> Option<&User> {
+impl Accounts {
+    /// Finds a user by name.
+    pub fn user(&self, name: &str) -> Option<&User> {
         self.users.iter().find(|user| user.name == name)
     }
 
-    pub(crate) fn token(&self, name: &str) -> Option<&Token> {
+    /// Finds a token by name.
+    pub fn token(&self, name: &str) -> Option<&Token> {
         self.tokens.iter().find(|token| token.name == name)
     }
 
     /// The tokens of a user.
-    pub(crate) fn tokens_of(&self, user: &str) -> impl Iterator<Item = &Token> {
+    pub fn tokens_of(&self, user: &str) -> impl Iterator<Item = &Token> {
         self.tokens.iter().filter(move |token| token.is_of(user))
     }
 
     /// What a token may do now; none: nothing.
-    pub(crate) fn role_of(&self, token: &Token) -> Option<UserRole> {
+    pub fn role_of(&self, token: &Token) -> Option<UserRole> {
         if token.expired() {
             return None;
         }
@@ -86,7 +92,7 @@ impl Book {
     }
 
     /// The token that somebody shows. All are compared, so that the time tells nothing.
-    pub(crate) fn shown(&self, text: &str) -> Option<&Token> {
+    pub fn shown(&self, text: &str) -> Option<&Token> {
         let shown = sum(text);
         let fits: Vec<bool> = self
             .tokens
@@ -97,7 +103,8 @@ impl Book {
         self.tokens.get(place)
     }
 
-    pub(crate) fn add_user(&mut self, user: User) -> Result<(), Problem> {
+    /// Adds a user with an unused name.
+    pub fn add_user(&mut self, user: User) -> Result<(), Problem> {
         if self.user(&user.name).is_some() {
             let what = format!("user {} exists already", user.name);
             let next = format!("change that one: sanctum user update {}", user.name);
@@ -108,20 +115,21 @@ impl Book {
         Ok(())
     }
 
-    pub(crate) fn set_role(&mut self, name: &str, role: UserRole) -> Result<(), Problem> {
+    /// Changes a user's role. One administrator must remain.
+    pub fn set_role(&mut self, name: &str, role: UserRole) -> Result<(), Problem> {
         self.find(name)?.role = role;
         self.keeps_an_administrator()
     }
 
     /// Whoever knows the one of before is out: sessions end with it, and so do the user's tokens.
-    pub(crate) fn set_password(&mut self, name: &str, hash: Secret) -> Result<(), Problem> {
+    pub fn set_password(&mut self, name: &str, hash: Secret) -> Result<(), Problem> {
         self.find(name)?.password = hash;
         self.tokens.retain(|token| !token.is_of(name));
         Ok(())
     }
 
     /// Their tokens go with them.
-    pub(crate) fn remove_user(&mut self, name: &str) -> Result<(), Problem> {
+    pub fn remove_user(&mut self, name: &str) -> Result<(), Problem> {
         self.find(name)?;
         self.users.retain(|user| user.name != name);
         self.tokens.retain(|token| !token.is_of(name));
@@ -129,7 +137,7 @@ impl Book {
     }
 
     /// One that has ended makes room for the next of its name; those of users, whose names are chance, go.
-    pub(crate) fn add_token(&mut self, token: Token) -> Result<(), Problem> {
+    pub fn add_token(&mut self, token: Token) -> Result<(), Problem> {
         self.tokens
             .retain(|other| !other.expired() || (other.user.is_none() && other.name != token.name));
         if self.token(&token.name).is_some() {
@@ -150,7 +158,8 @@ impl Book {
         Ok(())
     }
 
-    pub(crate) fn remove_token(&mut self, name: &str) -> Result<(), Problem> {
+    /// Removes a token.
+    pub fn remove_token(&mut self, name: &str) -> Result<(), Problem> {
         let found = self.tokens.iter().position(|token| token.name == name);
         let found = found.ok_or_else(|| none("token", name))?;
         self.tokens.remove(found);
@@ -175,7 +184,7 @@ impl Book {
     }
 
     /// Whether a file that somebody may have edited holds together.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         let users: BTreeSet<&str> = self.users.iter().map(|user| &*user.name).collect();
         let tokens: BTreeSet<&str> = self.tokens.iter().map(|token| &*token.name).collect();
         match users.len() == self.users.len() && tokens.len() == self.tokens.len() {
@@ -187,7 +196,7 @@ impl Book {
 
 /// Refuses what is no name for a user or a token: where people type a password in its place, too, nothing of it
 /// is kept.
-pub(crate) fn check_name(name: &str) -> Result<(), Problem> {
+pub fn check_name(name: &str) -> Result<(), Problem> {
     let fits = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     if (1..=limits::USER_NAME_BYTES).contains(&name.len()) && name.bytes().all(fits) {
         return Ok(());
@@ -235,8 +244,8 @@ mod tests {
         }
     }
 
-    fn book() -> Book {
-        let mut book = Book::default();
+    fn book() -> Accounts {
+        let mut book = Accounts::default();
         book.add_user(user("anna", UserRole::Administrator))
             .unwrap();
         book.add_user(user("ben", UserRole::Viewer)).unwrap();
@@ -248,7 +257,7 @@ mod tests {
     #[test]
     fn a_token_is_never_more_than_its_user_and_goes_with_them() {
         let mut book = book();
-        let role = |book: &Book, shown: &str| book.role_of(book.shown(shown)?);
+        let role = |book: &Accounts, shown: &str| book.role_of(book.shown(shown)?);
         assert_eq!(role(&book, "cli"), Some(UserRole::Viewer));
         assert_eq!(role(&book, "backup"), Some(UserRole::Administrator));
         assert_eq!(role(&book, "other"), None);

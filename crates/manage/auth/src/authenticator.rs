@@ -1,94 +1,47 @@
-//! People and programs that come over the network: who they are, and what keeps others out.
+//! Authentication of network clients: passwords, sessions and API tokens.
 //!
-//! | they send | they are |
+//! | The request has | The caller is |
 //! |---|---|
-//! | a cookie, and what their page knows besides | whoever signed in with a password there |
-//! | a token | the token, with no more rights than its user |
-//! | nothing | nobody: they may sign in |
+//! | a session cookie and the matching guard header | the user who signed in |
+//! | a bearer token | the token, with at most the rights of its user |
+//! | neither | anonymous, and may only sign in |
 //!
-//! Neither half of a session is worth anything alone: the cookie goes to every port of this host, and the other
-//! half is known to the page that was signed in with, and to no other site.
+//! A session needs both parts. The browser sends the cookie to every port of this host, but only the page that signed
+//! in knows the guard.
 //!
-//! What somebody may do is looked up with each request, and again when a change gets its turn, so that a right
-//! that was taken away counts at once.
+//! Rights are checked for each request, and again when a queued change starts, so a revocation takes effect at once.
 
-pub(crate) mod attempts;
-pub(crate) mod book;
-pub(crate) mod password;
-pub(crate) mod sessions;
-pub(crate) mod shares;
-pub(crate) mod stay;
-
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use api::people::{COOKIE, GUARD, GUARD_PROTOCOL, UserRole};
+use api::people::{COOKIE, GUARD, GUARD_PROTOCOL};
 use api::{Code, Problem, Secret};
-use axum::http::{HeaderMap, header};
 use events::Draft;
-use node::trust::files;
+use hyper::{HeaderMap, header};
 use parking_lot::{Mutex, RwLock};
+use tasks::blocking;
 use tokio::sync::Semaphore;
+use trust::files;
 
-use crate::admin::{Admin, By, blocking};
-use crate::peer::Caller;
-use crate::{limits, trouble};
-use attempts::{Attempts, Of};
-use book::{Book, User, check_name};
-use sessions::{Opened, Sessions, same, sum};
-use shares::Shares;
+use crate::accounts::{Accounts, User, check_name};
+use crate::caller::{Address, Caller, Credential};
+use crate::quota::Quota;
+use crate::sessions::{Opened, Sessions, same, sum};
+use crate::throttle::{Attempts, Of};
+use crate::{limits, password, sessions};
 
 /// What a token begins with, so that people and scanners know one where it does not belong.
-pub(crate) const TOKEN_MARK: &str = "sanctum_";
+pub const TOKEN_MARK: &str = "sanctum_";
 
 /// The file whose content makes the first administrator.
 const SETUP_FILE: &str = "setup-secret";
 
-/// Where a request comes from.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Address(pub(crate) IpAddr);
-
-/// By what somebody is known, for a second look at what they may do.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Proof {
-    /// A user of this host, at the management socket; or the service itself.
-    Here,
-    /// A user, with the sum of the hash of the password that they came with.
-    User(String, String),
-    /// A token by its name, and whose it is.
-    Token(String, Option<String>),
-}
-
-impl Proof {
-    /// Who it is, whatever name is shown for them.
-    pub(crate) fn label(&self) -> String {
-        match self {
-            Self::Here => "here".to_owned(),
-            Self::User(name, _) => format!("user {name}"),
-            Self::Token(name, _) => format!("token {name}"),
-        }
-    }
-
-    /// Who has to answer for it: whoever has many tokens is one person all the same.
-    pub(crate) fn person(&self) -> String {
-        match self {
-            Self::Token(_, Some(user)) => format!("user {user}"),
-            _ => self.label(),
-        }
-    }
-
-    pub(crate) fn of(user: &User) -> Self {
-        Self::User(user.name.clone(), sum(user.password.expose()))
-    }
-}
-
 /// Users, tokens, who is signed in, and who tries to be.
 #[derive(Debug)]
-pub(crate) struct People {
+pub struct Authenticator {
     directory: PathBuf,
-    book: RwLock<Arc<Book>>,
+    book: RwLock<Arc<Accounts>>,
     /// Why the file could not be read: nothing is written over it.
     unread: Mutex<Option<Problem>>,
     /// Held while the file is written, on threads that may wait for the disk.
@@ -100,20 +53,20 @@ pub(crate) struct People {
     /// Sum of what makes the first administrator.
     setup: Mutex<Option<String>>,
     /// Places of requests at work.
-    pub(crate) requests: Shares,
+    pub requests: Quota,
     /// Those among them that change something.
-    pub(crate) changes: Shares,
+    pub changes: Quota,
     /// Places of those who follow the news.
-    pub(crate) followers: Shares,
+    pub followers: Quota,
     /// Places of those who look at the screens and serial lines of virtual machines.
-    pub(crate) screens: Shares,
+    pub screens: Quota,
     /// Places of those who look from other nodes at what runs here.
-    pub(crate) screens_of_nodes: Shares,
+    pub screens_of_nodes: Quota,
 }
 
-impl People {
+impl Authenticator {
     /// Those of a data directory; nobody yet.
-    pub(crate) fn of(data_dir: &Path) -> Self {
+    pub fn of(data_dir: &Path) -> Self {
         Self {
             directory: data_dir.join("people"),
             book: RwLock::default(),
@@ -123,11 +76,11 @@ impl People {
             attempts: Mutex::default(),
             looking: Arc::new(Semaphore::new(limits::PASSWORDS_LOOKED_AT)),
             setup: Mutex::default(),
-            requests: Shares::new(limits::REQUESTS_EACH, limits::REQUESTS_MAX),
-            changes: Shares::new(limits::CHANGES_EACH, limits::CHANGES_MAX),
-            followers: Shares::new(limits::FOLLOWERS_EACH, limits::FOLLOWERS_MAX),
-            screens: Shares::new(limits::SCREENS_EACH, limits::SCREENS_MAX),
-            screens_of_nodes: Shares::new(limits::SCREENS_MAX, limits::SCREENS_MAX),
+            requests: Quota::new(limits::REQUESTS_EACH, limits::REQUESTS_MAX),
+            changes: Quota::new(limits::CHANGES_EACH, limits::CHANGES_MAX),
+            followers: Quota::new(limits::FOLLOWERS_EACH, limits::FOLLOWERS_MAX),
+            screens: Quota::new(limits::SCREENS_EACH, limits::SCREENS_MAX),
+            screens_of_nodes: Quota::new(limits::SCREENS_MAX, limits::SCREENS_MAX),
         }
     }
 
@@ -135,7 +88,7 @@ impl People {
     ///
     /// # Errors
     /// The file cannot be used, or none can be written: nobody comes in over the network then.
-    pub(crate) fn load(&self) -> Result<(), Problem> {
+    pub fn load(&self) -> Result<(), Problem> {
         let read = self.read();
         *self.unread.lock() = read.as_ref().err().cloned();
         read
@@ -151,12 +104,12 @@ impl People {
         let file = self.file();
         if file.exists() {
             let text = files::read(&file).map_err(|error| failed(&error))?;
-            let book: Book = serde_json::from_slice(&text).map_err(|error| failed(&error))?;
+            let book: Accounts = serde_json::from_slice(&text).map_err(|error| failed(&error))?;
             book.check().map_err(|error| failed(&error))?;
             *self.book.write() = Arc::new(book);
         }
         if self.book().users.is_empty() {
-            let secret = sessions::chance().map_err(|error| trouble::internal(&error))?;
+            let secret = sessions::chance().map_err(|error| tasks::internal(&error))?;
             let text = format!("{secret}\n");
             files::write(&self.setup_file(), text.as_bytes()).map_err(|error| failed(&error))?;
             *self.setup.lock() = Some(sum(&secret));
@@ -174,24 +127,24 @@ impl People {
     }
 
     /// All users and tokens.
-    pub(crate) fn book(&self) -> Arc<Book> {
+    pub fn book(&self) -> Arc<Accounts> {
         Arc::clone(&self.book.read())
     }
 
     /// Changes them: all of it, or nothing. Waits for the disk.
-    fn edit<T>(
+    pub fn edit<T>(
         &self,
-        by: &By,
-        edit: impl FnOnce(&mut Book) -> Result<T, Problem>,
+        caller: &Caller,
+        edit: impl FnOnce(&mut Accounts) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
         let _turn = self.writing.lock();
-        self.still(&by.caller)?;
+        self.still(caller)?;
         if let Some(problem) = self.unread.lock().clone() {
             return Err(problem);
         }
         let mut book = (*self.book()).clone();
         let value = edit(&mut book)?;
-        let text = serde_json::to_vec_pretty(&book).map_err(|error| trouble::internal(&error))?;
+        let text = serde_json::to_vec_pretty(&book).map_err(|error| tasks::internal(&error))?;
         files::write(&self.file(), &text).map_err(|error| {
             Problem::new(
                 Code::Internal,
@@ -210,7 +163,7 @@ impl People {
     }
 
     /// Whether a secret makes the first administrator, at this moment.
-    pub(crate) fn may_begin(&self, secret: &Secret) -> Result<(), Problem> {
+    pub fn may_begin(&self, secret: &Secret) -> Result<(), Problem> {
         let wanted = self.setup.lock().clone();
         let wanted = wanted.ok_or_else(|| {
             let next =
@@ -234,7 +187,7 @@ impl People {
 
     /// Each try counts as a failure until it is none, so that many at once are no way around it.
     fn let_try(&self, of: &[Of]) -> Result<(Instant, Vec<Instant>), Problem> {
-        let now = node::now();
+        let now = tasks::now();
         let mut attempts = self.attempts.lock();
         let wait = of.iter().filter_map(|of| attempts.wait(of, now)).max();
         if let Some(wait) = wait {
@@ -249,9 +202,9 @@ impl People {
     }
 
     /// The user with this name and password.
-    pub(crate) async fn prove(
+    pub async fn prove(
         &self,
-        admin: &Admin,
+        events: &events::Store,
         from: Address,
         name: &str,
         password: Secret,
@@ -279,7 +232,7 @@ impl People {
                 let subject = user.map_or_else(|| "sign-in".to_owned(), |user| user.name);
                 let message = format!("Somebody at {} gave a wrong name or password", from.0);
                 let draft = Draft::warning("sign-in-refused", &subject, &message);
-                admin.events().record(draft.provoked());
+                events.record(draft.provoked());
                 Err(
                     Problem::new(Code::Unauthorized, "name or password are wrong")
                         .next("try again"),
@@ -289,23 +242,23 @@ impl People {
     }
 
     /// Opens a session for who has proven who they are.
-    pub(crate) fn open(&self, user: &User) -> Result<Opened, Problem> {
+    pub fn open(&self, user: &User) -> Result<Opened, Problem> {
         let opened = self
             .sessions
             .lock()
-            .open(&user.name, user.password.expose(), node::now());
-        opened.map_err(|error| trouble::internal(&error))
+            .open(&user.name, user.password.expose(), tasks::now());
+        opened.map_err(|error| tasks::internal(&error))
     }
 
     /// Ends the session that a request came with.
-    pub(crate) fn close(&self, headers: &HeaderMap) {
+    pub fn close(&self, headers: &HeaderMap) {
         if let Some(id) = cookie(headers) {
             self.sessions.lock().end(id);
         }
     }
 
     /// Where a user is signed in.
-    pub(crate) fn sessions_of(&self, user: &str) -> usize {
+    pub fn sessions_of(&self, user: &str) -> usize {
         self.sessions.lock().of(user)
     }
 
@@ -313,7 +266,7 @@ impl People {
     ///
     /// # Errors
     /// Nobody who is known.
-    pub(crate) fn caller(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
+    pub fn caller(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
         let book = self.book();
         if headers.contains_key(header::AUTHORIZATION) {
             let token = book.shown(bearer(headers));
@@ -328,7 +281,7 @@ impl People {
             return Ok(Caller {
                 name,
                 role: Some(role),
-                proof: Proof::Token(token.name.clone(), token.user.clone()),
+                proof: Credential::Token(token.name.clone(), token.user.clone()),
             });
         }
         let nobody = || unknown("nobody is signed in");
@@ -337,25 +290,25 @@ impl People {
         let guard = guard.or_else(|| guard_of_socket(headers));
         let password = |name: &str| Some(book.user(name)?.password.expose().to_owned());
         let mut sessions = self.sessions.lock();
-        let name = sessions.look(id, guard.unwrap_or_default(), node::now(), password);
+        let name = sessions.look(id, guard.unwrap_or_default(), tasks::now(), password);
         let user = name.and_then(|name| book.user(&name)).ok_or_else(nobody)?;
         Ok(Caller {
             name: user.name.clone(),
             role: Some(user.role),
-            proof: Proof::of(user),
+            proof: Credential::of(user),
         })
     }
 
     /// Whether somebody may still do what they might do when their request came.
-    pub(crate) fn still(&self, caller: &Caller) -> Result<(), Problem> {
+    pub fn still(&self, caller: &Caller) -> Result<(), Problem> {
         let book = self.book();
         let now = match &caller.proof {
-            Proof::Here => caller.role,
-            Proof::User(name, password) => book
+            Credential::Here => caller.role,
+            Credential::User(name, password) => book
                 .user(name)
                 .filter(|user| same(&sum(user.password.expose()), password))
                 .map(|user| user.role),
-            Proof::Token(name, _) => book.token(name).and_then(|token| book.role_of(token)),
+            Credential::Token(name, _) => book.token(name).and_then(|token| book.role_of(token)),
         };
         if now >= caller.role {
             return Ok(());
@@ -366,57 +319,25 @@ impl People {
 
     /// Whether somebody may go on with what a request of theirs has opened: who came with a session has not signed out
     /// since, either. `headers` are those of that request.
-    pub(crate) fn goes_on(&self, caller: &Caller, headers: &HeaderMap) -> bool {
+    pub fn goes_on(&self, caller: &Caller, headers: &HeaderMap) -> bool {
         let is_here = match &caller.proof {
-            Proof::User(..) => {
-                cookie(headers).is_some_and(|id| self.sessions.lock().lasts(id, node::now()))
+            Credential::User(..) => {
+                cookie(headers).is_some_and(|id| self.sessions.lock().lasts(id, tasks::now()))
             }
             // Another one may have its name by now.
-            Proof::Token(name, _) => {
+            Credential::Token(name, _) => {
                 let book = self.book();
                 let shown = book.shown(bearer(headers));
                 shown.is_some_and(|token| token.name == *name)
             }
-            Proof::Here => true,
+            Credential::Here => true,
         };
         is_here && self.still(caller).is_ok()
     }
 }
 
-/// Changes users and tokens on a thread that may wait for the disk, and tells of it.
-pub(crate) async fn change<T: Send + 'static>(
-    admin: &Admin,
-    by: By,
-    deed: crate::admin::Deed,
-    edit: impl FnOnce(&mut Book) -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
-    if by.expect.is_some() {
-        let what = "users and tokens have no versions to rest on";
-        return Err(Problem::new(Code::InvalidRequest, what).next("leave the condition out"));
-    }
-    let changing = admin.clone();
-    let changed = blocking(move || {
-        let changed = changing.people().edit(&by, edit)?;
-        changing.tell_done(&by, &deed, None);
-        Ok(changed)
-    });
-    changed.await?
-}
-
-/// The least that somebody has to be for something that not every operator may do.
-pub(crate) fn needs(by: &By, least: UserRole, what: &str, next: &str) -> Result<(), Problem> {
-    if by.caller.role >= Some(least) {
-        return Ok(());
-    }
-    let what = format!(
-        "{} may not {what}: it needs {}",
-        by.caller.name,
-        least.name()
-    );
-    Err(Problem::new(Code::Forbidden, what).next(next))
-}
-
-fn unknown(what: &str) -> Problem {
+/// The problem for a request without valid credentials.
+pub fn unknown(what: &str) -> Problem {
     Problem::new(Code::Unauthorized, what).next("sign in")
 }
 
@@ -448,6 +369,8 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use api::people::UserRole;
+
     use super::*;
 
     #[test]
@@ -474,16 +397,12 @@ mod tests {
     #[test]
     fn who_signs_out_or_is_put_out_does_not_go_on() {
         let directory = tempfile::tempdir().unwrap();
-        let people = People::of(directory.path());
+        let people = Authenticator::of(directory.path());
         people.load().unwrap();
-        let root = By {
-            caller: Caller {
-                name: "root".to_owned(),
-                role: Some(UserRole::Administrator),
-                proof: Proof::Here,
-            },
-            expect: None,
-            why: None,
+        let root = Caller {
+            name: "root".to_owned(),
+            role: Some(UserRole::Administrator),
+            proof: Credential::Here,
         };
         let anna = User {
             name: "anna".to_owned(),
@@ -502,7 +421,7 @@ mod tests {
         };
         let (one, other) = (opened(), opened());
         let caller = people.caller(&one).unwrap();
-        assert!(people.goes_on(&caller, &one) && people.goes_on(&root.caller, &one));
+        assert!(people.goes_on(&caller, &one) && people.goes_on(&root, &one));
         people.close(&one);
         assert!(!people.goes_on(&caller, &one));
         assert!(people.goes_on(&caller, &other), "another browser's session");
@@ -514,18 +433,14 @@ mod tests {
     #[test]
     fn a_right_that_was_taken_away_ends_a_change_that_waits() {
         let directory = tempfile::tempdir().unwrap();
-        let people = People::of(directory.path());
+        let people = Authenticator::of(directory.path());
         people.load().unwrap();
-        let by = |proof, role| By {
-            caller: Caller {
-                name: "test".to_owned(),
-                role: Some(role),
-                proof,
-            },
-            expect: None,
-            why: None,
+        let by = |proof, role| Caller {
+            name: "test".to_owned(),
+            role: Some(role),
+            proof,
         };
-        let root = by(Proof::Here, UserRole::Administrator);
+        let root = by(Credential::Here, UserRole::Administrator);
         let user = |name: &str| User {
             name: name.to_owned(),
             role: UserRole::Administrator,
@@ -538,7 +453,7 @@ mod tests {
         people
             .edit(&root, |book| book.add_user(user("ben")))
             .unwrap();
-        let ben = by(Proof::of(&user("ben")), UserRole::Administrator);
+        let ben = by(Credential::of(&user("ben")), UserRole::Administrator);
         people
             .edit(&ben, |book| book.add_user(user("carl")))
             .unwrap();
@@ -549,7 +464,7 @@ mod tests {
             .edit(&ben, |book| book.add_user(user("dora")))
             .unwrap_err();
         assert_eq!(refused.code, Code::Forbidden);
-        let again = People::of(directory.path());
+        let again = Authenticator::of(directory.path());
         again.load().unwrap();
         assert_eq!(again.book().users.len(), 3);
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Places for connections. Users besides root and the service's own have a bounded share, each and
-//! together: whatever they open and leave, these two come in.
+//! Connection limits of the management socket. Other users have a limited share, each and together, so that root and
+//! the service's user can always connect.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,34 +15,36 @@ type Others = Arc<Mutex<HashMap<u32, usize>>>;
 
 /// All places.
 #[derive(Debug)]
-pub(super) struct Places {
+pub struct Places {
     all: Arc<Semaphore>,
     others: Others,
 }
 
 /// One place, free again when dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub struct Place {
     _any: OwnedSemaphorePermit,
     other: Option<(Others, u32)>,
 }
 
-impl Places {
-    pub(super) fn new() -> Self {
+impl Default for Places {
+    fn default() -> Self {
         Self {
             all: Arc::new(Semaphore::new(limits::CONNECTIONS_MAX)),
             others: Others::default(),
         }
     }
+}
 
+impl Places {
     /// Waits until somebody can be let in.
-    pub(super) async fn free(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
+    pub async fn free(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
         Arc::clone(&self.all).acquire_owned().await
     }
 
     /// A place for this peer, unless they have their share. Who the kernel does not know is a user
     /// of their own.
-    pub(super) fn take(&self, any: OwnedSemaphorePermit, peer: Option<Peer>) -> Option<Place> {
+    pub fn take(&self, any: OwnedSemaphorePermit, peer: Option<Peer>) -> Option<Place> {
         if peer.is_some_and(Peer::is_own) {
             return Some(Place {
                 _any: any,
@@ -86,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn others_cannot_take_all() {
-        let places = Places::new();
+        let places = Places::default();
         let user = |uid| Some(Peer::of_user(uid));
         let mut taken = Vec::new();
         let mut fill = |first: u32| {

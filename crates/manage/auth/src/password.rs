@@ -1,4 +1,4 @@
-//! Passwords: kept as argon2id hashes, looked at on threads of their own, so many at once.
+//! Password rules and argon2id hashing.
 
 use api::{Code, Problem, Secret};
 use argon2::Argon2;
@@ -11,7 +11,7 @@ use crate::limits;
 ///
 /// # Errors
 /// It is too short or too long, and says so.
-pub(crate) fn check(password: &Secret) -> Result<(), Problem> {
+pub fn check(password: &Secret) -> Result<(), Problem> {
     let characters = password.expose().chars().count();
     if characters < limits::PASSWORD_CHARS_MIN {
         let what = format!(
@@ -33,14 +33,14 @@ pub(crate) fn check(password: &Secret) -> Result<(), Problem> {
 }
 
 /// The hash of a password, with its parameters and a salt of chance. Takes some 30 ms, and 19 MiB.
-pub(crate) fn hash(password: &Secret) -> Result<Secret, Problem> {
+pub fn hash(password: &Secret) -> Result<Secret, Problem> {
     let hash = Argon2::default().hash_password(password.expose().as_bytes());
-    let hash: PasswordHash = hash.map_err(|error| crate::trouble::internal(&error))?;
+    let hash: PasswordHash = hash.map_err(|error| tasks::internal(&error))?;
     Ok(Secret::new(hash.to_string()))
 }
 
 /// Whether a password has this hash. Where there is none it takes as long, and is not.
-pub(crate) fn matches(password: &Secret, hash: Option<&Secret>) -> bool {
+pub fn matches(password: &Secret, hash: Option<&Secret>) -> bool {
     let bytes = password.expose().as_bytes();
     let known = hash.and_then(|hash| PasswordHash::new(hash.expose()).ok());
     let Some(known) = known else {

@@ -1,8 +1,7 @@
-//! Who is at the other end of the management socket, and whether they may use it.
+//! Credentials of the process at the other end of the management socket.
 //!
-//! Root, the service's own user, and members of one configurable group may. The kernel checks the
-//! socket's mode (0660) when a client connects; this second look at the peer's credentials holds
-//! even where somebody loosened the mode or passed a connected descriptor on.
+//! Root, the service's user and members of one configurable group have access. The kernel checks the socket's mode
+//! (0660) on connect. The check here also holds if the mode was loosened or a connected descriptor was passed on.
 
 use std::fs::File;
 use std::io::Read;
@@ -11,34 +10,23 @@ use api::people::UserRole;
 use rustix::process::geteuid;
 use tokio::net::UnixStream;
 
+use crate::caller::{Caller, Credential};
 use crate::limits;
-use crate::people::Proof;
 
 /// Who is at the other end of a connection, as the kernel knew it when it was made.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer {
+pub struct Peer {
     uid: u32,
     gid: u32,
     pid: Option<i32>,
 }
 
-/// Who sent a request: a user of the host, or who has come over the network.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Caller {
-    /// User name, or `uid N` where there is none.
-    pub(crate) name: String,
-    /// What they may do; none: nothing. At the socket it is everything or nothing.
-    pub(crate) role: Option<UserRole>,
-    /// By what they are known.
-    pub(crate) proof: Proof,
-}
-
 /// A group by its number.
-pub(crate) type Gid = u32;
+pub type Gid = u32;
 
 impl Peer {
     /// The peer of a connection. `None` when the kernel does not tell.
-    pub(crate) fn of(stream: &UnixStream) -> Option<Self> {
+    pub fn of(stream: &UnixStream) -> Option<Self> {
         let peer = stream.peer_cred().ok()?;
         Some(Self {
             uid: peer.uid(),
@@ -58,12 +46,12 @@ impl Peer {
     }
 
     /// Their user's number.
-    pub(crate) const fn uid(self) -> u32 {
+    pub const fn uid(self) -> u32 {
         self.uid
     }
 
     /// They are root or the service's own user.
-    pub(crate) fn is_own(self) -> bool {
+    pub fn is_own(self) -> bool {
         self.uid == 0 || self.uid == geteuid().as_raw()
     }
 
@@ -73,12 +61,12 @@ impl Peer {
         Caller {
             name: format!("uid {}", self.uid),
             role: all_or_nothing(self.is_own()),
-            proof: Proof::Here,
+            proof: Credential::Here,
         }
     }
 
     /// What they may do now, when the service is open to `group`. Looks at the system's files.
-    pub(crate) fn caller(self, group: Option<Gid>) -> Caller {
+    pub fn caller(self, group: Option<Gid>) -> Caller {
         let Self { uid, gid, pid } = self;
         let name = user_name(uid);
         let member = |group| {
@@ -87,7 +75,7 @@ impl Peer {
                 || is_member(&name, group)
         };
         let role = all_or_nothing(self.is_own() || group.is_some_and(member));
-        let proof = Proof::Here;
+        let proof = Credential::Here;
         Caller { name, role, proof }
     }
 }
@@ -98,7 +86,7 @@ fn all_or_nothing(allowed: bool) -> Option<UserRole> {
 
 impl Caller {
     /// The user that this process runs for: who called sudo, where somebody did.
-    pub(crate) fn this_user() -> String {
+    pub fn this_user() -> String {
         let own = user_name(rustix::process::getuid().as_raw());
         match std::env::var("SUDO_USER") {
             Ok(person) if !person.is_empty() => format!("{own} for {person}"),
@@ -144,7 +132,7 @@ fn user_name(uid: u32) -> String {
 }
 
 /// The number of a group by its name, or of a number as such.
-pub(crate) fn group_id(name: &str) -> Option<Gid> {
+pub fn group_id(name: &str) -> Option<Gid> {
     lines_of("/etc/group")
         .iter()
         .find(|fields| field(fields, 0) == name)

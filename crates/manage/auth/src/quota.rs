@@ -1,4 +1,4 @@
-//! Places that people share: whoever takes many leaves some to others.
+//! Per-user and total limits on concurrent requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,12 +6,11 @@ use std::sync::Arc;
 use api::{Code, Problem};
 use parking_lot::Mutex;
 
-use crate::peer::Caller;
-use crate::people::Proof;
+use crate::caller::{Caller, Credential};
 
 /// Places of one kind.
 #[derive(Clone, Debug)]
-pub(crate) struct Shares {
+pub struct Quota {
     each: usize,
     all: usize,
     taken: Arc<Mutex<BTreeMap<String, usize>>>,
@@ -19,14 +18,14 @@ pub(crate) struct Shares {
 
 /// A place; free again when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub struct Permit {
     who: String,
     taken: Arc<Mutex<BTreeMap<String, usize>>>,
 }
 
-impl Shares {
+impl Quota {
     /// So many for each, and for all together.
-    pub(crate) fn new(each: usize, all: usize) -> Self {
+    pub fn new(each: usize, all: usize) -> Self {
         Self {
             each,
             all,
@@ -38,8 +37,8 @@ impl Shares {
     ///
     /// # Errors
     /// They have as many as they may, or all are taken.
-    pub(crate) fn take(&self, caller: &Caller) -> Result<Option<Share>, Problem> {
-        if caller.proof == Proof::Here {
+    pub fn take(&self, caller: &Caller) -> Result<Option<Permit>, Problem> {
+        if caller.proof == Credential::Here {
             return Ok(None);
         }
         self.take_as(caller.proof.person()).map(Some)
@@ -49,7 +48,7 @@ impl Shares {
     ///
     /// # Errors
     /// As [`take`](Self::take).
-    pub(crate) fn take_as(&self, who: String) -> Result<Share, Problem> {
+    pub fn take_as(&self, who: String) -> Result<Permit, Problem> {
         let mut taken = self.taken.lock();
         let own = taken.get(&who).copied().unwrap_or_default();
         if own >= self.each || taken.values().sum::<usize>() >= self.all {
@@ -58,14 +57,14 @@ impl Shares {
         }
         *taken.entry(who.clone()).or_default() += 1;
         drop(taken);
-        Ok(Share {
+        Ok(Permit {
             who,
             taken: Arc::clone(&self.taken),
         })
     }
 }
 
-impl Drop for Share {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut taken = self.taken.lock();
         let left = taken.get(&self.who).map_or(0, |count| count - 1);
@@ -81,7 +80,7 @@ impl Drop for Share {
 mod tests {
     use super::*;
 
-    fn caller(proof: Proof) -> Caller {
+    fn caller(proof: Credential) -> Caller {
         Caller {
             name: "test".to_owned(),
             role: None,
@@ -91,15 +90,15 @@ mod tests {
 
     #[test]
     fn nobody_takes_all_and_places_come_back() {
-        let shares = Shares::new(2, 3);
-        let user = |name: &str| caller(Proof::User(name.to_owned(), String::new()));
+        let shares = Quota::new(2, 3);
+        let user = |name: &str| caller(Credential::User(name.to_owned(), String::new()));
         let (anna, ben) = (user("anna"), user("ben"));
         let first = shares.take(&anna).unwrap();
         let _second = shares.take(&anna).unwrap();
         assert_eq!(shares.take(&anna).unwrap_err().code, Code::Busy);
         let _third = shares.take(&ben).unwrap();
         assert!(shares.take(&ben).is_err(), "all are taken");
-        assert!(shares.take(&caller(Proof::Here)).unwrap().is_none());
+        assert!(shares.take(&caller(Credential::Here)).unwrap().is_none());
         drop(first);
         assert!(shares.take(&ben).is_ok());
         assert_eq!(shares.taken.lock().get("user ben"), Some(&1));

@@ -1,4 +1,4 @@
-//! Who is signed in. Kept in memory: after a restart people sign in anew.
+//! Login sessions. They are kept in memory, so users sign in again after a restart.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -10,14 +10,14 @@ use aws_lc_rs::{constant_time, rand};
 use crate::limits;
 
 /// A secret of chance: 256 bits, as hexadecimal digits.
-pub(crate) fn chance() -> Result<String, Unspecified> {
+pub fn chance() -> Result<String, Unspecified> {
     let mut bytes = [0_u8; 32];
     rand::fill(&mut bytes)?;
     Ok(hex(&bytes))
 }
 
 /// The SHA-256 of a secret, as hexadecimal digits: what is kept of one that is chance.
-pub(crate) fn sum(secret: impl AsRef<[u8]>) -> String {
+pub fn sum(secret: impl AsRef<[u8]>) -> String {
     hex(digest(&SHA256, secret.as_ref()).as_ref())
 }
 
@@ -26,7 +26,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Whether two texts are the same, in a time that does not tell where they differ.
-pub(crate) fn same(one: &str, other: &str) -> bool {
+pub fn same(one: &str, other: &str) -> bool {
     constant_time::verify_slices_are_equal(one.as_bytes(), other.as_bytes()).is_ok()
 }
 
@@ -43,11 +43,11 @@ struct Session {
 
 /// A session that was just opened.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub struct Opened {
     /// What the browser keeps.
-    pub(crate) id: String,
+    pub id: String,
     /// What the page sends with each request.
-    pub(crate) guard: String,
+    pub guard: String,
 }
 
 /// All sessions, by the sums of what browsers keep.
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_session_ends_with_idleness_age_password_and_user() {
-        let now = node::now();
+        let now = tasks::now();
         let mut sessions = Sessions::default();
         let mut open = || sessions.open("anna", HASH, now).unwrap();
         let (idle, old, changed, gone) = (open(), open(), open(), open());
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn asking_whether_a_session_lasts_is_no_use_of_it() {
-        let now = node::now();
+        let now = tasks::now();
         let mut sessions = Sessions::default();
         let opened = sessions.open("anna", HASH, now).unwrap();
         let end = now + limits::SESSION_IDLE_MAX;
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn neither_half_is_enough() {
-        let now = node::now();
+        let now = tasks::now();
         let mut sessions = Sessions::default();
         let opened = sessions.open("anna", HASH, now).unwrap();
         for (id, guard) in [
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn the_oldest_makes_room() {
-        let now = node::now();
+        let now = tasks::now();
         let mut sessions = Sessions::default();
         let first = sessions.open("anna", HASH, now).unwrap();
         let other = sessions.open("ben", HASH, now).unwrap();

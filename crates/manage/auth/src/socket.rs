@@ -1,9 +1,7 @@
-//! The management socket: made so that nobody can connect before its mode and group are right.
+//! Creates the management socket so that no client can connect before its mode and group are set.
 //!
-//! It is bound inside a directory that only this user can enter, gets its group and mode there, and
-//! is then renamed to its place. So no umask has to be changed (that is shared by all threads) and
-//! there is no moment in which the socket is open to all. A socket that an ended service left is
-//! replaced; one that somebody answers on is not.
+//! The socket is bound in a private directory, gets its group and mode there, and is then renamed into place. This
+//! avoids changing the umask, which all threads share. A stale socket is replaced; one with a listener is not.
 
 use std::fs::{DirBuilder, Permissions};
 use std::io;
@@ -23,7 +21,7 @@ const MODE: u32 = 0o660;
 
 /// A listening socket, removed when dropped.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub struct Socket {
     path: PathBuf,
     listener: Option<UnixListener>,
 }
@@ -33,7 +31,7 @@ impl Socket {
     ///
     /// # Errors
     /// Somebody answers there; the path is too long or something else's.
-    pub(crate) fn listen(path: &Path) -> Result<Self, Problem> {
+    pub fn listen(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(|error| failed(path, &error))?;
         if path.as_os_str().as_bytes().len() > limits::SOCKET_PATH_BYTES_MAX {
             return Err(Problem::new(
@@ -59,12 +57,12 @@ impl Socket {
     }
 
     /// Where it is.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// The listener, once.
-    pub(crate) const fn take_listener(&mut self) -> Option<UnixListener> {
+    pub const fn take_listener(&mut self) -> Option<UnixListener> {
         self.listener.take()
     }
 

@@ -1,21 +1,22 @@
-//! Who is let in through the management socket.
+//! Access control for the management socket.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Code, Problem};
 use parking_lot::Mutex;
+use tasks::blocking;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::admin::blocking;
+use crate::caller::Caller;
 use crate::limits;
-use crate::peer::{Caller, Gid, Peer, group_id};
+use crate::peer::{Gid, Peer, group_id};
 use crate::socket::Socket;
 
 /// The socket, and the group that it is open to.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub struct SocketAccess {
     socket: Socket,
     /// Held while the socket is given to a group, which waits for its disk.
     giving: Mutex<()>,
@@ -26,9 +27,9 @@ pub(crate) struct Door {
     looking: Arc<Semaphore>,
 }
 
-impl Door {
+impl SocketAccess {
     /// The door of a socket, open to no group yet.
-    pub(crate) fn new(socket: Socket) -> Self {
+    pub fn new(socket: Socket) -> Self {
         Self {
             socket,
             giving: Mutex::new(()),
@@ -38,18 +39,18 @@ impl Door {
     }
 
     /// The socket.
-    pub(crate) const fn socket(&self) -> &Socket {
+    pub const fn socket(&self) -> &Socket {
         &self.socket
     }
 
     /// The group that may come in besides root and the service's user.
-    pub(crate) fn group(&self) -> Option<Gid> {
+    pub fn group(&self) -> Option<Gid> {
         *self.group.lock()
     }
 
     /// Who a peer is, and whether they may come in. Asked for each request: a connection that stays
     /// open does not keep a right that was taken away.
-    pub(crate) async fn caller(&self, peer: Peer) -> Caller {
+    pub async fn caller(&self, peer: Peer) -> Caller {
         let group = self.group();
         let look = move || peer.caller(group);
         self.look_up(peer, limits::CALLER_TIME_MAX, look).await
@@ -84,7 +85,7 @@ impl Door {
     ///
     /// # Errors
     /// There is no such group, or this user may not give the socket to it; the door is as it was.
-    pub(crate) fn open_to(&self, name: Option<&str>) -> Result<(), Problem> {
+    pub fn open_to(&self, name: Option<&str>) -> Result<(), Problem> {
         let Some(name) = name else {
             return self.give_to(None);
         };
@@ -95,8 +96,8 @@ impl Door {
         self.give_to(Some(group))
     }
 
-    /// As [`Door::open_to`], by the group's number.
-    pub(crate) fn give_to(&self, wanted: Option<Gid>) -> Result<(), Problem> {
+    /// As [`SocketAccess::open_to`], by the group's number.
+    pub fn give_to(&self, wanted: Option<Gid>) -> Result<(), Problem> {
         let _giving = self.giving.lock();
         if self.group() != wanted {
             self.socket.set_group(wanted)?;
@@ -113,7 +114,7 @@ mod tests {
     use api::people::UserRole;
 
     use super::*;
-    use crate::people::Proof;
+    use crate::caller::Credential;
 
     /// Longer than any wait that ends.
     const BOUND: Duration = Duration::from_secs(60);
@@ -121,12 +122,12 @@ mod tests {
     #[tokio::test]
     async fn where_the_users_cannot_be_looked_up_root_comes_in_and_members_do_not() {
         let dir = tempfile::tempdir().unwrap();
-        let door = Door::new(Socket::listen(&dir.path().join("api.sock")).unwrap());
+        let door = SocketAccess::new(Socket::listen(&dir.path().join("api.sock")).unwrap());
         let (root, other) = (Peer::of_user(0), Peer::of_user(u32::MAX - 1));
         let member = || Caller {
             name: "member".to_owned(),
             role: Some(UserRole::Operator),
-            proof: Proof::Here,
+            proof: Credential::Here,
         };
         let short = Duration::from_millis(1);
         let mut hanging = Vec::new();
@@ -153,7 +154,7 @@ mod tests {
     fn stays_as_it_was_where_a_group_cannot_be_admitted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
-        let door = Door::new(Socket::listen(&path).unwrap());
+        let door = SocketAccess::new(Socket::listen(&path).unwrap());
         let problem = door.open_to(Some("no-such-group")).unwrap_err();
         assert!(problem.what.contains("no-such-group"));
         assert_eq!(door.group(), None);

@@ -1,4 +1,4 @@
-//! Wrong passwords slow their sender down, and keep nobody else out whose name they try.
+//! Delays after failed logins. The delay applies to the sender, so an attacker cannot lock a user out.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -112,7 +112,7 @@ mod tests {
     }
 
     fn after(attempts: u32, of: &Of) -> Option<Duration> {
-        let now = node::now();
+        let now = tasks::now();
         let mut all = Attempts::default();
         for _ in 0..attempts {
             all.failed(of.clone(), now);
@@ -140,7 +140,7 @@ mod tests {
         assert_eq!(of("2001:db8::1"), of("2001:db8:0:1::1"));
         assert_ne!(of("2001:db8::1"), of("2001:db8:1::1"));
         assert_eq!(of("::ffff:10.0.0.1"), of("10.0.0.1"));
-        let now = node::now();
+        let now = tasks::now();
         let mut attempts = Attempts::default();
         for _ in 0..100 {
             attempts.failed(of("10.0.0.1"), now);
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn only_so_many_are_remembered_and_the_worst_among_them() {
-        let now = node::now();
+        let now = tasks::now();
         let mut attempts = Attempts::default();
         let worst = of("10.0.0.1");
         for _ in 0..10 {

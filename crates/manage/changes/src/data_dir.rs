@@ -1,4 +1,4 @@
-//! The data directory: what lies where, and that one service at a time uses it.
+//! The data directory: its layout, its permission checks and the lock that admits one service at a time.
 //!
 //! ```text
 //! DATA_DIR/            0700
@@ -52,12 +52,12 @@ const OTHERS_WRITE: u32 = 0o022;
 
 /// A data directory by its path.
 #[derive(Clone, Debug)]
-pub(crate) struct DataDir(PathBuf);
+pub struct DataDir(PathBuf);
 
 /// Held while the directory is in use; given back by the kernel when the process ends, however it
 /// ends.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub struct Lock {
     _file: File,
 }
 
@@ -67,7 +67,7 @@ impl DataDir {
     /// # Errors
     /// It is not there or no directory; it or a folder in it is another user's, or others may write
     /// there.
-    pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
+    pub fn open(path: &Path) -> Result<Self, Problem> {
         let path = whole(path)?;
         let data = match path.metadata() {
             Ok(data) => data,
@@ -103,7 +103,7 @@ impl DataDir {
     ///
     /// # Errors
     /// As for [`Self::open`], or it cannot be made.
-    pub(crate) fn make(path: &Path) -> Result<Self, Problem> {
+    pub fn make(path: &Path) -> Result<Self, Problem> {
         let path = whole(path)?;
         if !path.exists() {
             private_dir(&path).map_err(|error| failed("make", &path, &error))?;
@@ -115,7 +115,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Another service has it.
-    pub(crate) fn lock(&self) -> Result<Lock, Problem> {
+    pub fn lock(&self) -> Result<Lock, Problem> {
         let path = self.0.join("lock");
         let file = File::options()
             .write(true)
@@ -140,28 +140,28 @@ impl DataDir {
     }
 
     /// The directory itself.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.0
     }
 
     /// Where the management socket is unless told otherwise.
-    pub(crate) fn socket(&self) -> PathBuf {
+    pub fn socket(&self) -> PathBuf {
         self.0.join(api::SOCKET_NAME)
     }
 
     /// Where attachments have their directories.
-    pub(crate) fn attachments(&self) -> PathBuf {
+    pub fn attachments(&self) -> PathBuf {
         self.0.join("attachments")
     }
 
     /// Where events are kept.
-    pub(crate) fn events(&self) -> PathBuf {
+    pub fn events(&self) -> PathBuf {
         self.0.join("events")
     }
 
     /// Whether a file there may back a device: of what lies in this directory only images may.
     /// Links are followed.
-    pub(crate) fn may_back(&self, path: &Path) -> bool {
+    pub fn may_back(&self, path: &Path) -> bool {
         let real = |path: &Path| path.canonicalize();
         let in_its_place = || {
             let parent = real(path.parent()?).ok()?;
@@ -185,7 +185,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The reason, and what to do.
-    pub(crate) fn may_serve(&self, path: &Path, file: FileId) -> Result<(), String> {
+    pub fn may_serve(&self, path: &Path, file: FileId) -> Result<(), String> {
         match self.own_file(file) {
             Ok(None) => Ok(()),
             Ok(Some(own)) => Err(format!(
@@ -227,7 +227,7 @@ impl DataDir {
     ///
     /// # Errors
     /// It cannot be made.
-    pub(crate) fn images(&self) -> Result<PathBuf, Problem> {
+    pub fn images(&self) -> Result<PathBuf, Problem> {
         self.folder(IMAGES)
     }
 
@@ -235,7 +235,7 @@ impl DataDir {
     ///
     /// # Errors
     /// It cannot be made.
-    pub(crate) fn branch(&self) -> Result<PathBuf, Problem> {
+    pub fn branch(&self) -> Result<PathBuf, Problem> {
         self.folder(BRANCH)
     }
 

@@ -1,5 +1,4 @@
-//! Turns the errors of the crates below into what is said on the socket: one place, so that the
-//! same fault reads the same wherever it is met.
+//! Converts errors of the settings store and the data path into API problems, so that a fault reads the same everywhere.
 
 use std::error::Error;
 use std::path::Path;
@@ -11,18 +10,12 @@ use settings::{
     ActivateError, CommitError, ExportError, GenerationError, ImportError, LoadError, ProposeError,
     SecretsError, StageError,
 };
+use tasks::internal;
 
 use crate::limits;
 
-/// A fault of the service's host, with its causes.
-pub(crate) fn internal(error: &dyn Error) -> Problem {
-    Problem::new(Code::Internal, error.to_string())
-        .causes(error)
-        .next("see the service's log; the cause is on this host")
-}
-
 /// The data path would not have it.
-pub(crate) fn service(error: &ServiceError) -> Problem {
+pub fn service(error: &ServiceError) -> Problem {
     let text = error.to_string();
     match error {
         ServiceError::Config(error) => settings_refused(&[format!("iscsi.{error}")]),
@@ -112,7 +105,7 @@ pub(crate) fn unfinished(left: &iscsi_target::Unfinished) -> Problem {
 }
 
 /// What backs a device could not be made, looked at or removed.
-pub(crate) fn provision(error: &ProvisionError) -> Problem {
+pub fn provision(error: &ProvisionError) -> Problem {
     let (code, next_step) = match error.fault() {
         Fault::Exists => (
             Code::AlreadyExists,
@@ -144,7 +137,7 @@ pub(crate) fn provision(error: &ProvisionError) -> Problem {
 }
 
 /// Settings that would be wrong; each line is a place and a reason.
-pub(crate) fn settings_refused(lines: &[String]) -> Problem {
+pub fn settings_refused(lines: &[String]) -> Problem {
     let mut problem = Problem::new(
         Code::InvalidSettings,
         "the settings would be wrong; nothing was changed",
@@ -186,12 +179,13 @@ pub(crate) fn plan_refused(lines: &[String], users: &[&str]) -> Problem {
     ))
 }
 
-pub(crate) fn places(problems: &settings::Problems) -> Vec<String> {
+/// One line for each problem in a settings document.
+pub fn places(problems: &settings::Problems) -> Vec<String> {
     problems.to_string().lines().map(str::to_owned).collect()
 }
 
 /// No plan could be made.
-pub(crate) fn propose(error: &ProposeError) -> Problem {
+pub fn propose(error: &ProposeError) -> Problem {
     match error {
         ProposeError::Invalid(problems) => settings_refused(&places(problems)),
         ProposeError::Write(error) => settings_refused(&[error.to_string()]),
@@ -201,7 +195,7 @@ pub(crate) fn propose(error: &ProposeError) -> Problem {
 }
 
 /// A generation cannot be had.
-pub(crate) fn generation(error: &GenerationError) -> Problem {
+pub fn generation(error: &GenerationError) -> Problem {
     match error {
         GenerationError::Unknown { .. } => {
             Problem::new(Code::NotFound, error.to_string()).next("see sanctum settings history")
@@ -218,7 +212,7 @@ pub(crate) fn generation(error: &GenerationError) -> Problem {
 }
 
 /// Settings cannot be taken away.
-pub(crate) fn export(error: &ExportError) -> Problem {
+pub fn export(error: &ExportError) -> Problem {
     match error {
         ExportError::WeakPassphrase => {
             Problem::new(Code::InvalidRequest, error.to_string()).next("choose a longer one")
@@ -228,7 +222,7 @@ pub(crate) fn export(error: &ExportError) -> Problem {
 }
 
 /// An export cannot be read.
-pub(crate) fn import(error: &ImportError) -> Problem {
+pub fn import(error: &ImportError) -> Problem {
     match error {
         ImportError::Invalid(problems) => settings_refused(&places(problems)),
         ImportError::PassphraseNeeded | ImportError::WrongPassphrase => {
@@ -266,7 +260,7 @@ pub(crate) fn activate(error: &ActivateError) -> Problem {
 }
 
 /// A plan was not committed.
-pub(crate) fn commit(error: &CommitError) -> Problem {
+pub fn commit(error: &CommitError) -> Problem {
     match error {
         CommitError::Stage(error) => stage(error),
         CommitError::Activate(error) => activate(error),
@@ -293,7 +287,7 @@ fn full(source: &std::io::Error, mut problem: Problem) -> Problem {
 }
 
 /// A secret cannot be kept or used.
-pub(crate) fn secrets(error: &SecretsError) -> Problem {
+pub fn secrets(error: &SecretsError) -> Problem {
     let code = match error {
         SecretsError::Name { .. } | SecretsError::Value { .. } => Code::InvalidRequest,
         SecretsError::Unknown { .. } => Code::NotFound,
@@ -328,7 +322,7 @@ pub(crate) fn secrets(error: &SecretsError) -> Problem {
 }
 
 /// There are no settings to start with.
-pub(crate) fn load(error: &LoadError, data_dir: &Path) -> Problem {
+pub fn load(error: &LoadError, data_dir: &Path) -> Problem {
     let dir = api::quoted(data_dir);
     let back = |restorable: Option<&settings::Generation>| match restorable {
         Some(generation) => format!(

@@ -1,10 +1,7 @@
-//! Looks at what lies at a path that a request or a document names: on any disk, and so perhaps on
-//! one that does not answer.
+//! Inspects paths from requests and settings, which may be on a disk that does not respond.
 //!
-//! Each look has a thread of its own and a bound, within that of what it is a part of
-//! ([`limits::LOOK_TIME_MAX`]). A thread that is left behind holds one of the places for paths,
-//! and none of those that other changes need; what lies in the same directory is not looked at
-//! until it has come back.
+//! Each probe has its own thread and a timeout shorter than [`limits::LOOK_TIME_MAX`]. A hung thread occupies one probe
+//! slot and none that other changes need. Its directory is not probed again until it returns.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +15,7 @@ use crate::limits;
 
 /// What looks at paths. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Paths(Arc<Mutex<State>>);
+pub struct PathProbe(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -36,16 +33,16 @@ struct Look {
 
 /// Holds the place of a look; with the thread that looks.
 struct Place {
-    paths: Paths,
+    paths: PathProbe,
     number: u64,
 }
 
-impl Paths {
+impl PathProbe {
     /// Looks at a path, on a thread that may wait for its disk; waits for it, up to a bound.
     ///
     /// # Errors
     /// The disk does not answer, or too many disks do not.
-    pub(crate) fn look<T: Send + 'static>(
+    pub fn look<T: Send + 'static>(
         &self,
         path: &Path,
         work: impl FnOnce(&Path) -> T + Send + 'static,
@@ -151,7 +148,7 @@ mod tests {
 
     #[test]
     fn disks_that_do_not_answer_take_their_own_places_alone() {
-        let paths = Paths::default();
+        let paths = PathProbe::default();
         let mut hanging = Vec::new();
         let soon = Duration::from_millis(1);
         for n in 0..limits::PATHS_MAX {

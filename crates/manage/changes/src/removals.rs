@@ -1,12 +1,9 @@
-//! Image files that are being deleted, after the device that had them has gone.
+//! Tracks image files that are being deleted after their device was removed.
 //!
-//! A deletion waits for the disk as long as it takes, and no change waits for it. What keeps it
-//! from a device that is made anew at that path meanwhile:
+//! A deletion may take any time, and changes do not wait for it. Two rules protect a new device at the same path:
 //!
-//! - Until it is over, [`Removals::hold`] the path, so that no such device comes into force: the
-//!   document beside the file goes after the file and would be that device's.
-//! - The image goes only if it is the very file of the device that had it
-//!   ([`provision::remove_image`]).
+//! - [`Removals::hold`] blocks the path until the deletion ends, because the sidecar file is deleted last.
+//! - The image is deleted only if it is the same file that the device had open ([`provision::remove_image`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,11 +16,11 @@ use crate::limits;
 
 /// All of them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Removals(Arc<Mutex<Vec<Places>>>);
+pub struct Removals(Arc<Mutex<Vec<Places>>>);
 
 /// One. Over when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Removal {
+pub struct Removal {
     all: Removals,
     path: PathBuf,
     file: FileId,
@@ -38,7 +35,7 @@ impl Removals {
     ///
     /// # Errors
     /// So many are under way that no more threads are left to disks that do not answer.
-    pub(crate) fn begin(&self, path: PathBuf, file: FileId) -> Result<Removal, Problem> {
+    pub fn begin(&self, path: PathBuf, file: FileId) -> Result<Removal, Problem> {
         let places = places(&path);
         let mut all = self.0.lock();
         if all.len() >= limits::REMOVALS_MAX {
@@ -70,12 +67,13 @@ impl Removals {
 }
 
 impl Removal {
-    pub(crate) fn path(&self) -> &Path {
+    /// Path of the image.
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Removes the image and what lies beside it. Waits for the disk.
-    pub(crate) fn finish(self) -> Result<(), ProvisionError> {
+    pub fn finish(self) -> Result<(), ProvisionError> {
         provision::remove_image(&self.path, self.file)
     }
 }

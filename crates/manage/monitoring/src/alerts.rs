@@ -1,24 +1,23 @@
-//! Tells people of events: by mail, or at a web address.
+//! Sends events to administrators by e-mail or webhook.
 //!
-//! What happens within a second goes into one message, and a rule sends one message a minute at most: a disk that
-//! fails a thousand times is one mail. What cannot be sent waits and is tried again; that it waits is told as an event
-//! itself. Up to which event the people of a rule know is noted ([`marks`]), so that nothing is lost with the service;
-//! what is on its way when it ends may come twice.
+//! Events within one second are batched, and each rule sends at most one message a minute. Undelivered events are
+//! queued and retried, and the failure is recorded as an event. The last delivered event of each rule is stored
+//! ([`checkpoints`]), so a restart loses no alert; a message in flight may be sent twice.
 
-mod marks;
-mod send;
+mod checkpoints;
+mod delivery;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use changes::Admin;
 use events::{Delivery, Draft, Event, Subscription};
 use settings::{Alert, Severity};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use self::marks::{Mark, Marks};
-use self::send::{Told, send};
-use crate::admin::Admin;
+use self::checkpoints::{Mark, Marks};
+use self::delivery::{Told, send};
 use crate::limits;
 
 /// What tells that a message waits; the rule whose message it is is not told of it.
@@ -49,7 +48,7 @@ struct Outbox {
 type Sent = (Alert, Batch, Result<(), String>);
 
 /// Tells what happens, for ever.
-pub(crate) async fn follow(admin: Admin) {
+pub async fn follow(admin: Admin) {
     let mut marks = Marks::load(&admin.data_dir().events()).await;
     let last = admin.events().health().last_id;
     let Ok(mut followed) = admin.events().subscribe(Some(marks.first(last))) else {
@@ -76,7 +75,7 @@ pub(crate) async fn follow(admin: Admin) {
         for alert in alerts {
             let outbox = outboxes.entry(alert.name.clone()).or_default();
             outbox.take(alert, marks.of(alert, seen), &new);
-            if let Some(batch) = outbox.due(node::now()) {
+            if let Some(batch) = outbox.due(tasks::now()) {
                 let host = current.document.service.name.clone();
                 sending.spawn(tell(alert.clone(), Told { host, batch }));
             }
@@ -114,7 +113,7 @@ fn settle(
         }
         return;
     };
-    outbox.keep(batch, node::now());
+    outbox.keep(batch, tasks::now());
     if outbox.failures == limits::ALERT_TRIES {
         let name = &alert.name;
         let message = format!("Nobody can be told of events by the alert {name}; they wait");
@@ -243,7 +242,7 @@ mod tests {
     fn a_storm_is_one_message_a_minute() {
         let rule = alert(Severity::Info, &[]);
         let mut outbox = Outbox::default();
-        let now = node::now();
+        let now = tasks::now();
         let most = limits::ALERT_EVENTS_MAX;
         let storm = vec![event("error", "x"); most + 7];
         outbox.take(&rule, nothing(), &storm);
@@ -272,7 +271,7 @@ mod tests {
     #[test]
     fn what_cannot_be_sent_waits() {
         let rule = alert(Severity::Info, &[]);
-        let (mut outbox, mut now) = (Outbox::default(), node::now());
+        let (mut outbox, mut now) = (Outbox::default(), tasks::now());
         for round in 1..=limits::ALERT_TRIES + 2 {
             outbox.take(&rule, nothing(), &[event("error", "x")]);
             now += limits::ALERT_PAUSE;

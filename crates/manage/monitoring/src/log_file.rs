@@ -1,8 +1,7 @@
-//! The service's own log, kept beside standard error: so that a cluster can collect what all its hosts
-//! wrote, wherever their system's log goes. It lies in memory, for a disk could keep whoever logs waiting.
+//! A copy of the service's log in the runtime directory, so that a cluster can collect the logs of all its hosts. The
+//! directory is in memory, so logging never waits for a disk.
 //!
-//! Two files take turns; when the one is full, the other is begun anew. What cannot be written is lost:
-//! a full disk must not keep the service from serving.
+//! Two files are rotated. Lines that cannot be written are dropped: a full file system must not stop the service.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
@@ -18,7 +17,7 @@ use crate::limits;
 
 /// The log of a service. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Journal(Arc<Mutex<Pages>>);
+pub struct LogFile(Arc<Mutex<Pages>>);
 
 #[derive(Debug)]
 struct Pages {
@@ -27,8 +26,9 @@ struct Pages {
     length: u64,
 }
 
-impl Journal {
-    pub(crate) fn open(data_dir: &Path) -> Self {
+impl LogFile {
+    /// Opens the log file in a directory. On failure, lines are dropped.
+    pub fn open(data_dir: &Path) -> Self {
         let mut pages = Pages {
             directory: data_dir.to_owned(),
             now: None,
@@ -83,7 +83,7 @@ impl Pages {
 
 /// Takes one line at a time.
 #[derive(Debug)]
-pub(crate) struct Line(Journal);
+pub struct Line(LogFile);
 
 impl Write for Line {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -96,7 +96,7 @@ impl Write for Line {
     }
 }
 
-impl<'a> MakeWriter<'a> for Journal {
+impl<'a> MakeWriter<'a> for LogFile {
     type Writer = Line;
 
     fn make_writer(&'a self) -> Line {
@@ -105,7 +105,7 @@ impl<'a> MakeWriter<'a> for Journal {
 }
 
 /// Lines that were written within a time, oldest first; the last ones, where there are too many.
-pub(crate) fn read(data_dir: &Path, within: Duration) -> io::Result<Vec<String>> {
+pub fn read(data_dir: &Path, within: Duration) -> io::Result<Vec<String>> {
     let since = jiff::Timestamp::now()
         .checked_sub(within)
         .unwrap_or(jiff::Timestamp::UNIX_EPOCH);
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn what_was_written_is_read_and_old_pages_go() {
         let dir = tempfile::tempdir().unwrap();
-        let journal = Journal::open(dir.path());
+        let journal = LogFile::open(dir.path());
         let now = jiff::Timestamp::now();
         let old = now - jiff::SignedDuration::from_secs(3600);
         let mut line = journal.make_writer();

@@ -1,4 +1,4 @@
-//! What Prometheus is told. Everything is read when it asks; nothing is counted for it alone.
+//! Prometheus metrics. All values are read at scrape time; nothing is counted only for metrics.
 
 mod branch;
 
@@ -8,18 +8,27 @@ use std::fmt;
 use api::Problem;
 use api::cluster::ClusterView;
 use api::view::LunPlace;
-use iscsi_target::info::{DeviceInfo, DeviceState, PortalInfo, SessionInfo};
+use changes::Admin;
 use prometheus_client::collector::Collector;
+use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use san_config::info::{DeviceInfo, DeviceState, PortalInfo, SessionInfo};
+use services::san::config::lun_places;
 
-use crate::admin::Admin;
-use crate::server::cluster::known;
-use crate::server::seen_at;
+/// The metrics of this host as OpenMetrics text. `cluster` is `None` on a host that is not a cluster member.
+pub fn render(admin: &Admin, cluster: Option<ClusterView>) -> Result<String, Problem> {
+    let mut registry = Registry::with_prefix("sanctum");
+    registry.register_collector(Box::new(Metrics::of(admin, cluster)?));
+    let mut text = String::new();
+    encode(&mut text, &registry).map_err(|error| tasks::internal(&error))?;
+    Ok(text)
+}
 
-/// The service at a moment.
+/// A snapshot of the service.
 #[derive(Debug)]
-pub(crate) struct Metrics {
+struct Metrics {
     uptime: u64,
     generation: u64,
     devices: Vec<(Labels, DeviceInfo)>,
@@ -35,11 +44,11 @@ type Labels = Vec<(&'static str, String)>;
 type Row = (Labels, f64);
 
 impl Metrics {
-    pub(crate) fn of(admin: &Admin) -> Result<Self, Problem> {
+    fn of(admin: &Admin, cluster: Option<ClusterView>) -> Result<Self, Problem> {
         let current = admin.current()?;
-        let service = admin.service();
+        let service = admin.san();
         let devices = service.devices().into_iter();
-        let places = seen_at(&current.document);
+        let places = lun_places(&current.document);
         Ok(Self {
             uptime: service.status().uptime_seconds,
             generation: current.generation.number,
@@ -48,10 +57,9 @@ impl Metrics {
                 .collect(),
             sessions: service.sessions(),
             portals: service.portals(),
-            // A host that is no member has none to tell of.
-            cluster: known(admin).ok(),
+            cluster,
             branch: admin
-                .branched()
+                .branch_cache()
                 .ok()
                 .map(|branched| branched.service().status()),
         })

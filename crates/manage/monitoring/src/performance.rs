@@ -1,16 +1,16 @@
-//! What went over the devices lately, for charts: the last hour in steps of 15 seconds, the last day in steps of ten
-//! minutes. Kept in memory: a restart begins anew.
+//! I/O history of the devices, for charts: the last hour in steps of 15 seconds and the last day in steps of ten
+//! minutes. It is kept in memory and lost at a restart.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::view::{Performance, Rates};
-use iscsi_target::info::{DeviceCounters, DeviceInfo};
+use changes::Admin;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use san_config::info::{DeviceCounters, DeviceInfo};
 use tokio::time::{MissedTickBehavior, interval};
-
-use crate::admin::Admin;
 
 /// Between two looks at the counters.
 const STEP: Duration = Duration::from_secs(15);
@@ -23,7 +23,7 @@ const DAY: usize = 144;
 
 /// The figures of all devices.
 #[derive(Debug, Default)]
-pub(crate) struct Figures(Mutex<Kept>);
+pub struct History(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
@@ -42,17 +42,17 @@ struct Series {
 }
 
 /// Looks at the counters, for ever.
-pub(crate) async fn follow(admin: Admin) {
+pub async fn follow(history: Arc<History>, admin: Admin) {
     let mut steps = interval(STEP);
     steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         steps.tick().await;
-        let devices = admin.service().devices();
-        admin.figures().take(&devices, node::now());
+        let devices = admin.san().devices();
+        history.take(&devices, tasks::now());
     }
 }
 
-impl Figures {
+impl History {
     fn take(&self, devices: &[DeviceInfo], now: Instant) {
         let counters = devices
             .iter()
@@ -83,7 +83,7 @@ impl Figures {
     }
 
     /// Those of a device, or of all together.
-    pub(crate) fn of(&self, device: Option<&str>, day: bool) -> Performance {
+    pub fn of(&self, device: Option<&str>, day: bool) -> Performance {
         let kept = self.0.lock();
         let series = match device {
             Some(name) => kept.devices.get(name),
@@ -107,7 +107,7 @@ impl Figures {
     }
 
     /// What went over each device in the last step.
-    pub(crate) fn now(&self) -> BTreeMap<String, Rates> {
+    pub fn now(&self) -> BTreeMap<String, Rates> {
         let kept = self.0.lock();
         let last = |(name, series): (&String, &Series)| Some((name.clone(), *series.hour.back()?));
         kept.devices.iter().filter_map(last).collect()
@@ -247,8 +247,8 @@ mod tests {
 
     #[test]
     fn counters_become_rates() {
-        let figures = Figures::default();
-        let begin = node::now();
+        let figures = History::default();
+        let begin = tasks::now();
         let at = |step: u32| begin + STEP * step;
         figures.take(&[device("a", 100), device("idle", 0)], at(0));
         assert!(figures.of(None, false).points.is_empty());
@@ -269,8 +269,8 @@ mod tests {
 
     #[test]
     fn a_day_is_kept_in_larger_steps_and_no_more() {
-        let figures = Figures::default();
-        let begin = node::now();
+        let figures = History::default();
+        let begin = tasks::now();
         let steps = u32::try_from(COARSE * (DAY + 2)).unwrap();
         for step in 0..=steps {
             figures.take(&[device("a", 15 * u64::from(step))], begin + STEP * step);

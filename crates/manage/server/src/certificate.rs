@@ -1,4 +1,4 @@
-//! What people are shown when they connect: a certificate of the administrator's, or one of this host's own.
+//! TLS certificate of the console and the API: the administrator's files, or a self-signed certificate.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,14 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use changes::Admin;
+use cluster_ops::ClusterHost;
 use events::Draft;
 use node::trust::{Fingerprint, ForPeople, TrustError};
 use parking_lot::Mutex;
 use settings::ServiceSettings;
+use tasks::blocking;
 use tokio::time::sleep;
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::admin::{Admin, blocking};
 use crate::limits;
 
 /// What is shown is made of this, and made anew when it changes.
@@ -62,20 +64,20 @@ impl Certificate {
 }
 
 /// Follows the settings, and the files that they name, for ever.
-pub(crate) async fn follow(admin: Admin) {
+pub(crate) async fn follow(certificate: Arc<Certificate>, admin: Admin, host: ClusterHost) {
     loop {
-        renew(&admin).await;
+        renew(&certificate, &admin, &host).await;
         sleep(limits::LISTENERS_TEND).await;
     }
 }
 
 /// Where what is there now cannot be used, what was shown before stays; where nothing was, it is the host's own.
-async fn renew(admin: &Admin) {
+async fn renew(shown: &Certificate, admin: &Admin, host: &ClusterHost) {
     let Ok(current) = admin.current() else {
         return;
     };
     let service = &current.document.service;
-    let own = Source::Own(names(admin, service));
+    let own = Source::Own(names(host, service));
     let source = match service
         .certificate
         .clone()
@@ -87,18 +89,18 @@ async fn renew(admin: &Admin) {
             Err(_) => return,
         },
     };
-    let state = &admin.certificate().0;
+    let state = &shown.0;
     if state.lock().source.as_ref() == Some(&source) {
         return;
     }
-    let made = make(admin, source.clone()).await;
+    let made = make(host, source.clone()).await;
     state.lock().source = Some(source);
     match made {
         Ok(shown) => state.lock().shown = Some(shown),
         Err(error) => {
             tell(admin, &error);
             if state.lock().shown.is_none() {
-                let own = make(admin, own).await.ok();
+                let own = make(host, own).await.ok();
                 let mut state = state.lock();
                 if own.is_none() {
                     // A full disk, say: tried again.
@@ -110,8 +112,8 @@ async fn renew(admin: &Admin) {
     }
 }
 
-async fn make(admin: &Admin, source: Source) -> Result<ForPeople, TrustError> {
-    let trust = admin.clustered().trust();
+async fn make(host: &ClusterHost, source: Source) -> Result<ForPeople, TrustError> {
+    let trust = host.trust();
     let made = blocking(move || match &source {
         Source::Own(names) => trust.server_for_people(names),
         Source::Given { certificate, key } => node::trust::server_with(&certificate.0, &key.0),
@@ -129,11 +131,11 @@ fn dated(certificate: &Path, key: &Path) -> Source {
 }
 
 /// What people may have typed to come here: the host's label first.
-fn names(admin: &Admin, service: &ServiceSettings) -> Vec<String> {
+fn names(host: &ClusterHost, service: &ServiceSettings) -> Vec<String> {
     let mut others = BTreeSet::from(["localhost".to_owned()]);
     let addresses = service.console.iter().map(SocketAddr::ip);
     others.extend(addresses.map(|ip| ip.to_string()));
-    if let Some(node) = admin.clustered().node() {
+    if let Some(node) = host.node() {
         node.member().voter().look(|state| {
             let own = state.settings.addresses.iter();
             others.extend(own.map(|net| net.addr().to_string()));

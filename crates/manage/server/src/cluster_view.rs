@@ -1,4 +1,4 @@
-//! The database as people see it.
+//! Converts the cluster state into the views of the API.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use node::beat::PathSeen;
 use node::member::Member;
 use node::node::Node;
 
-use crate::admin::Admin;
+use crate::app::App;
 
 /// What names of disks' secrets begin with; the other ones are keys for DNS.
-pub(super) const OF_DISK: &str = "chap.";
+pub(crate) const OF_DISK: &str = "chap.";
 /// Events on one screen.
 const EVENTS_SHOWN: usize = 10;
 
 /// As a node sees it.
-pub(crate) fn of_node(admin: &Admin, node: &Node) -> ClusterView {
+pub(crate) fn of_node(app: &App, node: &Node) -> ClusterView {
     let own = node.id();
     let paths = |id| {
         if Some(id) == own {
@@ -31,19 +31,15 @@ pub(crate) fn of_node(admin: &Admin, node: &Node) -> ClusterView {
             node.paths(id)
         }
     };
-    of_member(admin, node.member(), &paths)
+    of_member(app, node.member(), &paths)
 }
 
 /// As a witness sees it: without the networks, for it has no heartbeats.
-pub(crate) fn of_witness(admin: &Admin, member: &Member) -> ClusterView {
-    of_member(admin, member, &|_| Vec::new())
+pub(crate) fn of_witness(app: &App, member: &Member) -> ClusterView {
+    of_member(app, member, &|_| Vec::new())
 }
 
-fn of_member(
-    admin: &Admin,
-    member: &Member,
-    paths: &dyn Fn(NodeId) -> Vec<PathSeen>,
-) -> ClusterView {
+fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>) -> ClusterView {
     let seen = member.voter().watch().borrow().clone();
     let members = member.voter().members();
     member.voter().look(|state| {
@@ -68,7 +64,7 @@ fn of_member(
             sensitivity: state.settings.sensitivity,
             version: state.changes,
             feature_level: state.settings.feature_level,
-            told_by: admin.clustered().options().name,
+            told_by: app.cluster().options().name,
             leader: leader.map(ToOwned::to_owned),
             quorum: seen.quorum,
             voters: members.voters.iter().map(voter).collect(),
@@ -215,7 +211,7 @@ fn stayed(state: &State, name: &str, standing: &Standing) -> Option<String> {
 }
 
 /// A word for how a role stands, and why it is not online.
-pub(super) fn stands(
+pub(crate) fn stands(
     state: &State,
     name: &str,
     standing: &Standing,
@@ -291,7 +287,7 @@ fn text(state: &State, role: &Role) -> RoleText {
 
 /// What people have said that the cluster is, and a role of it, as lines to compare. Without secrets: everybody sees
 /// who has changed what.
-pub(super) fn defined(state: &State, role: &str) -> String {
+pub(crate) fn defined(state: &State, role: &str) -> String {
     let mut settings = state.settings.clone();
     // The release has it from its members.
     settings.feature_level = 0;
@@ -299,7 +295,7 @@ pub(super) fn defined(state: &State, role: &str) -> String {
     let standing = state.roles.get(role);
     let role = standing.map(|standing| {
         let mut text = text(state, &standing.wanted());
-        super::without_parameters(&mut text);
+        without_parameters(&mut text);
         (standing.role.wish, text)
     });
     let keys = state.secrets.keys();
@@ -333,7 +329,7 @@ fn what(kind: &Kind) -> String {
     }
 }
 
-pub(super) fn event(event: &Event) -> ClusterEvent {
+pub(crate) fn event(event: &Event) -> ClusterEvent {
     let entry = event.entry();
     let text = entry.map_or("Something that this release does not know", |entry| {
         entry.text
@@ -357,5 +353,16 @@ pub(super) fn event(event: &Event) -> ClusterEvent {
         message,
         cause: entry.map_or("", |entry| entry.cause).to_owned(),
         next_step: entry.map_or("", |entry| entry.next_step).to_owned(),
+    }
+}
+
+/// Parameters of agents often hold passwords.
+pub(crate) fn without_parameters(role: &mut RoleText) {
+    for resource in role.resources.values_mut() {
+        if let Kind::Agent { parameters, .. } = &mut resource.kind {
+            parameters
+                .values_mut()
+                .for_each(|value| "…".clone_into(value));
+        }
     }
 }

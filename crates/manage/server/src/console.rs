@@ -1,4 +1,4 @@
-//! The web console's files, for people over the network.
+//! Serves the files of the web console.
 
 use axum::Router;
 use axum::extract::Request;
@@ -6,11 +6,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::routing::get;
 
-/// What is shown where the service was built without the console.
 const ABSENT: &str = "This service was built without its web console. The command line does the same: sanctum status\n";
 
 /// Files alone; they are the same for everybody.
-pub(super) fn router() -> Router {
+pub(crate) fn router() -> Router {
     Router::new().fallback(get(answer))
 }
 

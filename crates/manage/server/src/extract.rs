@@ -1,24 +1,25 @@
-//! Parts of a request, with what is wrong with them told as every other problem.
+//! Extractors for the body, path and query of a request. Rejections are API problems.
 
 use std::time::Duration;
 
 use api::operations::{self, Found};
 use api::request::Change;
 use api::{Code, Problem};
+use auth::Caller;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{Method, header};
+use changes::By;
 use serde::de::DeserializeOwned;
 
-use super::Failed;
-use crate::admin::By;
+use crate::app::App;
 use crate::limits;
-use crate::peer::Caller;
+use crate::response::Failed;
 
 /// A JSON body.
-pub(super) struct Body<T>(pub(super) T);
+pub(crate) struct Body<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = Failed;
@@ -53,7 +54,7 @@ async fn body<T: DeserializeOwned>(
 }
 
 /// Names in the path.
-pub(super) struct Names<T>(pub(super) T);
+pub(crate) struct Names<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T> {
     type Rejection = Failed;
@@ -70,7 +71,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T
 }
 
 /// The query string.
-pub(super) struct Params<T>(pub(super) T);
+pub(crate) struct Params<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
     type Rejection = Failed;
@@ -86,10 +87,10 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for By {
+impl FromRequestParts<App> for By {
     type Rejection = Failed;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failed> {
+    async fn from_request_parts(parts: &mut Parts, state: &App) -> Result<Self, Failed> {
         let Params(Change { reason, expect }) = Params::from_request_parts(parts, state).await?;
         let most = api::limits::REASON_BYTES_MAX;
         if reason.as_ref().is_some_and(|reason| reason.len() > most) {

@@ -1,12 +1,11 @@
-//! The addresses at which others reach this host: machines of its clusters, and people with their programs.
+//! HTTPS listeners, for cluster hosts and for users.
 //!
-//! One port is for both. Machines ask for a name of their own (SNI) and show certificates; everybody else is
-//! shown the console's certificate, and signs in. Where either is wanted is said by settings of their own, so
-//! that a cluster's network does not have to see the console. The addresses of a cluster are for machines, and
-//! for people once the console is on any network; they are listened at before they are here, so that who holds
-//! them answers at once.
+//! Both share a port. Hosts ask for a special server name (SNI) and present certificates; all other clients get the
+//! console's certificate and sign in. Separate settings enable each kind on an address, so a cluster network need not
+//! expose the console. Cluster addresses serve hosts, and also users once the console is on any network. They are bound
+//! before they are assigned to this host, so the new owner answers at once.
 //!
-//! People are served by the runtime of the API: whatever they ask for, votes and heartbeats go on.
+//! Users are served on the API's runtime, so their requests cannot delay votes and heartbeats.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -15,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use auth::Address;
 use axum::Router;
 use axum::body::{Body, HttpBody as _, to_bytes};
 use axum::http::{Request, Response, StatusCode};
@@ -36,11 +36,10 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
-use crate::admin::Admin;
-use crate::cluster::machine::{self, Machine};
-use crate::people::Address;
-use crate::server::Doors;
-use crate::{alerts, certificate, limits, performance, server};
+use crate::app::App;
+use crate::peer_api::PeerState;
+use crate::router::{Routers, answer_network_request};
+use crate::{certificate, limits, peer_api};
 
 /// What somebody hears who forgot the `s` of `https`.
 const PLAIN: &[u8] =
@@ -65,16 +64,16 @@ struct Open {
 
 /// All listeners; they end with this.
 #[derive(Debug)]
-pub(crate) struct Listeners {
+pub struct Listeners {
     _tasks: JoinSet<()>,
 }
 
 /// What every listener has.
 #[derive(Clone)]
 struct Front {
-    admin: Admin,
+    app: App,
     machines: Router,
-    people: Doors,
+    people: Routers,
     /// Serves people.
     api: Handle,
     open: Arc<RwLock<BTreeMap<SocketAddr, Open>>>,
@@ -82,18 +81,23 @@ struct Front {
 
 impl Listeners {
     /// `api` serves people.
-    pub(crate) fn start(admin: Admin, api: Handle) -> Self {
-        let runtime = admin.clustered().runtime().clone();
+    pub fn start(app: App, api: Handle) -> Self {
+        let runtime = app.cluster().runtime().clone();
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(certificate::follow(admin.clone()), &api);
-        tasks.spawn_on(performance::follow(admin.clone()), &api);
-        tasks.spawn_on(alerts::follow(admin.clone()), &api);
+        tasks.spawn_on(
+            certificate::follow(
+                Arc::clone(app.certificate()),
+                (*app).clone(),
+                app.cluster().clone(),
+            ),
+            &api,
+        );
         let front = Front {
-            machines: machine::router(Machine::new(&admin)),
-            people: Doors::of(&admin),
+            machines: peer_api::router(PeerState::new(&app)),
+            people: Routers::of(&app),
             api,
             open: Arc::default(),
-            admin,
+            app,
         };
         tasks.spawn_on(tend(front), &runtime);
         Self { _tasks: tasks }
@@ -105,7 +109,7 @@ async fn tend(front: Front) {
     let mut at: BTreeMap<SocketAddr, JoinSet<()>> = BTreeMap::new();
     let mut told: BTreeMap<SocketAddr, String> = BTreeMap::new();
     loop {
-        let wanted = addresses(&front.admin);
+        let wanted = addresses(&front.app);
         front.open.write().clone_from(&wanted);
         at.retain(|address, _| wanted.contains_key(address));
         for address in wanted.into_keys() {
@@ -125,7 +129,7 @@ async fn tend(front: Front) {
                     let error = error.to_string();
                     if told.insert(address, error.clone()).as_ref() != Some(&error) {
                         tracing::error!(%address, error, "others do not reach this host here");
-                        front.admin.events().record(unreached(address, &error));
+                        front.app.events().record(unreached(address, &error));
                     }
                 }
             }
@@ -142,15 +146,15 @@ fn unreached(address: SocketAddr, error: &str) -> Draft {
     )
 }
 
-fn addresses(admin: &Admin) -> BTreeMap<SocketAddr, Open> {
-    let clustered = admin.clustered();
+fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {
+    let clustered = app.cluster();
     let listen = clustered.options().listen;
     let port = listen.first().map_or(node::limits::PORT, SocketAddr::port);
     let mut open: BTreeMap<SocketAddr, Open> = BTreeMap::new();
     for address in listen {
         open.entry(address).or_default().machines = true;
     }
-    if let Ok(current) = admin.current() {
+    if let Ok(current) = app.current() {
         for address in &current.document.service.console {
             open.entry(*address).or_default().people = true;
         }
@@ -312,14 +316,14 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
     };
     let is_machine = hello.client_hello().server_name().is_some_and(is_of_hosts);
     if is_machine && open.machines {
-        let config = front.admin.clustered().trust().server_config();
+        let config = front.app.cluster().trust().server_config();
         let stream = timeout(limits::HEAD_TIME_MAX, hello.into_stream(config)).await;
         if let Ok(Ok(stream)) = stream {
             serve_machine(stream, &front, &who).await;
         }
         return;
     }
-    let config = front.admin.certificate().config();
+    let config = front.app.certificate().config();
     let Some(config) = config.filter(|_| open.people && !is_machine) else {
         return;
     };
@@ -338,9 +342,9 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
 async fn serve_machine(stream: TlsStream<TcpStream>, front: &Front, who: &AtomicU8) {
     let connection = stream.get_ref().1;
     let certificates = connection.peer_certificates().unwrap_or_default();
-    let trust = front.admin.clustered().trust();
+    let trust = front.app.cluster().trust();
     let caller = trust.caller(connection.server_name(), certificates);
-    if machine::is_member(&Machine::new(&front.admin), &caller) {
+    if peer_api::is_member(&PeerState::new(&front.app), &caller) {
         who.store(MEMBER, Ordering::Relaxed);
     }
     let router = &front.machines;
@@ -359,7 +363,7 @@ async fn serve_person(
 ) {
     let many = stream.get_ref().1.alpn_protocol() == Some(MANY_AT_ONCE);
     let answer = move |request: Request<Incoming>| {
-        let (admin, doors) = (front.admin.clone(), front.people.clone());
+        let (app, doors) = (front.app.clone(), front.people.clone());
         let who = Arc::clone(&who);
         let open = front.open.read().get(&local).copied().unwrap_or_default();
         async move {
@@ -368,7 +372,7 @@ async fn serve_person(
             }
             let is_known = || who.store(PERSON, Ordering::Relaxed);
             let request = taken(request).await;
-            Ok(server::for_people(&admin, doors, from, request, is_known).await)
+            Ok(answer_network_request(&app, doors, from, request, is_known).await)
         }
     };
     if many {

@@ -1,24 +1,23 @@
-//! A request that is sent again with the same `Idempotency-Key` is done once, and answered twice: who does not know
-//! whether a request arrived can repeat it.
+//! Idempotency keys: a POST that is repeated with the same `Idempotency-Key` runs once and gets the same answer.
 
 use api::{Code, Problem};
+use auth::Caller;
+use auth::sessions::sum;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::Failed;
-use crate::admin::Admin;
+use crate::app::App;
 use crate::limits;
-use crate::peer::Caller;
-use crate::people::sessions::sum;
+use crate::response::Failed;
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Only for what makes or does something: to change or remove twice is to do it once.
-pub(super) async fn do_once(
-    State(admin): State<Admin>,
+pub(crate) async fn do_once(
+    State(app): State<App>,
     request: Request,
     next: Next,
 ) -> Result<Response, Failed> {
@@ -55,12 +54,12 @@ pub(super) async fn do_once(
     };
     let number = number_of(key.as_bytes());
     let who = caller.proof.label();
-    let answer = admin.repeats().answer(&who, number, work).await;
+    let answer = app.repeats().answer(&who, number, work).await;
     let answer = answer.ok_or_else(|| Problem::new(Code::Internal, "the work broke off"))?;
     let answer = unpacked(&asked, &answer)?;
     if !answer.status().is_success() {
         // Nothing was done: a repetition is a new try.
-        admin.repeats().forget(&who, number);
+        app.repeats().forget(&who, number);
     }
     Ok(answer)
 }

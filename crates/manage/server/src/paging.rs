@@ -1,4 +1,4 @@
-//! Lists in parts.
+//! Pagination of lists.
 
 use api::request::Page;
 use axum::Json;
@@ -7,10 +7,10 @@ use axum::response::AppendHeaders;
 use serde::Serialize;
 
 /// A part of a list; a link (RFC 8288) leads to the next one, where there is one.
-pub(super) type Part<T> = (AppendHeaders<Option<(HeaderName, String)>>, Json<Vec<T>>);
+pub(crate) type Part<T> = (AppendHeaders<Option<(HeaderName, String)>>, Json<Vec<T>>);
 
 /// The part that was asked for; `name` is what a thing is asked for by. What was removed meanwhile begins anew.
-pub(super) fn part<T: Serialize>(
+pub(crate) fn part<T: Serialize>(
     mut all: Vec<T>,
     page: &Page,
     name: impl Fn(&T) -> String,

@@ -1,7 +1,9 @@
-//! What other machines ask of this one: they show certificates, or bring a one-time token.
+//! The API between cluster hosts. Callers authenticate with a certificate or a one-time token.
+
+pub(crate) mod disk_grant;
+mod vm_console;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use api::{Code, Problem};
 use axum::body::Bytes;
@@ -11,6 +13,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use cluster_ops::ClusterHost;
 use node::links::NUMBER;
 use node::member::{Member, MessageRefused};
 use node::trust::{Caller, Fingerprint, Purpose, Refused};
@@ -18,40 +21,39 @@ use node::wire::{AskGuest, HeardOf, Introduction, Join, Joined, TOKEN};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::Clustered;
-use crate::admin::Admin;
-use crate::limits;
-use crate::server::cluster::view;
-use crate::server::{Failed, to_the_end};
+use crate::app::App;
+use crate::middleware::run_to_completion;
+use crate::response::Failed;
+use crate::{cluster_view, limits};
 
 type Answer<T> = Result<Json<T>, Failed>;
 
 /// What requests of machines see.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine {
-    pub(super) clustered: Clustered,
-    pub(super) admin: Admin,
+pub(crate) struct PeerState {
+    clustered: ClusterHost,
+    app: App,
 }
 
-impl Machine {
-    pub(crate) fn new(admin: &Admin) -> Self {
+impl PeerState {
+    pub(crate) fn new(app: &App) -> Self {
         Self {
-            clustered: admin.clustered().clone(),
-            admin: admin.clone(),
+            clustered: app.cluster().clone(),
+            app: app.clone(),
         }
     }
 }
 
 /// What other machines may ask. Each request has its [`Caller`].
-pub(crate) fn router(machine: Machine) -> Router {
+pub(crate) fn router(machine: PeerState) -> Router {
     let below = Router::new()
         .route("/hello", post(hello))
         .route("/join", post(join))
         .route("/witness", post(witness))
-        .route("/disk", post(super::grant::disk))
+        .route("/disk", post(disk_grant::disk))
         .route("/validation", post(test))
         .route("/clusters/{cluster}/message", post(message))
-        .route("/clusters/{cluster}/advance", post(super::grant::advance))
+        .route("/clusters/{cluster}/advance", post(disk_grant::advance))
         .route("/clusters/{cluster}/leave", post(leave))
         .route("/clusters/{cluster}/reach", post(reach))
         .route("/clusters/{cluster}/heard", post(heard))
@@ -61,18 +63,15 @@ pub(crate) fn router(machine: Machine) -> Router {
         .route("/clusters/{cluster}/validation", post(test_member))
         .route(
             "/clusters/{cluster}/machines/{epoch}",
-            get(super::connector::give),
+            get(vm_console::give),
         )
-        .route(
-            "/clusters/{cluster}/screens/{epoch}",
-            get(super::connector::give),
-        )
+        .route("/clusters/{cluster}/screens/{epoch}", get(vm_console::give))
         .layer(DefaultBodyLimit::max(
             node::consensus::limits::MESSAGE_BYTES_MAX,
         ));
     Router::new()
         .nest("/api/v1/machine", below)
-        .layer(middleware::from_fn(to_the_end))
+        .layer(middleware::from_fn(run_to_completion))
         .layer(middleware::from_fn(in_time))
         .with_state(machine)
 }
@@ -103,8 +102,8 @@ fn host(caller: &Caller) -> Result<Fingerprint, Failed> {
 }
 
 /// A member of a cluster that this host belongs to.
-pub(super) fn member(
-    machine: &Machine,
+fn member(
+    machine: &PeerState,
     caller: &Caller,
     cluster: &str,
 ) -> Result<(Member, Fingerprint), Failed> {
@@ -130,7 +129,7 @@ pub(super) fn member(
 }
 
 /// Whether somebody belongs to a cluster. Where this host only serves disks it cannot know who was put out.
-pub(crate) fn is_member(machine: &Machine, caller: &Caller) -> bool {
+pub(crate) fn is_member(machine: &PeerState, caller: &Caller) -> bool {
     let Caller::Member { cluster, .. } = caller else {
         return false;
     };
@@ -145,7 +144,7 @@ pub(crate) fn is_member(machine: &Machine, caller: &Caller) -> bool {
 }
 
 /// The same, for what only nodes may ask of one another and of the witness.
-pub(super) fn of_node(machine: &Machine, caller: &Caller, cluster: &str) -> Result<Member, Failed> {
+fn of_node(machine: &PeerState, caller: &Caller, cluster: &str) -> Result<Member, Failed> {
     let (member, host) = member(machine, caller, cluster)?;
     let is_node = member
         .voter()
@@ -157,8 +156,8 @@ pub(super) fn of_node(machine: &Machine, caller: &Caller, cluster: &str) -> Resu
 }
 
 /// The secret of a token that opens this host for a purpose.
-pub(super) fn with_token(
-    machine: &Machine,
+fn with_token(
+    machine: &PeerState,
     caller: &Caller,
     headers: &HeaderMap,
     purpose: Purpose,
@@ -176,17 +175,17 @@ pub(super) fn with_token(
 }
 
 /// Somebody came with a token that opens nothing: people are told, for it may be a thief.
-fn refuse(machine: &Machine, host: Fingerprint, refusal: Refused) -> Failed {
+fn refuse(machine: &PeerState, host: Fingerprint, refusal: Refused) -> Failed {
     tracing::warn!(%host, %refusal, "a token was refused");
     let draft = events::Draft::warning("token-refused", &host.to_string(), &refusal.to_string());
-    machine.admin.events().record(draft);
+    machine.app.events().record(draft);
     let problem = Problem::new(Code::Forbidden, refusal.to_string());
     problem
         .next("make a new one on that host: sanctum host token")
         .into()
 }
 
-pub(super) fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failed> {
+fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failed> {
     serde_json::from_slice(body).map_err(|error| {
         Problem::new(Code::InvalidRequest, "the question is of another release")
             .detail(error.to_string())
@@ -196,7 +195,7 @@ pub(super) fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failed> {
 }
 
 async fn hello(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Answer<Introduction> {
@@ -214,7 +213,7 @@ async fn hello(
 }
 
 async fn join(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
@@ -229,14 +228,14 @@ async fn join(
     })?;
     let message = format!("This host joins the cluster {name}");
     machine
-        .admin
+        .app
         .events()
         .record(events::Draft::info("cluster-joined", &name, &message));
     Ok(Json(joined))
 }
 
 async fn witness(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
@@ -250,14 +249,14 @@ async fn witness(
     })?;
     let message = format!("This host is the witness of the cluster {name}");
     machine
-        .admin
+        .app
         .events()
         .record(events::Draft::info("witness-joined", &name, &message));
     Ok(Json(joined))
 }
 
 async fn message(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     headers: HeaderMap,
@@ -282,7 +281,7 @@ async fn message(
 
 /// One question of tests that somebody runs with a token.
 async fn test(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
@@ -293,7 +292,7 @@ async fn test(
 
 /// One question of tests that another node runs.
 async fn test_member(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     body: Bytes,
@@ -302,10 +301,10 @@ async fn test_member(
     perform(&machine, &body).await
 }
 
-async fn perform(machine: &Machine, body: &[u8]) -> Answer<validation::Answer> {
+async fn perform(machine: &PeerState, body: &[u8]) -> Answer<validation::Answer> {
     let request: validation::Request = parsed(body)?;
-    let performer = &machine.clustered.tests().performer;
-    performer.set_about(super::tests::about(&machine.admin)?);
+    let performer = &machine.app.validator().performer;
+    performer.set_about(crate::validator::about(machine.app.validator())?);
     let answer = performer.perform(request).await;
     let answer = answer.map_err(|trouble| {
         Problem::new(Code::Refused, trouble.to_string()).next("see the report of the tests")
@@ -315,7 +314,7 @@ async fn perform(machine: &Machine, body: &[u8]) -> Answer<validation::Answer> {
 
 /// When this member heard another one last.
 async fn heard(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     body: Bytes,
@@ -326,7 +325,7 @@ async fn heard(
 
 /// Asks a virtual machine of this node something.
 async fn guest(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     body: Bytes,
@@ -342,7 +341,7 @@ async fn guest(
 
 /// Whether this host reaches a SAN that another node does not reach.
 async fn reach(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     body: Bytes,
@@ -362,7 +361,7 @@ async fn reach(
 
 /// The cluster at a glance, for its nodes, its witness and its SANs: at the cluster's address, too.
 async fn status(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
 ) -> Answer<api::cluster::ClusterView> {
@@ -379,38 +378,26 @@ async fn status(
     let node = machine.clustered.node();
     let node = node.filter(|node| node.cluster() == cluster);
     Ok(Json(match node {
-        Some(node) => view::of_node(&machine.admin, &node),
-        None => view::of_witness(&machine.admin, &member),
+        Some(node) => cluster_view::of_node(&machine.app, &node),
+        None => cluster_view::of_witness(&machine.app, &member),
     }))
 }
 
 /// What this service wrote into its log within so many seconds.
 async fn log(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     body: Bytes,
 ) -> Answer<Vec<String>> {
     of_node(&machine, &caller, &cluster)?;
     let seconds: u64 = parsed(&body)?;
-    Ok(Json(read_log(&machine.admin, seconds).await?))
-}
-
-/// This host's log.
-pub(crate) async fn read_log(admin: &Admin, seconds: u64) -> Result<Vec<String>, Problem> {
-    // In memory, beside what roles keep there.
-    let run = admin.clustered().options().run;
-    let directory = run
-        .parent()
-        .map_or_else(|| run.clone(), std::path::Path::to_path_buf);
-    let within = Duration::from_secs(seconds);
-    let read = crate::admin::blocking(move || crate::journal::read(&directory, within)).await?;
-    read.map_err(|error| crate::trouble::internal(&error))
+    Ok(Json(machine.app.read_log(seconds).await?))
 }
 
 /// The cluster has put this host out.
 async fn leave(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
 ) -> Answer<()> {
@@ -426,7 +413,7 @@ async fn leave(
     left.map_err(|error| Problem::new(Code::Internal, error.to_string()).next("see its log"))?;
     let message = "This host was put out of its cluster";
     machine
-        .admin
+        .app
         .events()
         .record(events::Draft::info("cluster-left", &cluster, message));
     Ok(Json(()))

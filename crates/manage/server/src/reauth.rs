@@ -1,28 +1,27 @@
-//! Who has asked for something that goes on: what happens, a screen, an answer that waits for news.
+//! Rechecks the authorization of long-lived requests: event streams, VM consoles and long polls.
 //!
-//! A request is looked at when it comes. What outlasts that moment is asked about again, and ends soon after whoever it is for
-//! has signed out, was removed, or may do less.
+//! They end soon after the caller signs out, is removed or loses a role.
 
+use auth::peer::Peer;
+use auth::{Caller, unknown};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
+use changes::Admin;
 use tokio::time::sleep;
 
-use crate::admin::Admin;
 use crate::limits;
-use crate::peer::{Caller, Peer};
-use crate::people::unknown;
-use crate::server::Failed;
+use crate::response::Failed;
 
 /// Somebody, with all that lets them in: it is not to be shown.
-pub(crate) struct Stay {
+pub(crate) struct Authorization {
     caller: Caller,
     headers: HeaderMap,
     /// Of who came by the management socket.
     peer: Option<Peer>,
 }
 
-impl Stay {
+impl Authorization {
     /// Who has sent a request; `None` where that needs nobody who is known.
     pub(crate) fn of(extensions: &Extensions, headers: &HeaderMap) -> Option<Self> {
         Some(Self {
@@ -35,9 +34,9 @@ impl Stay {
     /// Whether they may still do what they might when they came.
     pub(crate) async fn lasts(&self, admin: &Admin) -> bool {
         if let Some(peer) = self.peer.filter(|peer| !peer.is_own()) {
-            return admin.door().caller(peer).await.role >= self.caller.role;
+            return admin.socket_access().caller(peer).await.role >= self.caller.role;
         }
-        admin.people().goes_on(&self.caller, &self.headers)
+        admin.auth().goes_on(&self.caller, &self.headers)
     }
 
     /// Ends when they may not any more.
@@ -48,7 +47,7 @@ impl Stay {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Stay {
+impl<S: Send + Sync> FromRequestParts<S> for Authorization {
     type Rejection = Failed;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failed> {

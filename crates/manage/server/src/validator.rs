@@ -1,4 +1,4 @@
-//! Tests of this host together with others: runs under way, and the reports of earlier ones.
+//! Cluster validation: runs in progress and stored reports.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,24 +7,38 @@ use std::time::Duration;
 
 use api::cluster::{NewValidation, ValidationEntry, ValidationView};
 use api::{Code, Problem};
+use changes::Admin;
+use cluster_ops::ClusterHost;
 use node::admit::Guest;
 use node::links::{Links, Place};
 use node::trust::Token;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use tasks::blocking;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use validation::{About, Account, Answer, Asked, Choice, Host, Performer, Plan, Request, Source};
 
-use super::Clustered;
-use crate::admin::{Admin, blocking};
-use crate::{limits, trouble};
+use crate::limits;
 
-/// This host's part in tests, and the runs that began here.
+/// This host's part in validation, and the runs that were started here.
 #[derive(Debug)]
-pub(crate) struct Tests {
+pub(crate) struct Validator {
+    admin: Admin,
+    host: ClusterHost,
     pub(crate) performer: Performer,
     runs: Mutex<BTreeMap<u64, Under>>,
+}
+
+impl Validator {
+    pub(crate) fn new(admin: Admin, host: ClusterHost) -> Self {
+        Self {
+            admin,
+            host,
+            performer: Performer::new(About::default()),
+            runs: Mutex::default(),
+        }
+    }
 }
 
 /// A run under way.
@@ -46,15 +60,6 @@ struct Run {
 impl Run {
     const fn has_ended(&self) -> bool {
         self.given_up || self.report.is_some()
-    }
-}
-
-impl Default for Tests {
-    fn default() -> Self {
-        Self {
-            performer: Performer::new(About::default()),
-            runs: Mutex::default(),
-        }
     }
 }
 
@@ -103,12 +108,12 @@ impl Host for Other {
 }
 
 /// What this host says of itself to tests.
-pub(super) fn about(admin: &Admin) -> Result<About, Problem> {
-    let clustered = admin.clustered();
+pub(crate) fn about(validator: &Validator) -> Result<About, Problem> {
+    let clustered = &validator.host;
     let options = clustered.options();
-    let document = &admin.current()?.document;
+    let document = &validator.admin.current()?.document;
     let attached = document.initiator.attachments.iter().filter_map(|at| {
-        let status = admin.attached().supervisor.status(&at.id)?;
+        let status = validator.admin.initiator().supervisor.status(&at.id)?;
         Some(status.unit?.identity)
     });
     let mut disks: Vec<String> = attached.collect();
@@ -134,22 +139,22 @@ pub(super) fn about(admin: &Admin) -> Result<About, Problem> {
         listen: options.listen.clone(),
         initiator: initiator
             .unwrap_or_else(|| format!("iqn.2026-11.local.sanctum:host.{}", options.name)),
-        data_dir: admin.data_dir().path().to_owned(),
+        data_dir: validator.admin.data_dir().path().to_owned(),
         disks,
     })
 }
 
 /// Begins a run; its number.
-pub(crate) async fn begin(admin: &Admin, new: NewValidation) -> Result<u64, Problem> {
-    let clustered = admin.clustered();
-    let tests = clustered.tests();
-    tests.performer.set_about(about(admin)?);
+pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u64, Problem> {
+    let clustered = &validator.host;
+
+    validator.performer.set_about(about(validator)?);
     let choice = Choice::new(&new.only, &new.skip).map_err(|error| {
         Problem::new(Code::InvalidRequest, error.to_string()).next("name one of these")
     })?;
     let mut hosts: Vec<Arc<dyn Host>> = vec![Arc::new(Own {
         name: clustered.options().name,
-        performer: tests.performer.clone(),
+        performer: validator.performer.clone(),
     })];
     for secret in &new.nodes {
         hosts.push(Arc::new(by_token(clustered, secret.expose()).await?));
@@ -175,13 +180,13 @@ pub(crate) async fn begin(admin: &Admin, new: NewValidation) -> Result<u64, Prob
     }
     let (sender, run) = watch::channel(Run::default());
     let (stop, stopped) = oneshot::channel();
-    let directory = directory(admin);
+    let directory = directory(validator);
     let at = directory.clone();
     let id = blocking(move || next_id(&at))
         .await?
-        .map_err(|error| trouble::internal(&error))?;
+        .map_err(|error| tasks::internal(&error))?;
     {
-        let mut runs = tests.runs.lock();
+        let mut runs = validator.runs.lock();
         // One that has ended is read from its file.
         runs.retain(|_, under| !under.run.borrow().has_ended());
         if runs.len() >= limits::VALIDATIONS_MAX {
@@ -286,7 +291,7 @@ fn add_own_disks(node: &node::node::Node, sources: &mut Vec<Source>) {
     }
 }
 
-async fn by_token(clustered: &Clustered, secret: &str) -> Result<Other, Problem> {
+async fn by_token(clustered: &ClusterHost, secret: &str) -> Result<Other, Problem> {
     let token: Token = secret
         .trim()
         .parse()
@@ -333,14 +338,14 @@ fn members(node: &node::node::Node) -> Vec<Other> {
 
 /// How a run stands, with what was done since `after`; waits until there is something.
 pub(crate) async fn follow(
-    admin: &Admin,
+    validator: &Validator,
     id: u64,
     after: usize,
 ) -> Result<ValidationView, Problem> {
-    let runs = &admin.clustered().tests().runs;
+    let runs = &validator.runs;
     let run = runs.lock().get(&id).map(|under| under.run.clone());
     let Some(mut run) = run else {
-        let path = directory(admin).join(format!("{id}.json"));
+        let path = directory(validator).join(format!("{id}.json"));
         let report = blocking(move || read(&path)).await?;
         return Ok(ValidationView {
             progress: Vec::new(),
@@ -359,8 +364,8 @@ pub(crate) async fn follow(
 }
 
 /// Gives a run up; there will be no report of it.
-pub(crate) fn give_up(admin: &Admin, id: u64) -> Result<(), Problem> {
-    let mut runs = admin.clustered().tests().runs.lock();
+pub(crate) fn give_up(validator: &Validator, id: u64) -> Result<(), Problem> {
+    let mut runs = validator.runs.lock();
     let under = runs
         .get_mut(&id)
         .filter(|under| !under.run.borrow().has_ended());
@@ -379,8 +384,8 @@ fn unknown(id: u64) -> Problem {
 }
 
 /// Reports that are kept, newest first.
-pub(crate) async fn list(admin: &Admin) -> Result<Vec<ValidationEntry>, Problem> {
-    let directory = directory(admin);
+pub(crate) async fn list(validator: &Validator) -> Result<Vec<ValidationEntry>, Problem> {
+    let directory = directory(validator);
     blocking(move || {
         let mut ids = ids(&directory);
         ids.reverse();
@@ -398,8 +403,8 @@ pub(crate) async fn list(admin: &Admin) -> Result<Vec<ValidationEntry>, Problem>
     .await
 }
 
-fn directory(admin: &Admin) -> PathBuf {
-    admin.data_dir().path().join("validation")
+fn directory(validator: &Validator) -> PathBuf {
+    validator.admin.data_dir().path().join("validation")
 }
 
 fn ids(directory: &Path) -> Vec<u64> {
@@ -416,9 +421,7 @@ fn next_id(directory: &Path) -> std::io::Result<u64> {
 }
 
 fn keep(directory: &Path, id: u64, text: &str) -> std::io::Result<()> {
-    let new = directory.join("new");
-    std::fs::write(&new, text)?;
-    std::fs::rename(&new, directory.join(format!("{id}.json")))?;
+    atomic_file::write(&directory.join(format!("{id}.json")), text.as_bytes())?;
     let ids = ids(directory);
     let old = ids.len().saturating_sub(limits::REPORTS_KEPT);
     for id in &ids[..old] {

@@ -1,38 +1,37 @@
-//! What this host attaches, as the service's parts see it: the supervisor of attach processes, who
-//! looks for targets, and the secrets of both.
+//! This host's initiator: supervises attach processes and discovers targets.
+
+use std::path::PathBuf;
 
 use api::{Code, Problem};
-use attach::status::State;
 use attach::{Change, FindError, Finder, OrderError, Supervisor};
+use attach_config::status::State;
 use events::Draft;
 use secrecy::ExposeSecret;
 use settings::{Document, Secrets};
 use tokio::sync::mpsc;
 
-use crate::data_dir::DataDir;
 use crate::limits;
 
 /// The supervisor and the finder.
 #[derive(Debug)]
-pub(crate) struct Attached {
-    pub(crate) supervisor: Supervisor,
-    pub(crate) finder: Finder,
+pub struct Initiator {
+    /// Runs one process for each attachment.
+    pub supervisor: Supervisor,
+    /// Discovers targets and LUNs.
+    pub finder: Finder,
 }
 
-impl Attached {
+impl Initiator {
     /// Begins to keep what a document has; waits for nothing. Within a runtime.
-    pub(crate) fn start(
-        dir: &DataDir,
+    pub fn start(
+        directory: PathBuf,
         document: &Document,
         secrets: &Secrets,
         events: events::Store,
     ) -> Self {
         // Where the program was replaced since, the name leads to the new one.
         let program = std::env::current_exe().unwrap_or_else(|_| "sanctumd".into());
-        let options = attach::Options {
-            directory: dir.attachments(),
-            program,
-        };
+        let options = attach::Options { directory, program };
         let secret_of = |name: &str| exposed(secrets, name);
         let (changes, told) = mpsc::channel(limits::NOTICES_WAITING);
         tokio::spawn(record(told, events));
@@ -43,7 +42,7 @@ impl Attached {
     }
 
     /// Follows a change that is in force.
-    pub(crate) fn apply(&self, document: &Document, secrets: &Secrets) {
+    pub fn apply(&self, document: &Document, secrets: &Secrets) {
         let secret_of = |name: &str| exposed(secrets, name);
         self.supervisor.apply(&document.initiator, &secret_of);
     }
@@ -90,7 +89,7 @@ pub(crate) fn exposed(secrets: &Secrets, name: &str) -> Option<String> {
 }
 
 /// An attachment was not changed.
-pub(crate) fn order_trouble(error: &OrderError) -> Problem {
+pub fn order_trouble(error: &OrderError) -> Problem {
     let text = error.to_string();
     match error {
         OrderError::Unknown(_) => {
@@ -112,7 +111,7 @@ pub(crate) fn order_trouble(error: &OrderError) -> Problem {
 }
 
 /// Nothing was found.
-pub(crate) fn find_trouble(error: &FindError) -> Problem {
+pub fn find_trouble(error: &FindError) -> Problem {
     let text = error.to_string();
     match error {
         FindError::Start(_) => Problem::new(Code::Internal, text)

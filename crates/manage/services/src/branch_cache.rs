@@ -1,5 +1,6 @@
-//! The branch cache of a service whose role that is: it runs on a runtime of its own, and follows the settings.
+//! Runs the branch cache on its own runtime and applies settings changes to it.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
@@ -12,13 +13,12 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use crate::attached::exposed;
-use crate::data_dir::DataDir;
-use crate::{limits, trouble};
+use crate::attachments::exposed;
+use crate::limits;
 
 /// The branch cache, where this service has one.
 #[derive(Debug)]
-pub(crate) struct Branched {
+pub struct BranchCache {
     service: Service,
     runtime: Handle,
     wanted: watch::Sender<Wanted>,
@@ -29,12 +29,12 @@ pub(crate) struct Branched {
 #[derive(Clone, Debug)]
 struct Wanted {
     number: u64,
-    config: branch::Config,
+    config: branch_config::Config,
     secrets: Arc<Secrets>,
 }
 
 /// The threads that a branch cache needs; none where the service has another role.
-pub(crate) fn runtime(document: &Document) -> Result<Option<Runtime>, Problem> {
+pub fn runtime(document: &Document) -> Result<Option<Runtime>, Problem> {
     if document.service.role != Role::Branch {
         return Ok(None);
     }
@@ -48,35 +48,20 @@ pub(crate) fn runtime(document: &Document) -> Result<Option<Runtime>, Problem> {
         .thread_name("branch")
         .enable_all()
         .build();
-    runtime.map(Some).map_err(|error| trouble::internal(&error))
+    runtime.map(Some).map_err(|error| tasks::internal(&error))
 }
 
-impl Branched {
-    /// As [`Branched::start`], where there are threads for it.
-    pub(crate) async fn open(
-        dir: &DataDir,
-        document: &Document,
-        secrets: &Secrets,
-        events: &events::Store,
-        runtime: Option<Handle>,
-    ) -> Result<Option<Arc<Self>>, Problem> {
-        let Some(runtime) = runtime else {
-            return Ok(None);
-        };
-        let started = Self::start(dir, document, secrets, events.clone(), runtime);
-        Ok(Some(Arc::new(started.await?)))
-    }
-
+impl BranchCache {
     /// Starts what a document asks for.
-    async fn start(
-        dir: &DataDir,
+    pub async fn start(
+        directory: PathBuf,
         document: &Document,
         secrets: &Secrets,
         events: events::Store,
         runtime: Handle,
     ) -> Result<Self, Problem> {
         let options = Options {
-            directory: dir.branch()?,
+            directory,
             one_user: false,
         };
         let first = Wanted {
@@ -91,7 +76,7 @@ impl Branched {
             let secret_of = |name: &str| exposed(&started.secrets, name);
             Service::start(options, &started.config, &secret_of, notices).await
         });
-        let service = service.await.map_err(|error| trouble::internal(&error))?;
+        let service = service.await.map_err(|error| tasks::internal(&error))?;
         let service = service.map_err(|error| refused(&error))?;
         let (wanted, changes) = watch::channel(first);
         let (done, followed) = watch::channel(0);
@@ -105,16 +90,17 @@ impl Branched {
     }
 
     /// The service, for what answers at once.
-    pub(crate) const fn service(&self) -> &Service {
+    pub const fn service(&self) -> &Service {
         &self.service
     }
 
-    pub(crate) const fn runtime(&self) -> &Handle {
+    /// The runtime that the branch cache runs on.
+    pub const fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
     /// Has it follow a change that is in force; false where it takes longer than anybody waits.
-    pub(crate) async fn apply(&self, document: &Document, secrets: Arc<Secrets>) -> bool {
+    pub async fn apply(&self, document: &Document, secrets: Arc<Secrets>) -> bool {
         let mut number = 0;
         self.wanted.send_modify(|wanted| {
             number = wanted.number + 1;
@@ -133,7 +119,7 @@ impl Branched {
     }
 
     /// Asks it for something, on its own threads. What has begun goes on to its end.
-    pub(crate) async fn ask<T, F>(
+    pub async fn ask<T, F>(
         &self,
         work: impl FnOnce(Service) -> F + Send + 'static,
     ) -> Result<T, Problem>
@@ -143,12 +129,12 @@ impl Branched {
     {
         let service = self.service.clone();
         let done = self.runtime.spawn(async move { work(service).await });
-        let done = done.await.map_err(|error| trouble::internal(&error))?;
+        let done = done.await.map_err(|error| tasks::internal(&error))?;
         done.map_err(|error| refused(&error))
     }
 
     /// Ends it. What does not end is left behind: the cache outlives a kill.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         let service = self.service.clone();
         let stopped = self.runtime.spawn(async move { service.stop().await });
         if !matches!(timeout(limits::BRANCH_STOP_MAX, stopped).await, Ok(Ok(()))) {
@@ -196,14 +182,14 @@ fn draft(notice: &Notice) -> Draft {
 }
 
 /// The branch cache would not have it.
-pub(crate) fn refused(error: &Refused) -> Problem {
+pub fn refused(error: &Refused) -> Problem {
     Problem::new(Code::Refused, error.what.clone())
         .causes(error)
         .next(error.next_step.clone())
 }
 
 /// What a service of another role answers.
-pub(crate) fn none() -> Problem {
+pub fn none() -> Problem {
     Problem::new(Code::NotFound, "this service is no part of a branch cache").next(
         "set one up on this host: sanctum setup --role branch; where one runs, name its socket: \
          --socket /run/sanctum/branch/api.sock",
@@ -245,14 +231,15 @@ mod tests {
     #[tokio::test]
     async fn it_follows_changes_and_ends() {
         let temporary = tempfile::tempdir().unwrap();
-        let dir = DataDir::make(temporary.path()).unwrap();
+        let directory = temporary.path().join("branch");
+        std::fs::create_dir(&directory).unwrap();
         let secrets = Secrets::load(temporary.path()).unwrap();
         let events = events::Store::in_memory(events::Options::default());
         let mut document = Document::default();
         assert!(runtime(&document).unwrap().is_none());
         document.service.role = Role::Branch;
         let handle = Handle::current();
-        let branched = Branched::start(&dir, &document, &secrets, events, handle);
+        let branched = BranchCache::start(directory, &document, &secrets, events, handle);
         let branched = branched.await.unwrap();
         for percent in [6, 7] {
             document.branch.cache.percent = percent;

@@ -1,4 +1,4 @@
-//! Work that takes longer than a request should: numbered, followed, cancelled.
+//! Long-running tasks: each has a number, reports progress and can be cancelled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::limits;
+use crate::runtime::now;
 
 /// All tasks. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tasks {
+pub struct Tasks {
     state: Arc<Mutex<State>>,
 }
 
@@ -34,7 +35,7 @@ struct Cell {
 
 /// A task at work. Dropped without an end: failed.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub struct Running {
     cell: Arc<Cell>,
     told: Mutex<Option<Instant>>,
 }
@@ -44,7 +45,7 @@ impl Tasks {
     ///
     /// # Errors
     /// Too many are at work, or the service is stopping.
-    pub(crate) fn begin(&self, what: String, total: u64) -> Result<(Running, Task), Problem> {
+    pub fn begin(&self, what: String, total: u64) -> Result<(Running, Task), Problem> {
         let mut state = self.state.lock();
         let running = state
             .tasks
@@ -89,7 +90,7 @@ impl Tasks {
     }
 
     /// All that are remembered, oldest first.
-    pub(crate) fn list(&self) -> Vec<Task> {
+    pub fn list(&self) -> Vec<Task> {
         self.state
             .lock()
             .tasks
@@ -102,7 +103,7 @@ impl Tasks {
     ///
     /// # Errors
     /// There is none of this number.
-    pub(crate) async fn wait(&self, id: u64, after: Option<u64>) -> Result<Task, Problem> {
+    pub async fn wait(&self, id: u64, after: Option<u64>) -> Result<Task, Problem> {
         let mut receiver = self.cell(id)?.task.subscribe();
         let Some(after) = after else {
             return Ok(receiver.borrow().clone());
@@ -118,14 +119,14 @@ impl Tasks {
     ///
     /// # Errors
     /// There is none of this number.
-    pub(crate) fn cancel(&self, id: u64) -> Result<Task, Problem> {
+    pub fn cancel(&self, id: u64) -> Result<Task, Problem> {
         let cell = self.cell(id)?;
         cell.cancelled.store(true, Ordering::Relaxed);
         Ok(cell.task.borrow().clone())
     }
 
     /// No more tasks; asks those at work to end and waits until they have.
-    pub(crate) async fn close(&self) {
+    pub async fn close(&self) {
         let cells: Vec<_> = {
             let mut state = self.state.lock();
             state.closed = true;
@@ -170,7 +171,7 @@ impl Cell {
 
 impl Running {
     /// Tells how far the work is; false when it should end.
-    pub(crate) fn progress(&self, done: u64, total: u64) -> bool {
+    pub fn progress(&self, done: u64, total: u64) -> bool {
         let mut told = self.told.lock();
         if told.is_none_or(|at| at.elapsed() >= limits::TASK_TELLS) || done == total {
             *told = Some(now());
@@ -184,7 +185,7 @@ impl Running {
     }
 
     /// Tells what comes next; false when the work should end.
-    pub(crate) fn step(&self, what: &str) -> bool {
+    pub fn step(&self, what: &str) -> bool {
         self.cell.task.send_modify(|task| {
             task.step = Some(what.to_owned());
             task.version += 1;
@@ -193,19 +194,19 @@ impl Running {
     }
 
     /// Keeps what was made, for who follows it to its end.
-    pub(crate) fn initialized(&self, made: Initialized) {
+    pub fn initialized(&self, made: Initialized) {
         self.cell
             .task
             .send_modify(|task| task.initialized = Some(made));
     }
 
     /// Whether the work should end.
-    pub(crate) fn is_cancelled(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         self.cell.cancelled.load(Ordering::Relaxed)
     }
 
     /// Ends the task.
-    pub(crate) fn end(self, result: Result<u64, Problem>) {
+    pub fn end(self, result: Result<u64, Problem>) {
         self.finish(result);
     }
 
@@ -237,14 +238,6 @@ impl Drop for Running {
             self.finish(Err(problem.next("see the service's log, then repeat")));
         }
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the binary's wiring; only paces what is told"
-)]
-fn now() -> Instant {
-    Instant::now()
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! What is told of a change, and what the data path is given with it.
+//! Records the events of a change, and lists the settings that need a restart.
 
 use api::Problem;
 use events::Draft;
 use secrecy::{ExposeSecret, SecretString};
 use settings::Document;
 
-use super::{Admin, By, Changed, Deed};
+use super::{Admin, AuditEntry, By, Changed};
 
 impl Admin {
     /// Records a change, and in events of their own what of it did not go well.
@@ -35,7 +35,7 @@ impl Admin {
     }
 
     /// Records something done that is no change of the settings; `late` is what has not ended.
-    pub(crate) fn tell_done(&self, by: &By, deed: &Deed, late: Option<&Problem>) {
+    pub fn audit(&self, by: &By, deed: &AuditEntry, late: Option<&Problem>) {
         let message = format!("{} {}", by.caller.name, deed.what);
         let mut draft = Draft::info(deed.code, &deed.subject, &message).by(&by.caller.name);
         if let Some(why) = &by.why {
@@ -71,7 +71,7 @@ pub(super) fn later(before: &Document, after: &Document) -> Vec<String> {
 }
 
 /// The secrets in the form that the data path takes.
-pub(crate) fn handed_over<'a>(
+pub fn handed_over<'a>(
     secrets: impl Iterator<Item = (&'a str, &'a SecretString)>,
 ) -> iscsi_target::Secrets {
     let mut handed = iscsi_target::Secrets::new();

@@ -1,4 +1,4 @@
-//! Disks that something is being done to.
+//! Exclusive claim on a local disk for the duration of one operation.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,18 +7,18 @@ use parking_lot::Mutex;
 
 /// A disk that something is being done to, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct AtWork {
+pub struct DiskClaim {
     disks: Arc<Mutex<HashSet<String>>>,
     disk: String,
 }
 
-impl Drop for AtWork {
+impl Drop for DiskClaim {
     fn drop(&mut self) {
         self.disks.lock().remove(&self.disk);
     }
 }
 
-impl AtWork {
+impl DiskClaim {
     pub(super) const fn new(disks: Arc<Mutex<HashSet<String>>>, disk: String) -> Self {
         Self { disks, disk }
     }

@@ -1,8 +1,8 @@
-//! Keys of encrypted devices. They are made here and kept among the secrets; the data path names one when an initiator has its
-//! device erased by exchanging it.
+//! Keys of encrypted devices. They are generated here and stored with the secrets. The data path requests a new key
+//! when an initiator erases a device cryptographically.
 //!
-//! What an image or a disk holds can be read by its key alone, and the device may come back: so its key stays when no line of the
-//! settings names it any more, and no change of the settings puts another in its place. It goes with the data.
+//! A key is kept when the settings no longer refer to it, because its device may be added again, and a settings change
+//! never replaces it. It is removed together with the data.
 
 use std::collections::HashSet;
 use std::ops::Deref;
@@ -10,19 +10,20 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use api::Problem;
 use events::Draft;
-use iscsi_target::config::{Backing, Device};
 use iscsi_target::provision::{self, ProvisionError};
 use iscsi_target::{NotRenewed, Renewal};
 use parking_lot::Mutex;
+use san_config::{Backing, Device};
 use secrecy::{ExposeSecret, SecretString};
 use settings::{Document, SecretsError};
+use tasks::blocking;
 
-use super::{Admin, Inner, blocking, handed_over, overdue};
-use crate::trouble;
+use super::{Admin, Inner, handed_over, overdue};
+use crate::errors;
 
 /// Gives the data path new keys, once there is somebody who keeps them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Keys {
+pub struct Keys {
     keeper: Arc<OnceLock<Weak<dyn Deref<Target = Inner> + Send + Sync>>>,
     /// Secrets whose new key the store may have, and the data path has not. Their old one is nowhere but in its memory.
     ahead: Arc<Mutex<HashSet<String>>>,
@@ -30,7 +31,7 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// What the data path is started with.
-    pub(crate) fn renewal(&self) -> Renewal {
+    pub fn renewal(&self) -> Renewal {
         let keys = self.clone();
         Renewal::new(move |name| {
             let keys = keys.clone();
@@ -39,7 +40,7 @@ impl Keys {
     }
 
     /// From now on there is somebody.
-    pub(crate) fn kept_by(&self, admin: &Admin) {
+    pub fn kept_by(&self, admin: &Admin) {
         // The first one stays.
         let _ = self.keeper.set(Arc::downgrade(&admin.0));
     }
@@ -63,8 +64,8 @@ impl Keys {
 }
 
 /// A key of chance.
-pub(crate) fn new_key() -> Result<SecretString, Problem> {
-    let key = provision::new_key().map_err(|error| trouble::provision(&error))?;
+pub fn new_key() -> Result<SecretString, Problem> {
+    let key = provision::new_key().map_err(|error| errors::provision(&error))?;
     Ok(SecretString::from(key.as_str()))
 }
 
@@ -94,7 +95,7 @@ pub(super) fn is_key(secret: &SecretString) -> bool {
 
 impl Admin {
     /// The secret that the data of a device to be are encrypted with; none where they are not. Looks at the disk.
-    pub(crate) fn key_of(&self, device: &Device) -> Result<Option<String>, Problem> {
+    pub fn key_of(&self, device: &Device) -> Result<Option<String>, Problem> {
         let Some(path) = device.backing.path() else {
             return Ok(None);
         };
@@ -103,7 +104,7 @@ impl Admin {
         let look = move |_: &std::path::Path| provision::key_of(&of, &secrets, &dir);
         let found = self.paths().look(path, look)?;
         match found {
-            Err(error @ ProvisionError::KeyLost { .. }) => Err(trouble::provision(&error)),
+            Err(error @ ProvisionError::KeyLost { .. }) => Err(errors::provision(&error)),
             // What else is wrong is told when it is opened.
             found => Ok(found.unwrap_or_default()),
         }
@@ -134,7 +135,7 @@ impl Admin {
             Ok(_) => {}
             // Either key may be there after a loss of power, until one is stable.
             Err(error @ SecretsError::NotConfirmed { .. }) => return Err(later(&error)),
-            Err(error) => return Err(refused(trouble::secrets(&error))),
+            Err(error) => return Err(refused(errors::secrets(&error))),
         }
         let document = &self.current().map_err(|error| later(&error))?.document;
         let prepared = self.prepare(document, None).await;
@@ -148,12 +149,12 @@ impl Admin {
     }
 
     /// Removes the key of data that are deleted, within a turn. Where that fails they are as good as there.
-    pub(crate) async fn drop_key(&self, device: &str, name: String) {
+    pub async fn drop_key(&self, device: &str, name: String) {
         let admin = self.clone();
         let dropped = blocking(move || {
             admin.change_secrets(|stored| match stored.remove(&name) {
                 Err(SecretsError::Unknown { .. }) => Ok(()),
-                removed => removed.map_err(|error| trouble::secrets(&error)),
+                removed => removed.map_err(|error| errors::secrets(&error)),
             })
         });
         if let Err(problem) = dropped.await.and_then(|dropped| dropped) {
@@ -168,7 +169,7 @@ impl Admin {
 mod tests {
     use super::*;
     use crate::admin::StopBounds;
-    use crate::admin::waiting::tests::serving;
+    use crate::admin::testing::serving;
 
     fn encrypted(backing: &str) -> Device {
         let text = format!(r#"{{"name":"{backing}","encryption":"{backing}","size":1048576,"#);
@@ -196,7 +197,7 @@ mod tests {
         let come = ["image", "other"].map(|name| (name.to_owned(), new_key().unwrap()));
         let due = admin.due(&before, &Document::default(), come.to_vec());
         assert_eq!(due.dropped, ["chap", "ram"]);
-        assert_eq!(super::super::names(&due.set), ["other"]);
+        assert_eq!(super::super::transaction::names(&due.set), ["other"]);
         let come = vec![("image".to_owned(), new_key().unwrap())];
         let due = admin.due(&before, &before, come);
         assert_eq!(due.dropped, ["chap"]);

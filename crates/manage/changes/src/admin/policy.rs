@@ -1,22 +1,23 @@
-//! Policies: settings that are fixed from elsewhere.
+//! Policies: centrally managed settings that are locked against local changes.
 
 use api::{Code, Problem};
 use settings::{Plan, Policy};
+use tasks::blocking;
 
-use super::{Admin, By, Changed, Deed, blocking};
-use crate::trouble;
+use super::{Admin, AuditEntry, By, Changed};
+use crate::errors;
 
 impl Admin {
     /// Plans to change the settings to a policy.
-    pub(crate) fn plan_policy(&self, policy: &Policy) -> Result<Plan, Problem> {
+    pub fn plan_policy(&self, policy: &Policy) -> Result<Plan, Problem> {
         let plan = self
             .store()
             .propose_policy(policy, &|document| self.check(document));
-        plan.map_err(|error| trouble::propose(&error))
+        plan.map_err(|error| errors::propose(&error))
     }
 
     /// Changes the settings to a policy, then locks what it fixes.
-    pub(crate) async fn keep_to(&self, by: By, policy: Policy) -> Result<Changed<()>, Problem> {
+    pub async fn keep_to(&self, by: By, policy: Policy) -> Result<Changed<()>, Problem> {
         let changed = self.alone(move |admin| async move {
             admin.expected(&by)?;
             admin.replaces(&policy)?;
@@ -24,20 +25,20 @@ impl Admin {
             let wanted = policy.clone();
             let plan = admin.look(move |admin| admin.plan_policy(&wanted)).await?;
             let changed = Box::pin(admin.change(&by, &what, plan, Vec::new())).await?;
-            let deed = Deed {
+            let deed = AuditEntry {
                 code: "policy-set",
                 subject: policy.name.clone(),
                 what: format!("put the policy {} in force", policy.name),
             };
             admin.lock(Some(policy)).await?;
-            admin.tell_done(&by, &deed, None);
+            admin.audit(&by, &deed, None);
             Ok(changed)
         });
         changed.await?.settled()
     }
 
     /// A policy takes the place of an earlier one of its name alone: what that has fixed would be open again, unseen.
-    pub(crate) fn replaces(&self, policy: &Policy) -> Result<(), Problem> {
+    pub fn replaces(&self, policy: &Policy) -> Result<(), Problem> {
         let other = self.store().policy();
         let Some(other) = other.filter(|other| other.name != policy.name) else {
             return Ok(());
@@ -51,19 +52,19 @@ impl Admin {
     }
 
     /// Takes the policy away. The settings stay as they are.
-    pub(crate) async fn keep_to_none(&self, by: By) -> Result<(), Problem> {
+    pub async fn keep_to_none(&self, by: By) -> Result<(), Problem> {
         self.alone(move |admin| async move {
             admin.expected(&by)?;
             let policy = admin.store().policy();
             // Also one that cannot be read.
             admin.lock(None).await?;
             if let Some(policy) = policy {
-                let deed = Deed {
+                let deed = AuditEntry {
                     code: "policy-removed",
                     subject: policy.name.clone(),
                     what: format!("took the policy {} away", policy.name),
                 };
-                admin.tell_done(&by, &deed, None);
+                admin.audit(&by, &deed, None);
             }
             Ok(())
         })

@@ -1,27 +1,31 @@
-//! What follows a change once it is in force.
+//! Applies activated settings to the initiator and the branch cache.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::Problem;
+use services::branch_cache::{self, BranchCache};
 use settings::Document;
 
 use super::Admin;
-use crate::branched::{self, Branched};
 
 impl Admin {
     /// The branch cache.
     ///
     /// # Errors
     /// This service has another role.
-    pub(crate) fn branched(&self) -> Result<&Arc<Branched>, Problem> {
-        self.0.parts.branched.as_ref().ok_or_else(branched::none)
+    pub fn branch_cache(&self) -> Result<&Arc<BranchCache>, Problem> {
+        self.0
+            .parts
+            .branched
+            .as_ref()
+            .ok_or_else(branch_cache::none)
     }
 
     /// Tells those parts of a document that are in force now that follow by themselves.
     pub(super) async fn follow(&self, document: &Document, notes: &mut Vec<String>) {
-        self.attached().apply(document, &self.secrets());
-        if let Ok(branched) = self.branched()
+        self.initiator().apply(document, &self.secrets());
+        if let Ok(branched) = self.branch_cache()
             && !branched.apply(document, self.secrets()).await
         {
             let note = "the branch cache is still at work to follow this change; sanctum branch status \

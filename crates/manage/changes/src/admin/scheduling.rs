@@ -1,20 +1,20 @@
-//! What waits: for its turn, for a disk, for the data path, for the end. None of it keeps the
-//! workers that serve requests, and all of it but a change has a bound.
+//! Serializes changes, limits blocking work and stops the service. Every wait except a running change has a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Code, Problem};
+use tasks::blocking;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::Admin;
-use crate::{limits, trouble};
+use crate::{errors, limits};
 
 impl Admin {
     /// Runs `work` while no other change runs. A caller that goes away before its turn has come is
     /// out of the queue, which has a bound; what has begun goes on to its end.
-    pub(crate) async fn alone<T, F>(
+    pub async fn alone<T, F>(
         &self,
         work: impl FnOnce(Self) -> F + Send + 'static,
     ) -> Result<T, Problem>
@@ -33,7 +33,7 @@ impl Admin {
     }
 
     /// As [`Admin::alone`] for a task, of which there are few: it waits as long as it takes.
-    pub(crate) async fn alone_at_last<T, F>(
+    pub async fn alone_at_last<T, F>(
         &self,
         work: impl FnOnce(Self) -> F + Send + 'static,
     ) -> Result<T, Problem>
@@ -69,7 +69,7 @@ impl Admin {
     /// may wait for it: so many at once, and no longer than a bound. Past it the thread is left
     /// behind, so `work` must not change anything. What it looks at on other disks goes through
     /// [`Admin::paths`]: none of these places is left to those.
-    pub(crate) async fn look<T: Send + 'static>(
+    pub async fn look<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -105,7 +105,7 @@ impl Admin {
 
     /// Looks at disks of this host by tools that have bounds of their own, on a thread that may wait;
     /// so many at once. None of the data directory's places is left to a disk that does not answer.
-    pub(crate) async fn look_at_disks<T: Send + 'static>(
+    pub async fn look_at_disks<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -119,7 +119,7 @@ impl Admin {
     }
 
     /// Asks something of the data path, on the runtime that its control plane has for itself.
-    pub(crate) async fn ask<T: Send + 'static>(
+    pub async fn ask<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
@@ -138,7 +138,7 @@ impl Admin {
     ///
     /// # Errors
     /// What did not end within its bound.
-    pub(crate) async fn stop(&self, bounds: StopBounds) -> Result<(), Problem> {
+    pub async fn stop(&self, bounds: StopBounds) -> Result<(), Problem> {
         let changed = timeout(bounds.change, async {
             self.tasks().close().await;
             drop(self.0.changing.lock().await);
@@ -146,11 +146,11 @@ impl Admin {
         let changed = changed
             .await
             .map_err(|_| not_stopped("a change or a task", bounds.change));
-        let service = self.service().clone();
+        let service = self.san().clone();
         let stopped = self.ask(async move { service.shutdown().await });
         match timeout(bounds.service, stopped).await {
             Ok(Ok(())) => changed,
-            Ok(Err(left)) => Err(trouble::unfinished(&left)),
+            Ok(Err(left)) => Err(errors::unfinished(&left)),
             Err(_) => Err(not_stopped("the data path", bounds.service)),
         }
     }
@@ -158,11 +158,11 @@ impl Admin {
 
 /// How long the parts of a stop may take.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StopBounds {
+pub struct StopBounds {
     /// Tasks and a change in progress.
-    pub(crate) change: Duration,
+    pub change: Duration,
     /// The data path.
-    pub(crate) service: Duration,
+    pub service: Duration,
 }
 
 impl Default for StopBounds {
@@ -179,108 +179,15 @@ fn not_stopped(what: &str, bound: Duration) -> Problem {
     Problem::new(Code::TimedOut, text).next("look at the system log for what the host's disks do")
 }
 
-/// Runs what waits for a disk to its end, where it does not hold up requests. Only for what is held
-/// to a number otherwise (a change, of which there is one at a time; tasks) or only computes. All
-/// else looks ([`Admin::look`]).
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Problem> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| {
-        Problem::new(Code::Internal, "the work broke off").next("see the service's log")
-    })
-}
-
 #[cfg(test)]
-pub(crate) mod tests {
-    use std::path::Path;
-    use std::sync::mpsc::{SyncSender, sync_channel};
+mod tests {
+    use std::sync::mpsc::sync_channel;
 
     use events::Filter;
-    use iscsi_target::{Options, Service};
-    use settings::{Document, Secrets, Store};
-    use tokio::runtime::Handle;
+    use settings::Document;
 
     use super::*;
-    use crate::admin::{By, Parts};
-    use crate::attached::Attached;
-    use crate::cluster::{Clustered, Place};
-    use crate::data_dir::DataDir;
-    use crate::door::Door;
-    use crate::peer::Caller;
-    use crate::socket::Socket;
-
-    /// Longer than any wait that ends.
-    const BOUND: Duration = Duration::from_secs(60);
-
-    /// A service on an empty document, with all that is around it.
-    pub(crate) async fn serving(dir: &Path) -> Admin {
-        let events = events::Store::in_memory(events::Options::default());
-        serving_with(dir, events).await
-    }
-
-    pub(crate) async fn serving_with(dir: &Path, events: events::Store) -> Admin {
-        let data_dir = DataDir::make(dir).unwrap();
-        let store = Store::open(dir).unwrap();
-        let plan = store.propose(Document::default(), &|_| Ok(())).unwrap();
-        store.commit(plan, "test", "first").unwrap();
-        let options = Options {
-            shards: 1,
-            pool_bytes_per_shard: 1 << 20,
-            ..Options::new(dir)
-        };
-        let (notices, _) = tokio::sync::mpsc::channel(8);
-        let config = Document::default().iscsi;
-        let service = Service::start(options, config, iscsi_target::Secrets::new(), notices);
-        let secrets = Secrets::load(dir).unwrap();
-        let attached = Attached::start(&data_dir, &Document::default(), &secrets, events.clone());
-        let place = Place {
-            data_dir: dir.to_owned(),
-            run_dir: dir.join("run"),
-            name: "test".to_owned(),
-            listen: Vec::new(),
-        };
-        let parts = Parts {
-            attached,
-            branched: None,
-            clustered: Clustered::open(place, Handle::current()).await.unwrap(),
-            data_dir,
-            service: service.await.unwrap(),
-            store,
-            events,
-            door: Door::new(Socket::listen(&dir.join("s")).unwrap()),
-            control: Handle::current(),
-        };
-        Admin::new(parts, secrets)
-    }
-
-    pub(crate) fn by() -> By {
-        let caller = Caller {
-            name: "test".to_owned(),
-            role: Some(api::people::UserRole::Administrator),
-            proof: crate::people::Proof::Here,
-        };
-        By {
-            caller,
-            expect: None,
-            why: None,
-        }
-    }
-
-    /// Holds what a change holds while the disk does not answer it, until told to let go. Where the
-    /// test is kept from telling, lets go by itself, and the telling fails.
-    pub(crate) fn hang(admin: &Admin) -> SyncSender<()> {
-        let (let_go, told) = sync_channel(0);
-        let (held, is_held) = sync_channel(1);
-        let admin = admin.clone();
-        std::thread::spawn(move || {
-            admin.change_secrets(|_| {
-                held.send(()).unwrap();
-                let _ = told.recv_timeout(BOUND);
-            });
-        });
-        is_held.recv().unwrap();
-        let_go
-    }
+    use crate::admin::testing::{BOUND, by, hang, serving};
 
     #[tokio::test]
     async fn a_stop_is_heard_though_a_change_waits_for_the_disk() {

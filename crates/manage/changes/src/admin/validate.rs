@@ -1,28 +1,24 @@
-//! Whether a document could be served: what is asked before anything is changed.
+//! Checks that a settings document can be served, before anything is changed.
 
 use std::collections::HashSet;
 use std::path::Path;
 
-use iscsi_target::Service;
-use iscsi_target::config::Device;
+use auth::peer::group_id;
+use san_config::Device;
 use settings::{CheckError, Document, Ring};
 
-use super::{Admin, NewSecrets, Removals};
+use super::{Admin, NewSecrets};
 use crate::data_dir::DataDir;
-use crate::peer::group_id;
+use crate::removals::Removals;
 
 impl Admin {
     /// Whether the data path could serve a document.
-    pub(crate) fn check(&self, document: &Document) -> Result<(), CheckError> {
+    pub fn check(&self, document: &Document) -> Result<(), CheckError> {
         self.check_with(document, &Vec::new())
     }
 
     /// Whether the data path could serve a document once the store has these secrets, too.
-    pub(crate) fn check_with(
-        &self,
-        document: &Document,
-        secrets: &NewSecrets,
-    ) -> Result<(), CheckError> {
+    pub fn check_with(&self, document: &Document, secrets: &NewSecrets) -> Result<(), CheckError> {
         let now = self.store().current();
         let now = now.as_ref().map(|loaded| &loaded.document);
         check_group(document, now)?;
@@ -56,7 +52,7 @@ impl Admin {
         if wanted != Ring::Uring || now.is_some_and(|now| now.service.ring == wanted) {
             return Ok(());
         }
-        match self.service().status().ring_reason {
+        match self.san().io_uring_unavailable() {
             None => Ok(()),
             Some(why) => {
                 let reason = format!("this host has no io_uring ({why}); auto takes what there is");
@@ -67,21 +63,18 @@ impl Admin {
 }
 
 /// The services' judgement of a document.
-pub(crate) fn check(
-    document: &Document,
-    has_secret: &dyn Fn(&str) -> bool,
-) -> Result<(), CheckError> {
-    Service::check(&document.iscsi, has_secret)
+pub fn check(document: &Document, has_secret: &dyn Fn(&str) -> bool) -> Result<(), CheckError> {
+    san_config::check(&document.iscsi, has_secret)
         .map_err(|error| CheckError::new(error.path, error.reason))?;
-    attach::check(&document.initiator, has_secret)
+    attach_config::check(&document.initiator, has_secret)
         .map_err(|error| CheckError::new(format!("initiator.{}", error.path), error.reason))?;
-    branch::check(&document.branch, has_secret)
+    branch_config::check(&document.branch, has_secret)
         .map_err(|error| CheckError::new(format!("branch.{}", error.path), error.reason))
 }
 
 /// [`check`] where no service runs yet, and whether the devices leave its own files alone. Looks at
 /// the files, and so may wait for a disk.
-pub(crate) fn check_new(
+pub fn check_new(
     document: &Document,
     dir: &DataDir,
     has_secret: &dyn Fn(&str) -> bool,

@@ -1,17 +1,15 @@
-//! Up to which event the people of each rule were told: what waits when the service ends, however it ends, is told
-//! after its next start.
+//! The last delivered event of each alert rule, stored so that queued alerts are sent after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use events::Event;
 use jiff::Timestamp;
-use node::trust::files;
 use serde::{Deserialize, Serialize};
 use settings::Alert;
+use tasks::blocking;
 use tokio::task::JoinHandle;
-
-use crate::admin::blocking;
+use trust::files;
 
 /// An event, by number and time: after a power cut numbers may be given out again.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]

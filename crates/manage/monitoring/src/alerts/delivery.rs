@@ -1,4 +1,4 @@
-//! Messages to people: what they say, and their two ways.
+//! Formats alerts and delivers them by SMTP or webhook.
 
 use std::error::Error;
 use std::fs::File;
@@ -11,9 +11,9 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
 use serde_json::json;
 use settings::{Alert, Mail, MailTls, Webhook};
+use tasks::blocking;
 
 use super::Batch;
-use crate::admin::blocking;
 use crate::limits;
 
 /// A message.

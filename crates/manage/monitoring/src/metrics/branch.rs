@@ -1,8 +1,8 @@
-//! Figures of the branch cache.
+//! Prometheus metrics of the branch cache.
 
 use std::fmt;
 
-use branch::status::{CacheStatus, Figures, Status};
+use branch_config::status::{CacheStatus, Figures, Status};
 
 use super::{Row, Writer, number};
 

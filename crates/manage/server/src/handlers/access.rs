@@ -1,21 +1,29 @@
 //! `/targets/{name}/access`
 
 use api::config::{AccessRule, Target};
+use api::operations::table as op;
 use api::request::{MoveRule, NewRule, Visitor};
 use api::view::{Applied, Decision, RuleView};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 
-use super::Answer;
-use super::extract::{Body, Names, Params};
 use super::targets::find;
-use crate::admin::{Admin, By};
+use crate::extract::{Body, Names, Params};
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn list(
-    State(admin): State<Admin>,
-    Names(target): Names<String>,
-) -> Answer<Vec<RuleView>> {
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::rules(), list)
+        .on(op::add_rule(), add)
+        .on(op::decisions(), decide)
+        .on(op::remove_rule(), remove)
+        .on(op::move_rule(), shift)
+}
+
+async fn list(State(admin): State<Admin>, Names(target): Names<String>) -> Answer<Vec<RuleView>> {
     let mut document = admin.current()?.document.clone();
     let rules = find(&mut document, &target)?.access.clone();
     let views = rules.into_iter().enumerate().map(|(n, rule)| RuleView {
@@ -26,7 +34,7 @@ pub(super) async fn list(
 }
 
 /// What the rules would say to an initiator.
-pub(super) async fn decide(
+async fn decide(
     State(admin): State<Admin>,
     Names(target): Names<String>,
     Params(Visitor { initiator, address }): Params<Visitor>,
@@ -34,12 +42,12 @@ pub(super) async fn decide(
     let mut document = admin.current()?.document.clone();
     let portals = std::mem::take(&mut document.iscsi.portals);
     let target = find(&mut document, &target)?;
-    Ok(Json(iscsi_target::decide(
+    Ok(Json(san_config::decide(
         target, &portals, &initiator, address,
     )))
 }
 
-pub(super) async fn add(
+async fn add(
     State(admin): State<Admin>,
     Names(target): Names<String>,
     by: By,
@@ -55,7 +63,7 @@ pub(super) async fn add(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     Names((target, position)): Names<(String, usize)>,
     by: By,
@@ -67,7 +75,7 @@ pub(super) async fn remove(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn shift(
+async fn shift(
     State(admin): State<Admin>,
     Names((target, position)): Names<(String, usize)>,
     by: By,

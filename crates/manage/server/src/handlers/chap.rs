@@ -1,21 +1,31 @@
 //! `/chap`
 
 use api::config::{Authentication, ChapAccount};
+use api::operations::table as op;
 use api::request::{NewAccount, NewSecret, Page};
 use api::view::{AccountView, Applied, SecretStored};
 use api::{Code, Problem, Secret};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By, errors};
 use secrecy::SecretString;
 use settings::{Document, SecretsError};
 
-use super::extract::{Body, Names, Params};
-use super::parts::{Part, part};
-use super::{Answer, Failed, fresh, named};
-use crate::admin::{Admin, By};
-use crate::trouble;
+use super::{fresh, named};
+use crate::extract::{Body, Names, Params};
+use crate::paging::{Part, part};
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::accounts(), list)
+        .on(op::add_account(), add)
+        .on(op::remove_account(), remove)
+        .on(op::set_secret(), set_secret)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(page): Params<Page>,
 ) -> Result<Part<AccountView>, Failed> {
@@ -31,7 +41,7 @@ pub(super) async fn list(
 }
 
 /// Account and secret are in force together, or neither is there.
-pub(super) async fn add(
+async fn add(
     State(admin): State<Admin>,
     by: By,
     Body(NewAccount { user, secret }): Body<NewAccount>,
@@ -65,7 +75,7 @@ pub(super) async fn add(
 }
 
 /// A new generation of the same text: who changed a secret, and when, is in the history.
-pub(super) async fn set_secret(
+async fn set_secret(
     State(admin): State<Admin>,
     Names(user): Names<String>,
     by: By,
@@ -82,7 +92,7 @@ pub(super) async fn set_secret(
         let check = |document: &Document| admin.check_with(document, &set);
         // Its text as it is, so that comments stay.
         let plan = admin.store().propose_text(current.text.as_bytes(), &check);
-        Ok((plan.map_err(|error| trouble::propose(&error))?, set))
+        Ok((plan.map_err(|error| errors::propose(&error))?, set))
     });
     let changed = changed.await?;
     Ok(Json(SecretStored {
@@ -97,12 +107,12 @@ pub(super) async fn set_secret(
 /// The secret that was handed in, or one of chance, and what a person should know of it.
 fn chosen(secret: Option<&Secret>, user: &str) -> Result<(SecretString, Option<String>), Problem> {
     let Some(secret) = secret else {
-        let made = settings::random_secret().map_err(|error| trouble::secrets(&error))?;
+        let made = settings::random_secret().map_err(|error| errors::secrets(&error))?;
         return Ok((made, None));
     };
     let secret = SecretString::from(secret.expose());
     let advice = settings::check_secret(&secret).map_err(|fault| {
-        trouble::secrets(&SecretsError::Value {
+        errors::secrets(&SecretsError::Value {
             name: user.to_owned(),
             fault,
         })
@@ -111,11 +121,7 @@ fn chosen(secret: Option<&Secret>, user: &str) -> Result<(SecretString, Option<S
 }
 
 /// Its secret goes with it, unless another account names it.
-pub(super) async fn remove(
-    State(admin): State<Admin>,
-    Names(user): Names<String>,
-    by: By,
-) -> Answer<Applied> {
+async fn remove(State(admin): State<Admin>, Names(user): Names<String>, by: By) -> Answer<Applied> {
     let what = format!("remove CHAP account {user}");
     let changed = admin.edit(by, what, move |document| {
         find(document, &user)?;

@@ -1,9 +1,8 @@
 //! `/cluster`: the failover cluster that this host is a node of.
 
-pub(super) mod connector;
-pub(super) mod machines;
-mod process;
-pub(crate) mod view;
+mod vm_console;
+mod vms;
+mod workflows;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,93 +10,74 @@ use api::cluster::{
     ClusterChange, ClusterEvent, ClusterEventQuery, ClusterQuery, ClusterView, FailResource,
     KeyText, LogQuery, LogView, MoveRole, NetworkChange, NewRole, NodeChange, NodeLog, RoleText,
 };
+use api::operations::table as op;
 use api::people::UserRole;
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::AppendHeaders;
+use changes::By;
+use cluster::State as Database;
 use cluster::command::{Answer as Answered, Command};
-use cluster::model::{Kind, Network, NodeId, NodeWish, Role, Wish};
-use cluster::{Refusal, State as Database};
+use cluster::model::{Network, NodeId, NodeWish, Role, Wish};
+use cluster_ops::members::{self, look};
 use events::Draft;
 use node::member::{AskError, Member};
 use node::node::Node;
 use tokio::task::JoinSet;
 
-use super::extract::{Body, Names, Params};
-use super::{Answer, Failed};
-use crate::admin::{Admin, By};
-use crate::limits;
-use crate::people::needs;
+use super::needs;
+use crate::app::App;
+use crate::cluster_view::without_parameters;
+use crate::extract::{Body, Names, Params};
+use crate::response::{Answer, Failed, cluster_problem};
+use crate::routes::Routes;
+use crate::{cluster_view, limits};
 
-pub(super) use process::{
-    add_disk, add_node, create, destroy, force, remove_disk, remove_node, remove_witness,
-    set_witness,
-};
-
-/// Why the cluster did not do it.
-fn trouble(error: &AskError) -> Problem {
-    let text = error.to_string();
-    match error {
-        AskError::Refused(Refusal::Unknown { .. }) => {
-            Problem::new(Code::NotFound, text).next("list what there is: sanctum cluster status")
-        }
-        AskError::Refused(Refusal::Exists { .. }) => {
-            Problem::new(Code::AlreadyExists, text).next("choose another name")
-        }
-        AskError::Refused(Refusal::Needed { .. }) => {
-            Problem::new(Code::InUse, text).next("end that use first")
-        }
-        AskError::Refused(Refusal::Changed) => Problem::new(Code::GenerationConflict, text)
-            .next("look at it again, then repeat your change"),
-        AskError::Refused(Refusal::Stale { .. }) => {
-            Problem::new(Code::Busy, text).next("look at it again: sanctum cluster status")
-        }
-        AskError::Refused(_) => {
-            Problem::new(Code::InvalidRequest, text).next("correct what is named above")
-        }
-        AskError::Failed(_) | AskError::Form => Problem::new(Code::Refused, text)
-            .next("see whether most voters are there: sanctum cluster status"),
-    }
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::cluster_view(), show)
+        .on(op::change_cluster(), change)
+        .on(op::change_node(), change_node)
+        .on(op::change_network(), change_network)
+        .on(op::set_key(), set_key)
+        .on(op::remove_key(), remove_key)
+        .on(op::add_role(), add_role)
+        .on(op::set_role(), change_role)
+        .on(op::remove_role(), remove_role)
+        .on(op::start_role(), start_role)
+        .on(op::stop_role(), stop_role)
+        .on(op::move_role(), move_role)
+        .on(op::absolve_role(), absolve_role)
+        .on(op::fail_resource(), fail_resource)
+        .on(op::cluster_events(), events)
+        .on(op::cluster_log(), log)
+        .on(op::upgrade_cluster(), upgrade)
+        .merge(vm_console::routes())
+        .merge(vms::routes())
+        .merge(workflows::routes())
 }
 
 async fn ask(node: &Node, command: Command) -> Result<Answered, Problem> {
     node.member()
         .ask(command)
         .await
-        .map_err(|error| trouble(&error))
-}
-
-fn look<R>(node: &Node, look: impl FnOnce(&Database) -> R) -> R {
-    node.member().voter().look(look)
+        .map_err(|error| cluster_problem(&error.into()))
 }
 
 /// What this host's member of the cluster knows, also where it is the witness.
-fn known_to_member<R>(admin: &Admin, told: impl FnOnce(&Database) -> R) -> Result<R, Problem> {
-    match (admin.clustered().node(), witnessed(admin)) {
+fn known_to_member<R>(app: &App, told: impl FnOnce(&Database) -> R) -> Result<R, Problem> {
+    match (app.cluster().node(), witnessed(app)) {
         (None, Some(member)) => Ok(member.voter().look(told)),
-        _ => Ok(look(&admin.clustered().needed()?, told)),
+        _ => Ok(look(&app.node()?, told)),
     }
 }
 
-fn node_named(state: &Database, name: &str) -> Result<NodeId, Problem> {
-    state.node_named(name).ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("there is no node {name}"))
-            .next("list them: sanctum cluster status")
-    })
-}
-
 /// Has the cluster do what somebody asks for, on the condition that they name, and notes who it was.
-async fn act(
-    admin: &Admin,
-    by: &By,
-    command: Command,
-    about: &str,
-    what: &str,
-) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
-    let defined = || look(&node, |state| view::defined(state, about));
+async fn act(app: &App, by: &By, command: Command, about: &str, what: &str) -> Answer<ClusterView> {
+    let node = app.node()?;
+    let defined = || look(&node, |state| cluster_view::defined(state, about));
     // What others have changed before is none of theirs.
     let _ = node.member().voter().read().await;
     let before = defined();
@@ -109,14 +89,14 @@ async fn act(
         None => command,
     };
     ask(&node, command).await?;
-    let seen = seen(admin, &node).await;
+    let seen = seen(app, &node).await;
     let difference = settings::unified(&before, &defined(), "before", "after");
-    tell(admin, by, about, what, &difference);
+    tell(app, by, about, what, &difference);
     seen
 }
 
 /// Notes who has done something with the cluster, whose own events do not know people.
-fn tell(admin: &Admin, by: &By, about: &str, what: &str, difference: &str) {
+fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
     let who = &by.caller.name;
     let draft = Draft::info("cluster-changed", about, &format!("{who} {what}")).by(who);
     let draft = match difference {
@@ -124,21 +104,21 @@ fn tell(admin: &Admin, by: &By, about: &str, what: &str, difference: &str) {
         lines => draft.difference(lines),
     };
     let why = by.why.as_deref();
-    admin.events().record(match why {
+    app.events().record(match why {
         Some(why) => draft.cause(why),
         None => draft,
     });
 }
 
 /// The cluster as it stands after a change.
-async fn seen(admin: &Admin, node: &Node) -> Answer<ClusterView> {
+async fn seen(app: &App, node: &Node) -> Answer<ClusterView> {
     // What was changed elsewhere may not have come here yet.
     let _ = node.member().voter().read().await;
-    Ok(Json(view::of_node(admin, node)))
+    Ok(Json(cluster_view::of_node(app, node)))
 }
 
-pub(super) async fn show(
-    State(admin): State<Admin>,
+async fn show(
+    State(app): State<App>,
     by: By,
     Params(ClusterQuery { at }): Params<ClusterQuery>,
 ) -> Result<(AppendHeaders<[(HeaderName, String); 1]>, Json<ClusterView>), Failed> {
@@ -147,9 +127,9 @@ pub(super) async fn show(
             // It connects to where they want.
             let next = "ask for the cluster of this host";
             needs(&by, UserRole::Operator, "ask at other addresses", next)?;
-            elsewhere(&admin, address).await?
+            elsewhere(&app, address).await?
         }
-        None => Json(known(&admin)?),
+        None => Json(known(&app)?),
     };
     if by.caller.role < Some(UserRole::Administrator) {
         let roles = view.roles.iter_mut();
@@ -159,21 +139,10 @@ pub(super) async fn show(
     Ok((AppendHeaders([(header::ETAG, version)]), Json(view)))
 }
 
-/// Parameters of agents often hold passwords.
-fn without_parameters(role: &mut RoleText) {
-    for resource in role.resources.values_mut() {
-        if let Kind::Agent { parameters, .. } = &mut resource.kind {
-            parameters
-                .values_mut()
-                .for_each(|value| "…".clone_into(value));
-        }
-    }
-}
-
 /// What is answered at an address of a cluster that this host belongs to.
-async fn elsewhere(admin: &Admin, address: IpAddr) -> Answer<ClusterView> {
-    let trust = admin.clustered().trust();
-    let own = admin.clustered().options().listen;
+async fn elsewhere(app: &App, address: IpAddr) -> Answer<ClusterView> {
+    let trust = app.cluster().trust();
+    let own = app.cluster().options().listen;
     let port = own.first().map_or(node::limits::PORT, SocketAddr::port);
     let mut trouble = Problem::new(Code::NotFound, "this host belongs to no cluster")
         .next("ask on a node, the witness or a SAN of the cluster");
@@ -191,52 +160,52 @@ async fn elsewhere(admin: &Admin, address: IpAddr) -> Answer<ClusterView> {
 }
 
 /// The cluster as this host knows it.
-pub(crate) fn known(admin: &Admin) -> Result<ClusterView, Problem> {
-    let clustered = admin.clustered();
+pub(crate) fn known(app: &App) -> Result<ClusterView, Problem> {
+    let clustered = app.cluster();
     if let Some(node) = clustered.node() {
-        return Ok(view::of_node(admin, &node));
+        return Ok(cluster_view::of_node(app, &node));
     }
-    match witnessed(admin) {
-        Some(member) => Ok(view::of_witness(admin, &member)),
-        None => Ok(view::of_node(admin, &clustered.needed()?)),
+    match witnessed(app) {
+        Some(member) => Ok(cluster_view::of_witness(app, &member)),
+        None => Ok(cluster_view::of_node(app, &app.node()?)),
     }
 }
 
 /// This host's part in a cluster that it is the witness of: it knows as much as a node.
-fn witnessed(admin: &Admin) -> Option<Member> {
-    let witness = admin.clustered().witness();
+fn witnessed(app: &App) -> Option<Member> {
+    let witness = app.cluster().witness();
     witness.member(witness.clusters().first()?)
 }
 
-pub(super) async fn change(
-    State(admin): State<Admin>,
+async fn change(
+    State(app): State<App>,
     by: By,
     Body(change): Body<ClusterChange>,
 ) -> Answer<ClusterView> {
     let addresses = change
         .addresses
-        .map(|list| process::addresses(&list))
+        .map(|list| cluster_ops::lifecycle::parse_addresses(&list))
         .transpose()?;
     let command = Command::Change {
         name: change.name,
         addresses,
         sensitivity: change.sensitivity,
     };
-    act(&admin, &by, command, "cluster", "changed the cluster").await
+    act(&app, &by, command, "cluster", "changed the cluster").await
 }
 
-pub(super) async fn upgrade(State(admin): State<Admin>, by: By) -> Answer<ClusterView> {
+async fn upgrade(State(app): State<App>, by: By) -> Answer<ClusterView> {
     let what = "had the cluster use what all members can do";
-    act(&admin, &by, Command::Upgrade, "cluster", what).await
+    act(&app, &by, Command::Upgrade, "cluster", what).await
 }
 
-pub(super) async fn change_node(
-    State(admin): State<Admin>,
+async fn change_node(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(NodeChange { wish }): Body<NodeChange>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let id = look(&node, |state| node_named(state, &name))?;
     let what = match wish {
         NodeWish::Active => format!("lets {name} take roles"),
@@ -244,11 +213,11 @@ pub(super) async fn change_node(
         NodeWish::Drained => format!("moves the roles of {name} away"),
     };
     let command = Command::WishNode { node: id, wish };
-    act(&admin, &by, command, &name, &what).await
+    act(&app, &by, command, &name, &what).await
 }
 
-pub(super) async fn change_network(
-    State(admin): State<Admin>,
+async fn change_network(
+    State(app): State<App>,
     by: By,
     Body(change): Body<NetworkChange>,
 ) -> Answer<ClusterView> {
@@ -262,29 +231,29 @@ pub(super) async fn change_network(
     };
     let command = Command::SetNetwork { network };
     let what = format!("said what the network {} is for", change.subnet);
-    act(&admin, &by, command, &change.subnet, &what).await
+    act(&app, &by, command, &change.subnet, &what).await
 }
 
 /// Keeps a key for names in DNS.
-pub(super) async fn set_key(
-    State(admin): State<Admin>,
+async fn set_key(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(KeyText { secret }): Body<KeyText>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     not_of_disk(&name)?;
     let keyring = node.keyring();
     let sealed = keyring.seal(&name, secret.expose().trim().as_bytes());
-    let sealed = sealed.map_err(|error| crate::trouble::internal(&error))?;
+    let sealed = sealed.map_err(|error| tasks::internal(&error))?;
     let about = name.clone();
     let command = Command::SetSecret { name, sealed };
     let what = format!("set the key {about}");
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn remove_key(
-    State(admin): State<Admin>,
+async fn remove_key(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<ClusterView> {
@@ -292,12 +261,12 @@ pub(super) async fn remove_key(
     let about = name.clone();
     let command = Command::RemoveSecret { name };
     let what = format!("removed the key {about}");
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
 /// Secrets of disks come and go with their disks.
 fn not_of_disk(name: &str) -> Result<(), Problem> {
-    match name.starts_with(view::OF_DISK) {
+    match name.starts_with(cluster_view::OF_DISK) {
         true => Err(Problem::new(
             Code::InvalidRequest,
             format!("{name} is a name for a disk's secret"),
@@ -324,18 +293,14 @@ fn role(state: &Database, name: &str, text: RoleText, wish: Wish) -> Result<Role
         delay: text.delay,
         wish,
     };
-    machines::give_addresses(state, name, &mut role.resources)?;
+    vms::give_addresses(state, name, &mut role.resources)?;
     let settled = state.settle(name, &mut role);
-    settled.map_err(|refusal| trouble(&refusal.into()))?;
+    settled.map_err(|refusal| cluster_problem(&AskError::from(refusal).into()))?;
     Ok(role)
 }
 
-pub(super) async fn add_role(
-    State(admin): State<Admin>,
-    by: By,
-    Body(new): Body<NewRole>,
-) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> Answer<ClusterView> {
+    let node = app.node()?;
     let wish = if new.offline {
         Wish::Offline
     } else {
@@ -346,64 +311,64 @@ pub(super) async fn add_role(
     let name = new.name.clone();
     let command = Command::AddRole { name, role };
     let what = format!("added the role {}", new.name);
-    act(&admin, &by, command, &new.name, &what).await
+    act(&app, &by, command, &new.name, &what).await
 }
 
-pub(super) async fn change_role(
-    State(admin): State<Admin>,
+async fn change_role(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(text): Body<RoleText>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let role = look(&node, |state| role(state, &name, text, Wish::Online))?;
     let role = Box::new(role);
     let about = name.clone();
     let command = Command::SetRole { name, role };
     let what = format!("changed the role {about}");
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn remove_role(
-    State(admin): State<Admin>,
+async fn remove_role(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<ClusterView> {
     let about = name.clone();
     let command = Command::RemoveRole { name };
     let what = format!("removed the role {about}");
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn start_role(
-    State(admin): State<Admin>,
+async fn start_role(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<ClusterView> {
     let (about, wish) = (name.clone(), Wish::Online);
     let command = Command::WishRole { name, wish };
     let what = format!("started the role {about}");
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn stop_role(
-    State(admin): State<Admin>,
+async fn stop_role(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<ClusterView> {
     let (about, wish) = (name.clone(), Wish::Offline);
     let command = Command::WishRole { name, wish };
     let what = format!("stopped the role {about}");
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn move_role(
-    State(admin): State<Admin>,
+async fn move_role(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(MoveRole { to, post_copy }): Body<MoveRole>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let way = if post_copy { " by post-copy" } else { "" };
     let what = match &to {
         Some(to) => format!("moved the role {name} to {to}{way}"),
@@ -418,26 +383,26 @@ pub(super) async fn move_role(
         to,
         post_copy,
     };
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn absolve_role(
-    State(admin): State<Admin>,
+async fn absolve_role(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<ClusterView> {
     let about = name.clone();
     let what = format!("vouched that nothing of the role {name} runs any more");
-    act(&admin, &by, Command::Absolve { name }, &about, &what).await
+    act(&app, &by, Command::Absolve { name }, &about, &what).await
 }
 
-pub(super) async fn fail_resource(
-    State(admin): State<Admin>,
+async fn fail_resource(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(FailResource { resource }): Body<FailResource>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let epoch = look(&node, |state| {
         let standing = state.roles.get(&name);
         standing
@@ -457,11 +422,11 @@ pub(super) async fn fail_resource(
         epoch,
         resource,
     };
-    act(&admin, &by, command, &about, &what).await
+    act(&app, &by, command, &about, &what).await
 }
 
-pub(super) async fn events(
-    State(admin): State<Admin>,
+async fn events(
+    State(app): State<App>,
     Params(query): Params<ClusterEventQuery>,
 ) -> Answer<Vec<ClusterEvent>> {
     let limit = query
@@ -473,25 +438,28 @@ pub(super) async fn events(
         match query.after {
             Some(after) => {
                 let later = known.filter(|event| event.id > after);
-                later.take(limit).map(view::event).collect::<Vec<_>>()
+                later
+                    .take(limit)
+                    .map(cluster_view::event)
+                    .collect::<Vec<_>>()
             }
             None => {
                 let skipped = state.events.len().saturating_sub(limit);
-                known.skip(skipped).map(view::event).collect()
+                known.skip(skipped).map(cluster_view::event).collect()
             }
         }
     };
-    Ok(Json(known_to_member(&admin, told)?))
+    Ok(Json(known_to_member(&app, told)?))
 }
 
 /// What all members wrote into their logs; of one that does not answer, why.
-pub(super) async fn log(
-    State(admin): State<Admin>,
+async fn log(
+    State(app): State<App>,
     Params(LogQuery { seconds }): Params<LogQuery>,
 ) -> Answer<LogView> {
-    let node = admin.clustered().needed()?;
-    let own = admin.clustered().trust().fingerprint().to_string();
-    let members = look(&node, |state| process::others(state, &own));
+    let node = app.node()?;
+    let own = app.cluster().trust().fingerprint().to_string();
+    let members = look(&node, |state| members::others(state, &own));
     let path = format!("/api/v1/machine/clusters/{}/log", node.cluster());
     let mut asked = JoinSet::new();
     for (name, place) in members {
@@ -509,9 +477,9 @@ pub(super) async fn log(
             }
         });
     }
-    let lines = crate::cluster::read_log(&admin, seconds).await?;
+    let lines = app.read_log(seconds).await?;
     let mut nodes = vec![NodeLog {
-        name: admin.clustered().options().name,
+        name: app.cluster().options().name,
         lines,
         trouble: None,
     }];
@@ -520,4 +488,8 @@ pub(super) async fn log(
     }
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(LogView { nodes }))
+}
+
+fn node_named(state: &Database, name: &str) -> Result<NodeId, Problem> {
+    members::node_named(state, name).map_err(|error| cluster_problem(&error))
 }

@@ -6,47 +6,59 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use api::config::{Backing, Device, Provisioning};
+use api::operations::table as op;
 use api::people::UserRole;
 use api::request::{DeviceChange, DeviceRemoval, NewBacking, NewDevice, NewImage, Page};
 use api::view::{Applied, DeviceView, LunPlace, Task};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
-use iscsi_target::info::DeviceInfo;
-use iscsi_target::limits::BLOCK_SIZE_DEFAULT;
-use iscsi_target::provision::FileId;
-use iscsi_target::{Service, provision};
+use changes::path_probe::PathProbe;
+use changes::{Admin, AuditEntry, By, errors, new_key};
+use iscsi_target::provision::{self, FileId};
+use san_config::info::DeviceInfo;
+use san_config::limits::BLOCK_SIZE_DEFAULT;
+use services::san::San;
+use services::san::config::lun_places;
 use settings::Document;
+use tasks::{Running, blocking};
 
 use self::deletion::{Deleting, delete, recognised, remove_unused, user_of};
 use super::chap::free_name;
-use super::extract::{Body, Names, Params};
-use super::parts::{Part, part};
-use super::{Answer, Failed, fresh, named};
-use crate::admin::{Admin, By, Deed, Paths, blocking, new_key};
-use crate::people::needs;
-use crate::tasks::Running;
-use crate::trouble;
+use super::{fresh, named, needs};
+use crate::extract::{Body, Names, Params};
+use crate::paging::{Part, part};
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::devices(), list)
+        .on(op::add_device(), add)
+        .on(op::device(), show)
+        .on(op::change_device(), change)
+        .on(op::remove_device(), remove)
+        .on(op::load_device(), load)
+        .on(op::eject_device(), eject)
+        .on(op::clear_reservations(), clear_reservations)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(page): Params<Page>,
 ) -> Result<Part<DeviceView>, Failed> {
     let document = &admin.current()?.document;
-    let live = Live::of(document, admin.service().devices());
+    let live = Live::of(document, admin.san().devices());
     let views = document.iscsi.devices.iter();
     let views = views.map(|device| live.view(device));
     let name = |view: &DeviceView| view.device.name.clone();
     Ok(part(views.collect(), &page, name))
 }
 
-pub(super) async fn show(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-) -> Answer<DeviceView> {
+async fn show(State(admin): State<Admin>, Names(name): Names<String>) -> Answer<DeviceView> {
     let mut document = admin.current()?.document.clone();
     let device = find(&mut document, &name)?.clone();
-    let live = Live::of(&document, admin.service().devices());
+    let live = Live::of(&document, admin.san().devices());
     Ok(Json(live.view(&device)))
 }
 
@@ -56,24 +68,12 @@ struct Live<'a> {
     places: HashMap<&'a str, LunPlace>,
 }
 
-/// Where initiators see devices, by the devices' names.
-pub(crate) fn seen_at(document: &Document) -> HashMap<&str, LunPlace> {
-    let targets = document.iscsi.targets.iter();
-    let places = targets.flat_map(|target| {
-        target.luns.iter().map(|lun| {
-            let (target, number) = (target.name.clone(), lun.number);
-            (lun.device.as_str(), LunPlace { target, number })
-        })
-    });
-    places.collect()
-}
-
 impl<'a> Live<'a> {
     fn of(document: &'a Document, devices: Vec<DeviceInfo>) -> Self {
         let devices = devices.into_iter();
         Self {
             devices: devices.map(|live| (live.name.clone(), live)).collect(),
-            places: seen_at(document),
+            places: lun_places(document),
         }
     }
 
@@ -104,11 +104,7 @@ fn insert(document: &mut Document, device: Device) -> Result<(), Problem> {
 }
 
 /// What is wrong with the request is told at once; what takes long is a task.
-pub(super) async fn add(
-    State(admin): State<Admin>,
-    by: By,
-    Body(new): Body<NewDevice>,
-) -> Answer<Task> {
+async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewDevice>) -> Answer<Task> {
     // An image takes a while, and is not made for a change that will be refused.
     admin.expected(&by)?;
     if names_a_path(&new.backing) {
@@ -124,7 +120,7 @@ pub(super) async fn add(
     let existing = matches!(&new.backing, NewBacking::Image(image) if image.existing);
     let foreseen = admin.look(move |admin| {
         let encrypt = new.encrypt;
-        let mut device = completed(admin, new)?;
+        let mut device = completed(admin, &new)?;
         if existing || matches!(device.backing, Backing::Block { .. }) {
             device.encryption = admin.key_of(&device)?;
         }
@@ -221,15 +217,15 @@ async fn make(
     match made {
         Ok(made) => Some((running, made)),
         Err(error) => {
-            running.end(Err(trouble::provision(&error)));
+            running.end(Err(errors::provision(&error)));
             None
         }
     }
 }
 
 /// The device that a request wants. Looks at the disk.
-fn completed(admin: &Admin, new: NewDevice) -> Result<Device, Problem> {
-    let backing = match new.backing {
+fn completed(admin: &Admin, new: &NewDevice) -> Result<Device, Problem> {
+    let backing = match new.backing.clone() {
         NewBacking::Image(image) => completed_image(admin, &new.name, image)?,
         NewBacking::Block {
             path,
@@ -247,19 +243,9 @@ fn completed(admin: &Admin, new: NewDevice) -> Result<Device, Problem> {
         },
         NewBacking::Iso { path } => Backing::Iso { path },
     };
-    let usual = Device::new(new.name, backing);
-    Ok(Device {
-        cache: new.cache.unwrap_or(usual.cache),
-        cache_limit: new.cache_limit.unwrap_or(usual.cache_limit),
-        removable: new.removable.unwrap_or(usual.removable),
-        asynchronous: new.asynchronous.unwrap_or(usual.asynchronous),
-        queue_depth: new.queue_depth.unwrap_or(usual.queue_depth),
-        physical_blocks: new.physical_blocks.unwrap_or(usual.physical_blocks),
-        reservations_by: new.reservations_by.unwrap_or(usual.reservations_by),
-        spc3: new.spc3.unwrap_or(usual.spc3),
-        space_threshold: new.space_threshold.unwrap_or(usual.space_threshold),
-        ..usual
-    })
+    let mut device = Device::new(new.name.clone(), backing);
+    new.apply_to(&mut device);
+    Ok(device)
 }
 
 fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing, Problem> {
@@ -278,7 +264,7 @@ fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing
     let have = match image.existing {
         true => {
             let have = admin.paths().look(&path, provision::image_size)?;
-            Some(have.map_err(|error| trouble::provision(&error))?)
+            Some(have.map_err(|error| errors::provision(&error))?)
         }
         false => None,
     };
@@ -301,10 +287,10 @@ fn foresee(admin: &Admin, device: &Device) -> Result<(), Problem> {
     insert(&mut document, device.clone())?;
     admin
         .check(&document)
-        .map_err(|error| trouble::settings_refused(&[format!("iscsi.{error}")]))
+        .map_err(|error| errors::settings_refused(&[format!("iscsi.{error}")]))
 }
 
-pub(super) async fn change(
+async fn change(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -336,19 +322,11 @@ fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {
         }
         *size = wanted;
     }
-    device.cache = to.cache.unwrap_or(device.cache);
-    device.cache_limit = to.cache_limit.unwrap_or(device.cache_limit);
-    device.asynchronous = to.asynchronous.unwrap_or(device.asynchronous);
-    device.queue_depth = to.queue_depth.unwrap_or(device.queue_depth);
-    device.removable = to.removable.unwrap_or(device.removable);
-    device.physical_blocks = to.physical_blocks.unwrap_or(device.physical_blocks);
-    device.reservations_by = to.reservations_by.unwrap_or(device.reservations_by);
-    device.spc3 = to.spc3.unwrap_or(device.spc3);
-    device.space_threshold = to.space_threshold.unwrap_or(device.space_threshold);
+    to.apply_to(device);
     Ok(())
 }
 
-pub(super) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -398,13 +376,13 @@ fn is_ours(admin: &Admin, name: &str) -> Result<bool, Problem> {
 
 /// Takes a device out of the document; gives the file to delete with it.
 fn take(
-    paths: &Paths,
+    paths: &PathProbe,
     document: &mut Document,
     name: &str,
     delete_file: bool,
 ) -> Result<Option<PathBuf>, Problem> {
     let backing = find(document, name)?.backing.clone();
-    if let Some(lun) = seen_at(document).get(name) {
+    if let Some(lun) = lun_places(document).get(name) {
         return Err(Problem::new(
             Code::InUse,
             format!(
@@ -436,39 +414,31 @@ fn take(
     }
 }
 
-pub(super) async fn load(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<()> {
+async fn load(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
     let deed = deed("device-loaded", &name, "loaded device");
-    let load = move |service: Service| async move { service.load_device(&name).await };
+    let load = move |service: San| async move { service.load_device(&name).await };
     Ok(Json(admin.act(by, deed, load).await?))
 }
 
-pub(super) async fn eject(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<()> {
+async fn eject(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
     let deed = deed("device-ejected", &name, "ejected device");
-    let eject = move |service: Service| async move { service.eject_device(&name).await };
+    let eject = move |service: San| async move { service.eject_device(&name).await };
     Ok(Json(admin.act(by, deed, eject).await?))
 }
 
-pub(super) async fn clear_reservations(
+async fn clear_reservations(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<()> {
     let what = "cleared the reservations of device";
     let deed = deed("reservations-cleared", &name, what);
-    let clear = move |service: Service| async move { service.clear_reservations(&name).await };
+    let clear = move |service: San| async move { service.clear_reservations(&name).await };
     Ok(Json(admin.act(by, deed, clear).await?))
 }
 
-fn deed(code: &'static str, device: &str, what: &str) -> Deed {
-    Deed {
+fn deed(code: &'static str, device: &str, what: &str) -> AuditEntry {
+    AuditEntry {
         code,
         subject: device.to_owned(),
         what: format!("{what} {device}"),
@@ -482,7 +452,7 @@ mod tests {
     use api::config::CacheMode;
 
     use super::*;
-    use crate::admin::waiting::tests::{by, serving};
+    use changes::testing::{by, serving};
 
     fn image() -> Device {
         serde_json::from_str(r#"{"name":"d","kind":"image","path":"/d.img","size":1048576}"#)
@@ -541,7 +511,7 @@ mod tests {
             path.clone_from(at);
             insert(&mut document, device).unwrap();
         }
-        let paths = Paths::default();
+        let paths = PathProbe::default();
         let refused = take(&paths, &mut document.clone(), "d", true).unwrap_err();
         assert_eq!(refused.code, Code::InUse);
         assert!(refused.what.contains("device e"), "{}", refused.what);
@@ -634,10 +604,7 @@ mod tests {
             ("file-not-deleted", problem.what, problem.next_step)
         );
         assert!(file.exists());
-        admin
-            .stop(crate::admin::StopBounds::default())
-            .await
-            .unwrap();
+        admin.stop(changes::StopBounds::default()).await.unwrap();
     }
 
     #[tokio::test]
@@ -677,9 +644,6 @@ mod tests {
         assert!(!file.exists());
         std::fs::write(&file, vec![0; 1 << 20]).unwrap();
         add(&file).await.unwrap();
-        admin
-            .stop(crate::admin::StopBounds::default())
-            .await
-            .unwrap();
+        admin.stop(changes::StopBounds::default()).await.unwrap();
     }
 }

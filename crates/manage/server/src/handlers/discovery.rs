@@ -1,21 +1,29 @@
-//! `/discovery`: what an initiator proves before it is told which targets there are.
+//! `/discovery`: authentication of discovery sessions.
 
 use api::config::Authentication;
+use api::operations::table as op;
 use api::view::Applied;
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 
-use super::Answer;
-use super::extract::Body;
-use crate::admin::{Admin, By};
+use crate::extract::Body;
+use crate::response::Answer;
+use crate::routes::Routes;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::discovery(), show)
+        .on(op::set_discovery(), set)
+}
 
 /// Nothing asked reads as an empty proof.
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<Authentication> {
+async fn show(State(admin): State<Admin>) -> Answer<Authentication> {
     let proof = admin.current()?.document.iscsi.discovery.clone();
     Ok(Json(proof.unwrap_or_default()))
 }
 
-pub(super) async fn set(
+async fn set(
     State(admin): State<Admin>,
     by: By,
     Body(proof): Body<Authentication>,

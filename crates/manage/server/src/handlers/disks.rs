@@ -1,26 +1,38 @@
 //! `/disks`: the disks of this host.
 
 use api::initiator::{AttachmentView, Disk, DiskQuery, Initialize, Known, Rescanned, Wipe};
+use api::operations::table as op;
 use api::view::Task;
 use api::{Code, Problem};
 use attach::disks::{self, InitializeError, LookError, Refusal, WipeError};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
+use services::attachments::order_trouble;
+use tasks::{Running, blocking};
 
-use super::Answer;
-use super::extract::{Body, Names, Params};
 use super::initiator::{deed, no_attachment, view};
-use crate::admin::{Admin, By, blocking};
-use crate::attached::order_trouble;
-use crate::tasks::Running;
+use crate::extract::{Body, Names, Params};
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::disks(), list)
+        .on(op::disk_online(), online)
+        .on(op::disk_offline(), offline)
+        .on(op::initialize_disk(), initialize)
+        .on(op::wipe_disk(), wipe)
+        .on(op::rescan_disk(), rescan)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(DiskQuery { all }): Params<DiskQuery>,
 ) -> Answer<Vec<Disk>> {
     refresh(&admin).await;
     let listed = admin.look_at_disks(move |admin| {
-        let known = admin.attached().supervisor.known();
+        let known = admin.initiator().supervisor.known();
         disks::list(&known, all).map_err(|error| look_trouble(&error))
     });
     Ok(Json(listed.await?))
@@ -28,9 +40,9 @@ pub(super) async fn list(
 
 /// Reads the reservations of all attachments anew, as far as they answer.
 async fn refresh(admin: &Admin) {
-    let known = admin.attached().supervisor.known();
+    let known = admin.initiator().supervisor.known();
     let asked = known.into_iter().map(|unit| {
-        let supervisor = admin.attached().supervisor.clone();
+        let supervisor = admin.initiator().supervisor.clone();
         tokio::spawn(async move { supervisor.reservations(&unit.attachment).await.map(drop) })
     });
     for asked in asked.collect::<Vec<_>>() {
@@ -50,7 +62,7 @@ async fn attachment(admin: &Admin, name: String) -> Result<String, Problem> {
         return Ok(name);
     }
     let found = admin.look(move |admin| {
-        let known = admin.attached().supervisor.known();
+        let known = admin.initiator().supervisor.known();
         let disk = disks::find(&name, &known).map_err(|error| look_trouble(&error))?;
         let unit = known.into_iter().find(|unit| unit.device == disk);
         unit.map(|unit| unit.attachment).ok_or_else(|| {
@@ -62,17 +74,17 @@ async fn attachment(admin: &Admin, name: String) -> Result<String, Problem> {
     found.await
 }
 
-pub(super) async fn online(
+async fn online(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<AttachmentView> {
     admin.expected(&by)?;
     let id = attachment(&admin, name).await?;
-    let online = admin.attached().supervisor.online(&id).await;
+    let online = admin.initiator().supervisor.online(&id).await;
     online.map_err(|error| order_trouble(&error))?;
     super::initiator::settled(&admin, &id).await;
-    admin.tell_done(
+    admin.audit(
         &by,
         &deed(
             "disk-taken-online",
@@ -84,16 +96,16 @@ pub(super) async fn online(
     shown(&admin, &id)
 }
 
-pub(super) async fn offline(
+async fn offline(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
 ) -> Answer<AttachmentView> {
     admin.expected(&by)?;
     let id = attachment(&admin, name).await?;
-    let offline = admin.attached().supervisor.offline(&id).await;
+    let offline = admin.initiator().supervisor.offline(&id).await;
     offline.map_err(|error| order_trouble(&error))?;
-    admin.tell_done(
+    admin.audit(
         &by,
         &deed("disk-taken-offline", &id, format!("took disk {id} offline")),
         None,
@@ -112,10 +124,10 @@ fn shown(admin: &Admin, id: &str) -> Answer<AttachmentView> {
 /// threads that may.
 fn asked_again(admin: &Admin, runtime: &tokio::runtime::Handle) -> Vec<Known> {
     runtime.block_on(refresh(admin));
-    admin.attached().supervisor.known()
+    admin.initiator().supervisor.known()
 }
 
-pub(super) async fn initialize(
+async fn initialize(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -149,7 +161,7 @@ pub(super) async fn initialize(
     .await
 }
 
-pub(super) async fn wipe(
+async fn wipe(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -211,7 +223,7 @@ async fn run(
         };
         drop(claim);
         if done.is_ok() {
-            admin.tell_done(&by, &deed(code, &subject, format!("{what}: done")), None);
+            admin.audit(&by, &deed(code, &subject, format!("{what}: done")), None);
         }
         let generation = admin
             .current()
@@ -223,7 +235,7 @@ async fn run(
 
 /// The kernel name of a disk that a person names.
 async fn found(admin: &Admin, name: String) -> Result<String, Problem> {
-    let status = admin.attached().supervisor.status(&name);
+    let status = admin.initiator().supervisor.status(&name);
     if let Some(status) = status.filter(|status| status.device.is_none()) {
         let what = format!(
             "disk {name} is {}: it has no block device",
@@ -233,13 +245,13 @@ async fn found(admin: &Admin, name: String) -> Result<String, Problem> {
             .next(format!("bring it online: sanctum disk online {name}")));
     }
     let found = admin.look(move |admin| {
-        let known = admin.attached().supervisor.known();
+        let known = admin.initiator().supervisor.known();
         disks::find(&name, &known).map_err(|error| look_trouble(&error))
     });
     found.await
 }
 
-pub(super) async fn rescan(
+async fn rescan(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -248,16 +260,16 @@ pub(super) async fn rescan(
     let disk = found(&admin, name).await?;
     let name = disk.clone();
     let before = admin.look_at_disks(move |admin| {
-        let known = admin.attached().supervisor.known();
+        let known = admin.initiator().supervisor.known();
         disks::look(&name, &known).map_err(|error| look_trouble(&error))
     });
     let before = before.await?;
     if let Some(known) = &before.known {
-        let rescanned = admin.attached().supervisor.rescan(&known.attachment).await;
+        let rescanned = admin.initiator().supervisor.rescan(&known.attachment).await;
         rescanned.map_err(|error| order_trouble(&error))?;
     }
     let after = blocking(move || {
-        let known = admin.attached().supervisor.known();
+        let known = admin.initiator().supervisor.known();
         disks::settle_partitions(&disk, &known).map_err(|error| look_trouble(&error))
     });
     let disk = after.await??;

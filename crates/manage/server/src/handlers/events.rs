@@ -1,25 +1,34 @@
 //! `/events`
 
+use api::operations::table as op;
 use api::request::EventQuery;
 use api::view::{News, NextEvents};
 use api::{Code, Problem};
+use auth::Caller;
 use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::{Extension, Json};
+use changes::Admin;
 use events::{Delivery, Subscription};
 use futures_util::Stream;
 use futures_util::stream::unfold;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::extract::Params;
-use super::{Answer, Failed};
-use crate::admin::Admin;
+use crate::extract::Params;
 use crate::limits;
-use crate::peer::Caller;
-use crate::people::stay::Stay;
+use crate::reauth::Authorization;
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::events(), list)
+        .on(op::next_events(), next)
+        .on(op::event_stream(), stream)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(query): Params<EventQuery>,
 ) -> Answer<Vec<events::Event>> {
@@ -28,10 +37,7 @@ pub(super) async fn list(
 
 /// Waits for events after a number; without one, for what comes from now on. Answers with what
 /// there is once something is there, or with nothing at a bound.
-pub(super) async fn next(
-    State(admin): State<Admin>,
-    Params(query): Params<EventQuery>,
-) -> Answer<NextEvents> {
+async fn next(State(admin): State<Admin>, Params(query): Params<EventQuery>) -> Answer<NextEvents> {
     let query = bounded(query);
     let mut followed = admin.events().subscribe(query.since_id).map_err(|error| {
         Problem::new(Code::Busy, error.to_string()).next("try again a little later")
@@ -74,12 +80,12 @@ pub(super) async fn next(
 
 /// Tells what happens as it happens, some of it together. Ends after a while, also where nobody reads; when the service does;
 /// and soon after whoever listens may not any more.
-pub(super) async fn stream(
+async fn stream(
     State(admin): State<Admin>,
     Extension(caller): Extension<Caller>,
-    stay: Stay,
+    stay: Authorization,
 ) -> Result<Sse<impl Stream<Item = Result<Event, axum::Error>>>, Failed> {
-    let place = admin.people().followers.take(&caller)?;
+    let place = admin.auth().followers.take(&caller)?;
     let mut followed = admin.events().subscribe(None).map_err(|error| {
         Problem::new(Code::Busy, error.to_string()).next("ask for `/events` now and then")
     })?;

@@ -1,22 +1,28 @@
-//! `/host/folder`: what is in a directory, for whoever chooses a file.
+//! `/host/folder`: directory listings for the file picker.
 
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
+use api::operations::table as op;
 use api::people::UserRole;
 use api::request::FolderQuery;
 use api::view::{Folder, FolderEntry};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 
-use super::Answer;
-use super::extract::Params;
-use crate::admin::{Admin, By};
+use super::needs;
+use crate::extract::Params;
 use crate::limits;
-use crate::people::needs;
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn show(
+pub(super) fn routes() -> Routes {
+    Routes::default().on(op::folder(), show)
+}
+
+async fn show(
     State(admin): State<Admin>,
     by: By,
     Params(FolderQuery { folder }): Params<FolderQuery>,

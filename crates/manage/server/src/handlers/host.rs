@@ -1,24 +1,37 @@
-//! `/host`: what other machines know this one by.
+//! `/host`: this host's identity, addresses and one-time tokens.
 
 use api::cluster::{Forget, HostView, NewToken, TokenMade, TokenPurpose};
+use api::operations::table as op;
 use api::view::InterfaceView;
 use api::{Code, Problem, Secret};
 use axum::Json;
 use axum::extract::State;
+use changes::By;
 use node::member::Member;
 use node::trust::Purpose;
 
-use super::Answer;
-use super::extract::{Body, Params};
-use crate::admin::{Admin, By};
+use crate::app::App;
+use crate::extract::{Body, Params};
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<HostView> {
-    admin.clustered().is_itself()?;
-    Ok(Json(view(&admin)))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::host(), show)
+        .on(op::interfaces(), interfaces)
+        .on(op::set_listen(), listen)
+        .on(op::set_console(), console)
+        .on(op::make_token(), make_token)
+        .on(op::forget_cluster(), forget)
 }
 
-fn view(admin: &Admin) -> HostView {
-    let clustered = admin.clustered();
+async fn show(State(app): State<App>) -> Answer<HostView> {
+    app.cluster().is_itself()?;
+    Ok(Json(view(&app)))
+}
+
+fn view(app: &App) -> HostView {
+    let clustered = app.cluster();
     let options = clustered.options();
     let node = clustered.node();
     let own = node.as_ref().map(|node| node.cluster().to_owned());
@@ -47,15 +60,15 @@ fn view(admin: &Admin) -> HostView {
         fingerprint: options.trust.fingerprint().to_string(),
         name: options.name,
         listen: options.listen,
-        console: console_of(admin),
-        console_fingerprint: admin.certificate().other_than(options.trust.fingerprint()),
+        console: console_of(app),
+        console_fingerprint: app.certificate().other_than(options.trust.fingerprint()),
         cluster: name,
         serves,
     }
 }
 
 /// The host's networks.
-pub(super) async fn interfaces() -> Answer<Vec<InterfaceView>> {
+async fn interfaces() -> Answer<Vec<InterfaceView>> {
     let failed = |error: node::net::NetError| {
         Problem::new(
             Code::Internal,
@@ -79,38 +92,38 @@ pub(super) async fn interfaces() -> Answer<Vec<InterfaceView>> {
     Ok(Json(found.map_err(failed)?.into_iter().map(view).collect()))
 }
 
-fn console_of(admin: &Admin) -> Vec<std::net::SocketAddr> {
-    let current = admin.current();
+fn console_of(app: &App) -> Vec<std::net::SocketAddr> {
+    let current = app.current();
     current.map_or_else(
         |_| Vec::new(),
         |current| current.document.service.console.clone(),
     )
 }
 
-pub(super) async fn listen(
-    State(admin): State<Admin>,
+async fn listen(
+    State(app): State<App>,
     by: By,
     Body(listen): Body<api::cluster::Listen>,
 ) -> Answer<HostView> {
-    admin.clustered().is_itself()?;
+    app.cluster().is_itself()?;
     let list: Vec<String> = listen.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
         true => "let no other machines reach this host".to_owned(),
         false => format!("let other machines reach this host at {}", list.join(", ")),
     };
     let addresses = listen.addresses.clone();
-    let changed = admin.edit(by, what, move |document| {
+    let changed = app.edit(by, what, move |document| {
         document.service.listen = addresses;
         Ok(())
     });
     changed.await?;
-    admin.clustered().listen_at(listen.addresses);
-    Ok(Json(view(&admin)))
+    app.cluster().listen_at(listen.addresses);
+    Ok(Json(view(&app)))
 }
 
 /// Where people and programs reach this host from now on.
-pub(super) async fn console(
-    State(admin): State<Admin>,
+async fn console(
+    State(app): State<App>,
     by: By,
     Body(to): Body<api::people::ConsoleAt>,
 ) -> Answer<HostView> {
@@ -119,28 +132,24 @@ pub(super) async fn console(
         true => "let nobody use the console over the network".to_owned(),
         false => format!("show the console at {}", list.join(", ")),
     };
-    let changed = admin.edit(by, what, move |document| {
+    let changed = app.edit(by, what, move |document| {
         document.service.console = to.addresses;
         Ok(())
     });
     changed.await?;
-    Ok(Json(view(&admin)))
+    Ok(Json(view(&app)))
 }
 
-pub(super) async fn make_token(
-    State(admin): State<Admin>,
-    Body(new): Body<NewToken>,
-) -> Answer<TokenMade> {
+async fn make_token(State(app): State<App>, Body(new): Body<NewToken>) -> Answer<TokenMade> {
     let purpose = match new.purpose {
         TokenPurpose::Join => Purpose::Join,
         TokenPurpose::Validate => Purpose::Validate,
         TokenPurpose::Witness => Purpose::Witness,
         TokenPurpose::Disk => Purpose::Disk,
     };
-    let token = admin.clustered().make_token(purpose)?;
+    let token = app.cluster().make_token(purpose)?;
     let message = format!("A token for `{purpose}` was made; it works once, and for ten minutes");
-    admin
-        .events()
+    app.events()
         .record(events::Draft::info("token-made", "host", &message));
     Ok(Json(TokenMade {
         token: Secret::new(token.to_string()),
@@ -149,8 +158,8 @@ pub(super) async fn make_token(
 }
 
 /// This host votes no more for a cluster, which is given by its name or identity.
-async fn end_vote(admin: &Admin, wanted: &str) -> Result<(), Problem> {
-    let witness = admin.clustered().witness();
+async fn end_vote(app: &App, wanted: &str) -> Result<(), Problem> {
+    let witness = app.cluster().witness();
     let is_it = |cluster: &String| {
         let member = witness.member(cluster);
         let named = |member: Member| member.voter().look(|state| state.settings.name == wanted);
@@ -163,27 +172,25 @@ async fn end_vote(admin: &Admin, wanted: &str) -> Result<(), Problem> {
     let left = witness.leave(&cluster).await;
     left.map_err(|error| Problem::new(Code::Internal, error.to_string()).next("see its log"))?;
     let message = "This host has forgotten a cluster that it was the witness of";
-    admin
-        .events()
+    app.events()
         .record(events::Draft::warning("cluster-forgotten", wanted, message));
     Ok(())
 }
 
 /// This host forgets the cluster that it is a node of: it was put out while it was off.
-pub(super) async fn forget(
-    State(admin): State<Admin>,
+async fn forget(
+    State(app): State<App>,
     Params(Forget { witness_of }): Params<Forget>,
 ) -> Answer<HostView> {
     if let Some(cluster) = witness_of {
-        end_vote(&admin, &cluster).await?;
-        return Ok(Json(view(&admin)));
+        end_vote(&app, &cluster).await?;
+        return Ok(Json(view(&app)));
     }
-    admin.clustered().needs_membership()?;
-    let left = admin.clustered().leave().await;
+    app.cluster().needs_membership()?;
+    let left = app.cluster().leave().await;
     left.map_err(|error| Problem::new(Code::Internal, error.to_string()).next("see its log"))?;
     let message = "This host has forgotten the cluster that it was a node of";
-    admin
-        .events()
+    app.events()
         .record(events::Draft::warning("cluster-forgotten", "host", message));
-    Ok(Json(view(&admin)))
+    Ok(Json(view(&app)))
 }

@@ -1,4 +1,4 @@
-//! `/initiator`: what this host attaches.
+//! `/initiator`: this host's initiator, its discovery portals and its attachments.
 
 mod connect;
 
@@ -8,25 +8,40 @@ use api::initiator::{
     AttachmentChange, AttachmentView, Discover, Discovered, DiscoveryPortalView, InitiatorView,
     LunSeen, NewDiscoveryPortal, NewName, State as Stands, TargetFound,
 };
+use api::operations::table as op;
 use api::view::{Applied, Count};
 use api::{Code, Problem};
-use attach::config::{Account, Config, DiscoveryPortal, Proof};
 use attach::wanted::Secrets;
 use attach::{Proven, ways};
+use attach_config::config::{Account, Config, DiscoveryPortal, Proof};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, AuditEntry, By, NewSecrets, errors};
 use secrecy::SecretString;
+use services::attachments::{find_trouble, order_trouble};
 use settings::{Document, SecretsError};
 
-use super::extract::{Body, Names};
-use super::{Answer, fresh};
-use crate::admin::{Admin, By, Deed, NewSecrets};
-use crate::attached::{find_trouble, order_trouble};
-use crate::trouble;
+use super::fresh;
+use crate::extract::{Body, Names};
+use crate::response::Answer;
+use crate::routes::Routes;
 
 pub(super) use connect::{connect, settled};
 
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::initiator(), show)
+        .on(op::set_initiator_name(), set_name)
+        .on(op::add_discovery_portal(), add_portal)
+        .on(op::remove_discovery_portal(), remove_portal)
+        .on(op::discover(), discover)
+        .on(op::attachments(), list)
+        .on(op::connect(), connect)
+        .on(op::change_attachment(), change)
+        .on(op::disconnect(), disconnect)
+}
+
+async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
     let ways = admin.look(|_| Ok(ways::probe())).await?;
     let config = &admin.current()?.document.initiator;
     let portals = config.portals.iter().map(|portal| {
@@ -38,7 +53,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
         }
     });
     let online = config.attachments.iter().filter(|at| {
-        let status = admin.attached().supervisor.status(&at.id);
+        let status = admin.initiator().supervisor.status(&at.id);
         status.is_some_and(|status| status.state == Stands::Online)
     });
     Ok(Json(InitiatorView {
@@ -52,7 +67,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
     }))
 }
 
-pub(super) async fn set_name(
+async fn set_name(
     State(admin): State<Admin>,
     by: By,
     Body(NewName { name }): Body<NewName>,
@@ -79,13 +94,13 @@ pub(super) async fn set_name(
 }
 
 fn iscsi_name(name: &str) -> Result<String, Problem> {
-    attach::initiator_name(name).map_err(|reason| {
+    attach_config::initiator_name(name).map_err(|reason| {
         Problem::new(Code::InvalidRequest, reason)
             .next("choose another one, such as iqn.2026-11.local.sanctum:host1")
     })
 }
 
-pub(super) async fn add_portal(
+async fn add_portal(
     State(admin): State<Admin>,
     by: By,
     Body(NewDiscoveryPortal { address, chap }): Body<NewDiscoveryPortal>,
@@ -109,7 +124,7 @@ pub(super) async fn add_portal(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn remove_portal(
+async fn remove_portal(
     State(admin): State<Admin>,
     Names(address): Names<SocketAddr>,
     by: By,
@@ -131,7 +146,7 @@ pub(super) async fn remove_portal(
 }
 
 /// Looks for targets. A portal that does not answer is named beside what the others tell.
-pub(super) async fn discover(
+async fn discover(
     State(admin): State<Admin>,
     by: By,
     Body(wish): Body<Discover>,
@@ -194,7 +209,7 @@ async fn search(
     let mut found = Discovered::default();
     for (portal, proven) in &at {
         match admin
-            .attached()
+            .initiator()
             .finder
             .targets(&name, *portal, proven)
             .await
@@ -258,7 +273,7 @@ async fn luns_of(
 ) -> Result<Vec<LunSeen>, Problem> {
     let config = admin.current()?.document.initiator.clone();
     let name = config.name.clone().unwrap_or_default();
-    let finder = &admin.attached().finder;
+    let finder = &admin.initiator().finder;
     let luns = finder.luns(&name, target, portals, proven).await;
     let luns = luns.map_err(|error| find_trouble(&error))?;
     let seen = luns.into_iter().filter_map(|lun| {
@@ -279,20 +294,20 @@ async fn luns_of(
     Ok(seen.collect())
 }
 
-pub(super) async fn list(State(admin): State<Admin>) -> Answer<Vec<AttachmentView>> {
+async fn list(State(admin): State<Admin>) -> Answer<Vec<AttachmentView>> {
     let config = &admin.current()?.document.initiator;
     let views = config.attachments.iter().map(|at| view(&admin, at));
     Ok(Json(views.collect()))
 }
 
-pub(super) fn view(admin: &Admin, at: &attach::config::Attachment) -> AttachmentView {
+pub(super) fn view(admin: &Admin, at: &attach_config::config::Attachment) -> AttachmentView {
     AttachmentView {
         attachment: at.clone(),
-        status: admin.attached().supervisor.status(&at.id),
+        status: admin.initiator().supervisor.status(&at.id),
     }
 }
 
-pub(super) async fn change(
+async fn change(
     State(admin): State<Admin>,
     Names(id): Names<String>,
     by: By,
@@ -316,7 +331,7 @@ pub(super) fn no_attachment(id: &str) -> Problem {
 }
 
 /// Offline first, which is refused while it is used; then out of the settings.
-pub(super) async fn disconnect(
+async fn disconnect(
     State(admin): State<Admin>,
     Names(id): Names<String>,
     by: By,
@@ -331,7 +346,7 @@ pub(super) async fn disconnect(
     {
         return Err(no_attachment(&id).into());
     }
-    let stopped = admin.attached().supervisor.offline(&id).await;
+    let stopped = admin.initiator().supervisor.offline(&id).await;
     stopped.map_err(|error| order_trouble(&error))?;
     let what = format!("disconnect {id}");
     let changed = admin.edit(by, what, move |document| {
@@ -350,7 +365,7 @@ fn named(document: &mut Document) -> Result<String, Problem> {
     if let Some(name) = &document.initiator.name {
         return Ok(name.clone());
     }
-    let name = crate::init::initiator_name(&document.service.name);
+    let name = services::names::initiator_name(&document.service.name);
     let name = iscsi_name(&name)?;
     document.initiator.name = Some(name.clone());
     Ok(name)
@@ -386,7 +401,7 @@ impl Checked {
             let value = SecretString::from(secret.expose());
             settings::check_secret(&value).map_err(|fault| {
                 let name = user.to_owned();
-                trouble::secrets(&SecretsError::Value { name, fault })
+                errors::secrets(&SecretsError::Value { name, fault })
             })?;
             Ok::<_, Problem>(value)
         };
@@ -496,8 +511,8 @@ fn account(
     name
 }
 
-pub(super) fn deed(code: &'static str, subject: &str, what: String) -> Deed {
-    Deed {
+pub(super) fn deed(code: &'static str, subject: &str, what: String) -> AuditEntry {
+    AuditEntry {
         code,
         subject: subject.to_owned(),
         what,

@@ -1,29 +1,34 @@
-//! `/isns`: the name server that is told of portals and targets.
+//! `/isns`: registration with an iSNS server.
 
 use api::config::Isns;
+use api::operations::table as op;
 use api::view::{Applied, IsnsShown};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 
-use super::Answer;
-use super::extract::Body;
-use crate::admin::{Admin, By};
+use crate::extract::Body;
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<IsnsShown> {
-    let isns = admin.service().isns();
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::isns(), show)
+        .on(op::set_isns(), set)
+        .on(op::remove_isns(), remove)
+}
+
+async fn show(State(admin): State<Admin>) -> Answer<IsnsShown> {
+    let isns = admin.san().isns();
     Ok(Json(IsnsShown { isns }))
 }
 
-pub(super) async fn set(
-    State(admin): State<Admin>,
-    by: By,
-    Body(isns): Body<Isns>,
-) -> Answer<Applied> {
+async fn set(State(admin): State<Admin>, by: By, Body(isns): Body<Isns>) -> Answer<Applied> {
     let what = format!("tell the iSNS server at {}", isns.server);
     change(&admin, by, what, Some(isns)).await
 }
 
-pub(super) async fn remove(State(admin): State<Admin>, by: By) -> Answer<Applied> {
+async fn remove(State(admin): State<Admin>, by: By) -> Answer<Applied> {
     change(&admin, by, "tell no iSNS server".to_owned(), None).await
 }
 

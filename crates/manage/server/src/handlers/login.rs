@@ -1,33 +1,46 @@
-//! `/setup` and `/session`: who comes over the network says here who they are.
+//! `/setup` and `/session`: the first administrator, sign-in and sign-out.
 
+use api::operations::table as op;
 use api::people::{
     AccessMade, Begin, Beginning, COOKIE, OwnAccess, OwnPassword, Session, SignIn, UserRole,
 };
 use api::{Code, Problem, Secret};
+use auth::accounts::{User, check_name};
+use auth::{Address, Caller, Credential, sessions};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{AppendHeaders, IntoResponse};
 use axum::{Extension, Json};
+use changes::{Admin, AuditEntry, By};
 
-use super::extract::Body;
-use super::users::{self, NewToken};
-use super::{Answer, Failed};
-use crate::admin::{Admin, By, Deed};
+use super::users;
+use super::users::NewToken;
+use crate::extract::Body;
 use crate::limits;
-use crate::peer::Caller;
-use crate::people::book::{User, check_name};
-use crate::people::{self, Address, Proof, sessions};
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::setup_status(), beginning)
+        .on(op::set_up(), begin)
+        .on(op::session(), show)
+        .on(op::sign_in(), sign_in)
+        .on(op::sign_out(), sign_out)
+        .on(op::set_own_password(), set_password)
+        .on(op::own_token(), own_token)
+}
 
 /// Whether a first administrator is to be made.
-pub(super) async fn beginning(State(admin): State<Admin>) -> Answer<Beginning> {
+async fn beginning(State(admin): State<Admin>) -> Answer<Beginning> {
     Ok(Json(Beginning {
-        needed: admin.people().book().users.is_empty(),
+        needed: admin.auth().book().users.is_empty(),
         host: admin.current()?.document.service.name.clone(),
     }))
 }
 
 /// Makes the first administrator, who is signed in then.
-pub(super) async fn begin(
+async fn begin(
     State(admin): State<Admin>,
     Extension(from): Extension<Address>,
     Body(Begin {
@@ -36,23 +49,23 @@ pub(super) async fn begin(
         password,
     }): Body<Begin>,
 ) -> Result<impl IntoResponse, Failed> {
-    admin.people().may_begin(&secret)?;
+    admin.auth().may_begin(&secret)?;
     check_name(&name)?;
     let user = User {
         role: UserRole::Administrator,
         password: users::hashed(password.clone()).await?,
         name: name.clone(),
     };
-    let by = on_own_behalf(&name, Proof::Here, UserRole::Administrator);
-    let deed = Deed {
+    let by = on_own_behalf(&name, Credential::Here, UserRole::Administrator);
+    let deed = AuditEntry {
         code: "user-added",
         subject: name.clone(),
         what: format!("became the first administrator, from {}", from.0),
     };
     let deciding = admin.clone();
-    people::change(&admin, by, deed, move |book| {
+    users::change_accounts(&admin, by, deed, move |book| {
         // Of two at once the second finds that it is done.
-        deciding.people().may_begin(&secret)?;
+        deciding.auth().may_begin(&secret)?;
         book.add_user(user)
     })
     .await?;
@@ -60,7 +73,7 @@ pub(super) async fn begin(
 }
 
 /// Who changes something of their own, without being signed in.
-fn on_own_behalf(name: &str, proof: Proof, role: UserRole) -> By {
+fn on_own_behalf(name: &str, proof: Credential, role: UserRole) -> By {
     By {
         caller: Caller {
             name: name.to_owned(),
@@ -73,7 +86,7 @@ fn on_own_behalf(name: &str, proof: Proof, role: UserRole) -> By {
 }
 
 /// Signs somebody in.
-pub(super) async fn sign_in(
+async fn sign_in(
     State(admin): State<Admin>,
     Extension(from): Extension<Address>,
     headers: HeaderMap,
@@ -81,7 +94,7 @@ pub(super) async fn sign_in(
 ) -> Result<impl IntoResponse, Failed> {
     let answer = opened(&admin, from, &user, password).await?;
     // Whoever had this browser before is signed out.
-    admin.people().close(&headers);
+    admin.auth().close(&headers);
     Ok(answer)
 }
 
@@ -91,8 +104,11 @@ async fn opened(
     user: &str,
     password: Secret,
 ) -> Result<impl IntoResponse + use<>, Failed> {
-    let user = admin.people().prove(admin, from, user, password).await?;
-    let opened = admin.people().open(&user)?;
+    let user = admin
+        .auth()
+        .prove(admin.events(), from, user, password)
+        .await?;
+    let opened = admin.auth().open(&user)?;
     let message = format!("{} signed in from {}", user.name, from.0);
     let draft = events::Draft::info("signed-in", &user.name, &message);
     admin.events().record(draft.by(&user.name).provoked());
@@ -109,7 +125,7 @@ async fn opened(
 }
 
 /// Who asks.
-pub(super) async fn show(Extension(caller): Extension<Caller>) -> Answer<Session> {
+async fn show(Extension(caller): Extension<Caller>) -> Answer<Session> {
     Ok(Json(Session {
         role: caller.role.unwrap_or(UserRole::Viewer),
         name: caller.name,
@@ -118,14 +134,14 @@ pub(super) async fn show(Extension(caller): Extension<Caller>) -> Answer<Session
 }
 
 /// Signs out. A token that belongs to a user is given up.
-pub(super) async fn sign_out(
+async fn sign_out(
     State(admin): State<Admin>,
     headers: HeaderMap,
     by: By,
 ) -> Result<impl IntoResponse, Failed> {
-    admin.people().close(&headers);
-    if let Proof::Token(name, _) = by.caller.proof.clone() {
-        let book = admin.people().book();
+    admin.auth().close(&headers);
+    if let Credential::Token(name, _) = by.caller.proof.clone() {
+        let book = admin.auth().book();
         if book.token(&name).is_some_and(|token| token.user.is_some()) {
             users::end_token(&admin, by, name).await?;
         }
@@ -135,24 +151,24 @@ pub(super) async fn sign_out(
 }
 
 /// Gives oneself another password. One is signed out everywhere.
-pub(super) async fn set_password(
+async fn set_password(
     State(admin): State<Admin>,
     Extension(from): Extension<Address>,
     by: By,
     Body(OwnPassword { old, new }): Body<OwnPassword>,
 ) -> Answer<()> {
-    let Proof::User(name, _) = by.caller.proof.clone() else {
+    let Credential::User(name, _) = by.caller.proof.clone() else {
         let what = "only who has signed in with a password has one to change";
         let next = "at the command line: sanctum user set-password NAME";
         return Err(Problem::new(Code::Refused, what).next(next).into());
     };
-    admin.people().prove(&admin, from, &name, old).await?;
+    admin.auth().prove(admin.events(), from, &name, old).await?;
     users::set_password(&admin, by, name, new).await?;
     Ok(Json(()))
 }
 
 /// A token of one's own, for a program that is given one's password once.
-pub(super) async fn own_token(
+async fn own_token(
     State(admin): State<Admin>,
     Extension(from): Extension<Address>,
     Body(OwnAccess {
@@ -161,10 +177,13 @@ pub(super) async fn own_token(
         name,
     }): Body<OwnAccess>,
 ) -> Answer<AccessMade> {
-    let user = admin.people().prove(&admin, from, &user, password).await?;
-    let by = on_own_behalf(&user.name, Proof::of(&user), user.role);
+    let user = admin
+        .auth()
+        .prove(admin.events(), from, &user, password)
+        .await?;
+    let by = on_own_behalf(&user.name, Credential::of(&user), user.role);
     // The same name on another machine is another token.
-    let chance = sessions::chance().map_err(|error| crate::trouble::internal(&error))?;
+    let chance = sessions::chance().map_err(|error| tasks::internal(&error))?;
     let kept = name
         .get(..name.len().min(limits::USER_NAME_BYTES - 7))
         .unwrap_or_default();

@@ -1,18 +1,27 @@
 //! `/targets/{name}/luns`
 
 use api::config::{Lun, Target};
+use api::operations::table as op;
 use api::request::{LunChange, NewLun};
 use api::view::{Applied, LunAdded};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 
-use super::Answer;
-use super::extract::{Body, Names};
 use super::targets::find;
-use crate::admin::{Admin, By};
+use crate::extract::{Body, Names};
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn add(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::add_lun(), add)
+        .on(op::change_lun(), change)
+        .on(op::remove_lun(), remove)
+}
+
+async fn add(
     State(admin): State<Admin>,
     Names(target): Names<String>,
     by: By,
@@ -50,7 +59,7 @@ pub(super) async fn add(
     }))
 }
 
-pub(super) async fn change(
+async fn change(
     State(admin): State<Admin>,
     Names((target, number)): Names<(String, u16)>,
     by: By,
@@ -75,7 +84,7 @@ fn no_lun(target: &str, number: u16) -> Problem {
     Problem::new(Code::NotFound, what).next("list what there is: sanctum lun list")
 }
 
-pub(super) async fn remove(
+async fn remove(
     State(admin): State<Admin>,
     Names((target, number)): Names<(String, u16)>,
     by: By,
@@ -111,7 +120,7 @@ pub(super) async fn remove(
 
 /// Adds a LUN under its number, or under the lowest free one.
 fn insert(target: &mut Target, lun: NewLun) -> Result<u16, Problem> {
-    let most = iscsi_target::limits::LUNS_PER_TARGET_MAX;
+    let most = san_config::limits::LUNS_PER_TARGET_MAX;
     if target.luns.len() >= most {
         let what = format!(
             "target {} has {most} LUNs, as many as it can have",
@@ -130,7 +139,7 @@ fn insert(target: &mut Target, lun: NewLun) -> Result<u16, Problem> {
         }
         Some(number) => number,
         // There are more numbers than LUNs.
-        None => (0..iscsi_target::limits::LUN_NUMBERS)
+        None => (0..san_config::limits::LUN_NUMBERS)
             .find(|number| !taken(*number))
             .unwrap_or_default(),
     };
@@ -173,7 +182,7 @@ mod tests {
     fn a_full_target() {
         let mut target: Target = serde_json::from_str(r#"{"name":"iqn.2026-11.a:b"}"#).unwrap();
         let all =
-            (0..iscsi_target::limits::LUN_NUMBERS).take(iscsi_target::limits::LUNS_PER_TARGET_MAX);
+            (0..san_config::limits::LUN_NUMBERS).take(san_config::limits::LUNS_PER_TARGET_MAX);
         let luns = all.map(|number| Lun {
             number,
             device: "d".to_owned(),

@@ -2,37 +2,41 @@
 
 use std::collections::BTreeMap;
 
+use api::operations::table as op;
 use api::request::PerformanceQuery;
 use api::view::{Performance, Rates};
 use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
-use prometheus_client::encoding::text::encode;
-use prometheus_client::registry::Registry;
 
-use super::extract::Params;
-use super::{Answer, Failed};
-use crate::admin::Admin;
-use crate::metrics::Metrics;
-use crate::trouble;
+use super::cluster::known;
+use crate::app::App;
+use crate::extract::Params;
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn performance(
-    State(admin): State<Admin>,
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::performance(), performance)
+        .on(op::device_performance(), of_devices)
+        .on(op::metrics(), metrics)
+}
+
+async fn performance(
+    State(app): State<App>,
     Params(PerformanceQuery { device, day }): Params<PerformanceQuery>,
 ) -> Answer<Performance> {
-    Ok(Json(admin.figures().of(device.as_deref(), day)))
+    Ok(Json(app.history().of(device.as_deref(), day)))
 }
 
-pub(super) async fn of_devices(State(admin): State<Admin>) -> Answer<BTreeMap<String, Rates>> {
-    Ok(Json(admin.figures().now()))
+async fn of_devices(State(app): State<App>) -> Answer<BTreeMap<String, Rates>> {
+    Ok(Json(app.history().now()))
 }
 
-pub(super) async fn metrics(State(admin): State<Admin>) -> Result<impl IntoResponse, Failed> {
-    let mut registry = Registry::with_prefix("sanctum");
-    registry.register_collector(Box::new(Metrics::of(&admin)?));
-    let mut text = String::new();
-    encode(&mut text, &registry).map_err(|error| trouble::internal(&error))?;
+async fn metrics(State(app): State<App>) -> Result<impl IntoResponse, Failed> {
+    // A host that is not a cluster member has no cluster metrics.
+    let text = monitoring::metrics::render(&app, known(&app).ok())?;
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     Ok(([(header::CONTENT_TYPE, kind)], text))
 }

@@ -1,19 +1,28 @@
-//! `/settings/policy`: what is fixed from elsewhere.
+//! `/settings/policy`: centrally managed settings.
 
 use api::Problem;
+use api::operations::table as op;
 use api::request::PolicyText;
 use api::view::{Difference, PolicyShown, PolicyView, SettingsApplied};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By, errors};
 use settings::Policy;
 
-use super::Answer;
-use super::document::told;
-use super::extract::Body;
-use crate::admin::{Admin, By};
-use crate::trouble;
+use super::settings::told;
+use crate::extract::Body;
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<PolicyShown> {
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::policy(), show)
+        .on(op::set_policy(), set)
+        .on(op::remove_policy(), remove)
+        .on(op::diff_policy(), diff)
+}
+
+async fn show(State(admin): State<Admin>) -> Answer<PolicyShown> {
     let policy = admin.store().policy().map(|policy| PolicyView {
         name: policy.name.clone(),
         time: policy.when.to_string(),
@@ -24,7 +33,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Answer<PolicyShown> {
     Ok(Json(PolicyShown { policy }))
 }
 
-pub(super) async fn diff(
+async fn diff(
     State(admin): State<Admin>,
     by: By,
     Body(text): Body<PolicyText>,
@@ -38,7 +47,7 @@ pub(super) async fn diff(
     Ok(Json(foreseen.await?))
 }
 
-pub(super) async fn set(
+async fn set(
     State(admin): State<Admin>,
     by: By,
     Body(text): Body<PolicyText>,
@@ -47,7 +56,7 @@ pub(super) async fn set(
     told(admin.keep_to(by, policy).await?)
 }
 
-pub(super) async fn remove(State(admin): State<Admin>, by: By) -> Answer<()> {
+async fn remove(State(admin): State<Admin>, by: By) -> Answer<()> {
     Ok(Json(admin.keep_to_none(by).await?))
 }
 
@@ -55,5 +64,5 @@ fn read(admin: &Admin, by: &By, text: &PolicyText) -> Result<Policy, Problem> {
     let read = admin
         .store()
         .read_policy(&text.name, &text.text, &by.caller.name);
-    read.map_err(|problems| trouble::settings_refused(&trouble::places(&problems)))
+    read.map_err(|problems| errors::settings_refused(&errors::places(&problems)))
 }

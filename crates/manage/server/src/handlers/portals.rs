@@ -1,19 +1,32 @@
 //! `/portals`
 
 use api::config::{Drain, Portal};
+use api::operations::table as op;
 use api::request::PortalChange;
 use api::view::{Applied, PortalView};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 use settings::Document;
 
-use super::extract::{Body, Names};
-use super::{Answer, fresh, named};
-use crate::admin::{Admin, By};
+use super::{fresh, named};
+use crate::extract::{Body, Names};
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn list(State(admin): State<Admin>) -> Answer<Vec<PortalView>> {
-    let live = admin.service().portals();
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::portals(), list)
+        .on(op::add_portal(), add)
+        .on(op::change_portal(), change)
+        .on(op::remove_portal(), remove)
+        .on(op::drain_portal(), drain)
+        .on(op::resume_portal(), resume)
+}
+
+async fn list(State(admin): State<Admin>) -> Answer<Vec<PortalView>> {
+    let live = admin.san().portals();
     let document = &admin.current()?.document;
     let views = document.iscsi.portals.iter().map(|portal| {
         let live = live.iter().find(|live| live.name == portal.name);
@@ -26,11 +39,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Answer<Vec<PortalView>> 
     Ok(Json(views.collect()))
 }
 
-pub(super) async fn add(
-    State(admin): State<Admin>,
-    by: By,
-    Body(portal): Body<Portal>,
-) -> Answer<Applied> {
+async fn add(State(admin): State<Admin>, by: By, Body(portal): Body<Portal>) -> Answer<Applied> {
     let what = format!("add portal {} on {}", portal.name, portal.socket_address());
     let changed = admin.edit(by, what, |document| {
         let portals = &document.iscsi.portals;
@@ -45,7 +54,7 @@ pub(super) async fn add(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn change(
+async fn change(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -62,7 +71,7 @@ pub(super) async fn change(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn drain(
+async fn drain(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -73,11 +82,7 @@ pub(super) async fn drain(
     set_drain(&admin, by, what, name, Some(drain)).await
 }
 
-pub(super) async fn resume(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<Applied> {
+async fn resume(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
     let what = format!("have portal {name} take sessions again");
     set_drain(&admin, by, what, name, None).await
 }
@@ -96,11 +101,7 @@ async fn set_drain(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn remove(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<Applied> {
+async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
     let what = format!("remove portal {name}");
     let changed = admin.edit(by, what, move |document| {
         let group = find(document, &name)?.group;

@@ -1,30 +1,38 @@
 //! `/sessions`
 
+use api::operations::table as op;
 use api::request::Page;
 use api::view::SessionInfo;
 use axum::Json;
 use axum::extract::State;
-use iscsi_target::Service;
+use changes::{Admin, AuditEntry, By};
+use services::san::San;
 
-use super::extract::{Names, Params};
-use super::parts::{Part, part};
-use super::{Answer, Failed};
-use crate::admin::{Admin, By, Deed};
+use crate::extract::{Names, Params};
+use crate::paging::{Part, part};
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::sessions(), list)
+        .on(op::drop_session(), end)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(page): Params<Page>,
 ) -> Result<Part<SessionInfo>, Failed> {
     let number = |session: &SessionInfo| session.tsih.to_string();
-    Ok(part(admin.service().sessions(), &page, number))
+    Ok(part(admin.san().sessions(), &page, number))
 }
 
-pub(super) async fn end(State(admin): State<Admin>, Names(tsih): Names<u16>, by: By) -> Answer<()> {
-    let deed = Deed {
+async fn end(State(admin): State<Admin>, Names(tsih): Names<u16>, by: By) -> Answer<()> {
+    let deed = AuditEntry {
         code: "session-dropped",
         subject: format!("session {tsih}"),
         what: "ended a session".to_owned(),
     };
-    let drop = move |service: Service| async move { service.drop_session(tsih).await };
+    let drop = move |service: San| async move { service.drop_session(tsih).await };
     Ok(Json(admin.act(by, deed, drop).await?))
 }

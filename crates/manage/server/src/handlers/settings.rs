@@ -1,20 +1,37 @@
-//! `/settings`: the document as a whole.
+//! `/settings`: the settings document, its history, export and rollback.
 
+use api::operations::table as op;
 use api::request::{Export, Rollback, SettingsText};
 use api::view::{Difference, HistoryEntry, SettingsApplied, SettingsShown};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, AuditEntry, By, Changed, errors};
 use events::Draft;
 use secrecy::SecretString;
 use settings::{Imported, Plan};
+use tasks::blocking;
 
-use super::extract::{Body, Names};
-use super::{Answer, Failed};
-use crate::admin::{Admin, By, Changed, Deed, blocking};
-use crate::{limits, trouble};
+use crate::extract::{Body, Names};
+use crate::limits;
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<SettingsShown> {
+pub(super) fn routes() -> Routes {
+    // A request with a settings document may be larger than others.
+    let documents = Routes::default()
+        .on(op::diff_settings(), diff)
+        .on(op::apply_settings(), apply)
+        .body_limit(api::limits::SETTINGS_BODY_BYTES_MAX);
+    documents
+        .on(op::settings(), show)
+        .on(op::export_settings(), export)
+        .on(op::history(), history)
+        .on(op::settings_of(), of_generation)
+        .on(op::roll_back(), roll_back)
+}
+
+async fn show(State(admin): State<Admin>) -> Answer<SettingsShown> {
     let current = admin.current()?;
     Ok(Json(SettingsShown {
         generation: current.generation.number,
@@ -22,13 +39,13 @@ pub(super) async fn show(State(admin): State<Admin>) -> Answer<SettingsShown> {
     }))
 }
 
-pub(super) async fn of_generation(
+async fn of_generation(
     State(admin): State<Admin>,
     Names(number): Names<u64>,
 ) -> Answer<SettingsShown> {
     let looked = admin.look(move |admin| {
         let loaded = admin.store().generation(number);
-        loaded.map_err(|error| trouble::generation(&error))
+        loaded.map_err(|error| errors::generation(&error))
     });
     let loaded = looked.await?;
     Ok(Json(SettingsShown {
@@ -37,10 +54,10 @@ pub(super) async fn of_generation(
     }))
 }
 
-pub(super) async fn history(State(admin): State<Admin>) -> Answer<Vec<HistoryEntry>> {
+async fn history(State(admin): State<Admin>) -> Answer<Vec<HistoryEntry>> {
     let looked = admin.look(|admin| {
         let entries = admin.store().history();
-        entries.map_err(|error| trouble::generation(&error))
+        entries.map_err(|error| errors::generation(&error))
     });
     let views = looked.await?.into_iter().map(|entry| {
         let (time, who, why) = match entry.generation {
@@ -62,7 +79,7 @@ pub(super) async fn history(State(admin): State<Admin>) -> Answer<Vec<HistoryEnt
     Ok(Json(views.collect()))
 }
 
-pub(super) async fn export(
+async fn export(
     State(admin): State<Admin>,
     by: By,
     Body(Export { passphrase }): Body<Export>,
@@ -80,18 +97,18 @@ pub(super) async fn export(
     let exporting = admin.clone();
     let text = blocking(move || exporting.export(&current.document, &passphrase)).await??;
     // Before it is handed out: nobody takes secrets away without a trace.
-    let deed = Deed {
+    let deed = AuditEntry {
         code: "secrets-exported",
         subject: format!("generation {generation}"),
         what: "exported the settings with all secrets, under a passphrase".to_owned(),
     };
-    admin.tell_done(&by, &deed, None);
+    admin.audit(&by, &deed, None);
     traced(&admin, &deed).await?;
     Ok(Json(SettingsShown { generation, text }))
 }
 
 /// The event of a deed is on disk; where it is not, an event more says that nothing was handed out.
-async fn traced(admin: &Admin, deed: &Deed) -> Result<(), Problem> {
+async fn traced(admin: &Admin, deed: &AuditEntry) -> Result<(), Problem> {
     let events = admin.events().clone();
     // It has a bound of its own.
     let synced = blocking(move || events.sync(limits::EVENTS_SYNC_MAX)).await?;
@@ -105,10 +122,7 @@ async fn traced(admin: &Admin, deed: &Deed) -> Result<(), Problem> {
     Err(problem.next(next))
 }
 
-pub(super) async fn diff(
-    State(admin): State<Admin>,
-    Body(body): Body<SettingsText>,
-) -> Answer<Difference> {
+async fn diff(State(admin): State<Admin>, Body(body): Body<SettingsText>) -> Answer<Difference> {
     let imported = blocking(move || import(&body)).await??;
     let foreseen = admin.look(move |admin| {
         let plan = plan_for(admin, &imported)?;
@@ -117,7 +131,7 @@ pub(super) async fn diff(
     Ok(Json(foreseen.await?))
 }
 
-pub(super) async fn apply(
+async fn apply(
     State(admin): State<Admin>,
     by: By,
     Body(body): Body<SettingsText>,
@@ -141,7 +155,7 @@ fn plan_for(admin: &Admin, imported: &Imported) -> Result<Plan, Problem> {
         .propose_text(imported.text.as_bytes(), &|document| {
             admin.check_with(document, &imported.secrets)
         });
-    plan.map_err(|error| trouble::propose(&error))
+    plan.map_err(|error| errors::propose(&error))
 }
 
 /// Reads a document; one with secrets needs its passphrase.
@@ -151,10 +165,10 @@ fn import(body: &SettingsText) -> Result<Imported, Problem> {
         .as_ref()
         .map(|secret| SecretString::from(secret.expose()));
     settings::import(body.text.as_bytes(), passphrase.as_ref())
-        .map_err(|error| trouble::import(&error))
+        .map_err(|error| errors::import(&error))
 }
 
-pub(super) async fn roll_back(
+async fn roll_back(
     State(admin): State<Admin>,
     by: By,
     Body(Rollback { generation }): Body<Rollback>,
@@ -164,7 +178,7 @@ pub(super) async fn roll_back(
         let plan = admin
             .store()
             .propose_rollback(generation, &|document| admin.check(document));
-        let plan = plan.map_err(|error| trouble::propose(&error))?;
+        let plan = plan.map_err(|error| errors::propose(&error))?;
         Ok((plan, Vec::new()))
     });
     told(changed.await?)
@@ -185,8 +199,8 @@ pub(super) fn told(changed: Changed<()>) -> Result<Json<SettingsApplied>, Failed
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::StopBounds;
-    use crate::admin::waiting::tests::{by, serving_with};
+    use changes::StopBounds;
+    use changes::testing::{by, serving_with};
 
     async fn exported(admin: &Admin) -> Result<String, Problem> {
         let passphrase = serde_json::from_str(r#"{"passphrase":"correct horse battery"}"#);

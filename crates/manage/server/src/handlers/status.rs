@@ -1,15 +1,21 @@
 //! `/status`
 
+use api::operations::table as op;
 use api::view::{Count, DeviceState, ServiceRole, Status};
 use axum::Json;
 use axum::extract::State;
+use changes::Admin;
 use settings::Role;
 
-use super::Answer;
-use crate::admin::Admin;
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn show(State(admin): State<Admin>) -> Answer<Status> {
-    let service = admin.service();
+pub(super) fn routes() -> Routes {
+    Routes::default().on(op::status(), show)
+}
+
+async fn show(State(admin): State<Admin>) -> Answer<Status> {
+    let service = admin.san();
     let status = service.status();
     let config = service.config();
     let devices = service.devices();
@@ -30,7 +36,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Answer<Status> {
             portal.name, portal.address
         ));
     }
-    if let Ok(branched) = admin.branched() {
+    if let Ok(branched) = admin.branch_cache() {
         let problems = branched.service().status().problems.into_iter();
         attention
             .extend(problems.map(|problem| format!("{}: {}", problem.what, problem.next_step)));

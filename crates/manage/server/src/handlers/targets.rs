@@ -1,23 +1,35 @@
 //! `/targets`
 
 use api::Problem;
-use api::config::{AccessState, PortalGroup, Target};
+use api::config::{PortalGroup, Target};
+use api::operations::table as op;
 use api::request::{Page, TargetChange};
 use api::view::{Applied, TargetView};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 use settings::Document;
 
-use super::extract::{Body, Names, Params};
-use super::parts::{Part, part};
-use super::{Answer, Failed, fresh, named};
-use crate::admin::{Admin, By};
+use super::{fresh, named};
+use crate::extract::{Body, Names, Params};
+use crate::paging::{Part, part};
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::targets(), list)
+        .on(op::add_target(), add)
+        .on(op::target(), show)
+        .on(op::change_target(), change)
+        .on(op::remove_target(), remove)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(page): Params<Page>,
 ) -> Result<Part<TargetView>, Failed> {
-    let sessions = admin.service().sessions();
+    let sessions = admin.san().sessions();
     let document = &admin.current()?.document;
     let views = document.iscsi.targets.iter().map(|target| TargetView {
         target: target.clone(),
@@ -30,13 +42,10 @@ pub(super) async fn list(
     Ok(part(views.collect(), &page, name))
 }
 
-pub(super) async fn show(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-) -> Answer<TargetView> {
+async fn show(State(admin): State<Admin>, Names(name): Names<String>) -> Answer<TargetView> {
     let mut document = admin.current()?.document.clone();
     let target = find(&mut document, &name)?.clone();
-    let sessions = admin.service().sessions();
+    let sessions = admin.san().sessions();
     let sessions = sessions
         .iter()
         .filter(|session| session.target == target.name)
@@ -44,7 +53,7 @@ pub(super) async fn show(
     Ok(Json(TargetView { target, sessions }))
 }
 
-pub(super) async fn add(
+async fn add(
     State(admin): State<Admin>,
     by: By,
     Body(mut target): Body<Target>,
@@ -64,7 +73,7 @@ pub(super) async fn add(
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn change(
+async fn change(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -77,17 +86,13 @@ pub(super) async fn change(
             let found = portals.find(|portal| portal.group == tag);
             named(found, "portal", &format!("portal of group {tag}"))?;
         }
-        merge(find(document, &name)?, to);
+        to.apply_to(find(document, &name)?);
         Ok(())
     });
     Ok(Json(changed.await?.applied()))
 }
 
-pub(super) async fn remove(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<Applied> {
+async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
     let what = format!("remove target {name}");
     let changed = admin.edit(by, what, move |document| {
         let name = find(document, &name)?.name.clone();
@@ -105,55 +110,10 @@ pub(super) fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut
     named(found, "target", &format!("target {name}"))
 }
 
-fn merge(target: &mut Target, to: TargetChange) {
-    let optional = |text: String| (!text.is_empty()).then_some(text);
-    let authentication = &mut target.authentication;
-    if let Some(alias) = to.alias {
-        target.alias = optional(alias);
-    }
-    if let Some(allow_multiple) = to.allow_multiple {
-        target.allow_multiple = allow_multiple;
-    }
-    if let Some(max_connections) = to.max_connections {
-        target.max_connections = max_connections;
-    }
-    if let Some(level) = to.error_recovery_level {
-        target.error_recovery_level = level;
-    }
-    if let Some(portals) = to.portals {
-        target.portals = portals;
-    }
-    if let Some(redirects) = to.redirects {
-        target.redirects = redirects;
-    }
-    if let Some(accounts) = to.accounts {
-        authentication.accounts = accounts;
-    }
-    if let Some(mutual) = to.mutual {
-        authentication.mutual = optional(mutual);
-    }
-    if let Some(mutual_required) = to.mutual_required {
-        authentication.mutual_required = mutual_required;
-    }
-    if let Some(algorithms) = to.algorithms {
-        authentication.algorithms = algorithms;
-    }
-    if let Some(explicit_alua) = to.explicit_alua {
-        target.explicit_alua = explicit_alua;
-    }
-    if let Some(group) = to.group {
-        target.groups.retain(|other| other.tag != group.tag);
-        // What every group has by itself need not be said.
-        if group.state != AccessState::default() || group.preferred {
-            target.groups.push(group);
-            target.groups.sort_by_key(|group| group.tag);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use api::Code;
+    use api::config::AccessState;
 
     use super::*;
 
@@ -167,7 +127,7 @@ mod tests {
     #[test]
     fn what_is_not_given_stays_and_empty_removes() {
         let mut changed = target();
-        merge(&mut changed, TargetChange::default());
+        TargetChange::default().apply_to(&mut changed);
         assert_eq!(changed, target());
         let to = TargetChange {
             alias: Some(String::new()),
@@ -177,7 +137,7 @@ mod tests {
             error_recovery_level: Some(2),
             ..TargetChange::default()
         };
-        merge(&mut changed, to);
+        to.apply_to(&mut changed);
         assert_eq!(
             (changed.max_connections, changed.error_recovery_level),
             (4, 2)
@@ -199,7 +159,7 @@ mod tests {
                 group: Some(group),
                 ..TargetChange::default()
             };
-            merge(&mut changed, to);
+            to.apply_to(&mut changed);
             let told = changed.groups.iter().map(|group| (group.tag, group.state));
             told.collect::<Vec<_>>()
         };

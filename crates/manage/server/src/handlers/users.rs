@@ -1,28 +1,40 @@
 //! `/users` and `/tokens`
 
+use api::operations::table as op;
 use api::people::{
     AccessMade, NewAccess, NewUser, TokenView, UserChange, UserMade, UserRole, UserView,
 };
 use api::{Code, Problem, Secret};
+use auth::accounts::{Accounts, Token, User, check_name};
+use auth::{Caller, Credential, TOKEN_MARK, password, sessions};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, AuditEntry, By, errors};
 use jiff::{SignedDuration, Timestamp};
 use secrecy::ExposeSecret;
+use tasks::blocking;
 
-use super::Answer;
-use super::extract::{Body, Names};
-use crate::admin::{Admin, By, Deed, blocking};
-use crate::peer::Caller;
-use crate::people::book::{Token, User, check_name};
-use crate::people::{self, Proof, TOKEN_MARK, password, sessions};
-use crate::trouble;
+use crate::extract::{Body, Names};
+use crate::response::Answer;
+use crate::routes::Routes;
 
-pub(super) async fn list(State(admin): State<Admin>) -> Answer<Vec<UserView>> {
-    let book = admin.people().book();
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::users(), list)
+        .on(op::add_user(), add)
+        .on(op::change_user(), change)
+        .on(op::remove_user(), remove)
+        .on(op::tokens(), tokens)
+        .on(op::add_token(), add_token)
+        .on(op::remove_token(), remove_token)
+}
+
+async fn list(State(admin): State<Admin>) -> Answer<Vec<UserView>> {
+    let book = admin.auth().book();
     let views = book.users.iter().map(|user| UserView {
         name: user.name.clone(),
         role: user.role,
-        sessions: admin.people().sessions_of(&user.name),
+        sessions: admin.auth().sessions_of(&user.name),
         tokens: book
             .tokens_of(&user.name)
             .map(|token| token.name.clone())
@@ -31,7 +43,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Answer<Vec<UserView>> {
     Ok(Json(views.collect()))
 }
 
-pub(super) async fn add(
+async fn add(
     State(admin): State<Admin>,
     by: By,
     Body(NewUser {
@@ -44,7 +56,7 @@ pub(super) async fn add(
     let (password, shown) = match password {
         Some(password) => (password, None),
         None => {
-            let made = settings::random_secret().map_err(|error| trouble::secrets(&error))?;
+            let made = settings::random_secret().map_err(|error| errors::secrets(&error))?;
             let made = Secret::new(made.expose_secret());
             (made.clone(), Some(made))
         }
@@ -55,15 +67,15 @@ pub(super) async fn add(
         role,
     };
     let deed = deed("user-added", &name, format!("made {name} {}", role.name()));
-    people::change(&admin, by, deed, |book| book.add_user(user)).await?;
+    change_accounts(&admin, by, deed, |book| book.add_user(user)).await?;
     Ok(Json(UserMade {
         name,
         password: shown,
     }))
 }
 
-fn deed(code: &'static str, subject: &str, what: String) -> Deed {
-    Deed {
+fn deed(code: &'static str, subject: &str, what: String) -> AuditEntry {
+    AuditEntry {
         code,
         subject: subject.to_owned(),
         what,
@@ -76,7 +88,7 @@ pub(super) async fn hashed(new: Secret) -> Result<Secret, Problem> {
     blocking(move || password::hash(&new)).await?
 }
 
-pub(super) async fn change(
+async fn change(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -93,7 +105,7 @@ pub(super) async fn change(
         (None, None) => return Ok(Json(())),
     };
     let deed = deed("user-changed", &name, what);
-    people::change(&admin, by, deed, move |book| {
+    change_accounts(&admin, by, deed, move |book| {
         if let Some(hash) = hash {
             book.set_password(&name, hash)?;
         }
@@ -111,21 +123,17 @@ pub(super) async fn set_password(
 ) -> Result<(), Problem> {
     let hash = hashed(new).await?;
     let deed = deed("user-changed", &name, format!("gave {name} a new password"));
-    people::change(admin, by, deed, move |book| book.set_password(&name, hash)).await
+    change_accounts(admin, by, deed, move |book| book.set_password(&name, hash)).await
 }
 
-pub(super) async fn remove(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<()> {
+async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
     let deed = deed("user-removed", &name, format!("removed the user {name}"));
-    people::change(&admin, by, deed, move |book| book.remove_user(&name)).await?;
+    change_accounts(&admin, by, deed, move |book| book.remove_user(&name)).await?;
     Ok(Json(()))
 }
 
-pub(super) async fn tokens(State(admin): State<Admin>) -> Answer<Vec<TokenView>> {
-    let book = admin.people().book();
+async fn tokens(State(admin): State<Admin>) -> Answer<Vec<TokenView>> {
+    let book = admin.auth().book();
     let views = book.tokens.iter().map(|token| TokenView {
         name: token.name.clone(),
         role: token.role,
@@ -145,7 +153,7 @@ pub(super) struct NewToken {
     pub(super) user: Option<String>,
 }
 
-pub(super) async fn add_token(
+async fn add_token(
     State(admin): State<Admin>,
     by: By,
     Body(NewAccess { name, role, days }): Body<NewAccess>,
@@ -171,7 +179,7 @@ pub(super) async fn make_token(
         user,
     } = new;
     check_name(&name)?;
-    let chance = sessions::chance().map_err(|error| trouble::internal(&error))?;
+    let chance = sessions::chance().map_err(|error| tasks::internal(&error))?;
     let shown = format!("{TOKEN_MARK}{chance}");
     let token = Token {
         name: name.clone(),
@@ -186,7 +194,7 @@ pub(super) async fn make_token(
         &name,
         format!("made the token {name}, {}", role.name()),
     );
-    people::change(admin, by, deed, |book| book.add_token(token)).await?;
+    change_accounts(admin, by, deed, |book| book.add_token(token)).await?;
     Ok(AccessMade {
         name,
         token: Secret::new(shown),
@@ -197,10 +205,10 @@ pub(super) async fn make_token(
 /// The person behind a token to be, however many tokens are between.
 fn maker(admin: &Admin, caller: &Caller) -> String {
     match &caller.proof {
-        Proof::Here => caller.name.clone(),
-        Proof::User(user, _) | Proof::Token(_, Some(user)) => user.clone(),
-        Proof::Token(token, None) => {
-            let book = admin.people().book();
+        Credential::Here => caller.name.clone(),
+        Credential::User(user, _) | Credential::Token(_, Some(user)) => user.clone(),
+        Credential::Token(token, None) => {
+            let book = admin.auth().book();
             let token = book.token(token);
             token.map_or_else(String::new, |token| token.made_by.clone())
         }
@@ -217,7 +225,7 @@ fn end_of(days: u32) -> Result<Timestamp, Problem> {
     })
 }
 
-pub(super) async fn remove_token(
+async fn remove_token(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
@@ -228,5 +236,25 @@ pub(super) async fn remove_token(
 
 pub(super) async fn end_token(admin: &Admin, by: By, name: String) -> Result<(), Problem> {
     let deed = deed("token-removed", &name, format!("removed the token {name}"));
-    people::change(admin, by, deed, move |book| book.remove_token(&name)).await
+    change_accounts(admin, by, deed, move |book| book.remove_token(&name)).await
+}
+
+/// Changes users and tokens on a thread that may wait for the disk, and tells of it.
+pub(super) async fn change_accounts<T: Send + 'static>(
+    admin: &Admin,
+    by: By,
+    deed: AuditEntry,
+    edit: impl FnOnce(&mut Accounts) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    if by.expect.is_some() {
+        let what = "users and tokens have no versions to rest on";
+        return Err(Problem::new(Code::InvalidRequest, what).next("leave the condition out"));
+    }
+    let changing = admin.clone();
+    let changed = blocking(move || {
+        let changed = changing.auth().edit(&by.caller, edit)?;
+        changing.audit(&by, &deed, None);
+        Ok(changed)
+    });
+    changed.await?
 }

@@ -1,36 +1,48 @@
-//! `/validation`: tests of hosts together.
+//! `/validation`: cluster validation.
 
 use api::cluster::{
     NewValidation, ValidationEntry, ValidationQuery, ValidationStarted, ValidationView,
 };
+use api::operations::table as op;
 use axum::Json;
 use axum::extract::State;
 
-use super::Answer;
-use super::extract::{Body, Names, Params};
-use crate::admin::Admin;
-use crate::cluster::tests;
+use crate::app::App;
+use crate::extract::{Body, Names, Params};
+use crate::response::Answer;
+use crate::routes::Routes;
+use crate::validator;
 
-pub(super) async fn begin(
-    State(admin): State<Admin>,
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::start_validation(), begin)
+        .on(op::validation(), follow)
+        .on(op::give_up_validation(), give_up)
+        .on(op::validations(), list)
+}
+
+async fn begin(
+    State(app): State<App>,
     Body(new): Body<NewValidation>,
 ) -> Answer<ValidationStarted> {
-    let id = tests::begin(&admin, new).await?;
+    let id = validator::begin(app.validator(), new).await?;
     Ok(Json(ValidationStarted { id }))
 }
 
-pub(super) async fn follow(
-    State(admin): State<Admin>,
+async fn follow(
+    State(app): State<App>,
     Names(id): Names<u64>,
     Params(query): Params<ValidationQuery>,
 ) -> Answer<ValidationView> {
-    Ok(Json(tests::follow(&admin, id, query.after).await?))
+    Ok(Json(
+        validator::follow(app.validator(), id, query.after).await?,
+    ))
 }
 
-pub(super) async fn give_up(State(admin): State<Admin>, Names(id): Names<u64>) -> Answer<()> {
-    Ok(Json(tests::give_up(&admin, id)?))
+async fn give_up(State(app): State<App>, Names(id): Names<u64>) -> Answer<()> {
+    Ok(Json(validator::give_up(app.validator(), id)?))
 }
 
-pub(super) async fn list(State(admin): State<Admin>) -> Answer<Vec<ValidationEntry>> {
-    Ok(Json(tests::list(&admin).await?))
+async fn list(State(app): State<App>) -> Answer<Vec<ValidationEntry>> {
+    Ok(Json(validator::list(app.validator()).await?))
 }

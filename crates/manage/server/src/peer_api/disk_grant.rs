@@ -1,14 +1,14 @@
-//! What a SAN does for a cluster: gives it one of its LUNs, and hears who may write it.
+//! The SAN's side of a cluster disk: grants a LUN to a cluster and accepts changes of its owner.
 
 use std::collections::BTreeSet;
 
 use api::config::{AccessRule, Action, Authentication, ChapAccount, LunMapping};
 use api::{Code, Problem};
-use axum::Extension;
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
+use axum::{Extension, Json};
+use changes::{By, errors};
 use iscsi_target::{Enrolment, Signed};
 use node::node::{initiator_prefix, machine_names};
 use node::trust::{Caller, Purpose};
@@ -16,15 +16,14 @@ use node::wire::{DiskGrant, DiskGranted, Sealed};
 use secrecy::{ExposeSecret, SecretString};
 use settings::Document;
 
-use super::machine::{Machine, parsed, with_token};
-use crate::admin::{Admin, By};
-use crate::server::Failed;
-use crate::trouble;
+use super::{PeerState, parsed, with_token};
+use crate::app::App;
+use crate::response::Failed;
 
 /// Gives a LUN to a cluster: lets its nodes in under an account of their own, and virtual machines that log in
 /// themselves under another one, and keeps its epoch.
 pub(super) async fn disk(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Bytes,
@@ -33,30 +32,29 @@ pub(super) async fn disk(
     let enrolment = enrolment(&grant)?;
     // A typing error does not use the token up.
     with_token(&machine, &caller, &headers, Purpose::Disk, false)?;
-    let admin = &machine.admin;
-    let device = device(admin, &grant)?;
+    let app = &machine.app;
+    let device = device(app, &grant)?;
     let trust = machine.clustered.trust();
     trust.check(&grant.membership).map_err(|error| {
         Problem::new(Code::Refused, error.to_string()).next("look which host asks for this")
     })?;
     with_token(&machine, &caller, &headers, Purpose::Disk, true)?;
     let identity = format!("naa.{}", device.naa);
-    admin
-        .ask({
-            let (service, identity) = (admin.service().clone(), identity.clone());
-            async move { service.enrol(&identity, &enrolment).await }
-        })
-        .await
-        .map_err(|error| trouble::service(&error))?;
-    let [nodes, guests] = let_in(admin, &grant, &identity).await?;
+    app.ask({
+        let (service, identity) = (app.san().clone(), identity.clone());
+        async move { service.enrol(&identity, &enrolment).await }
+    })
+    .await
+    .map_err(|error| errors::service(&error))?;
+    let [nodes, guests] = let_in(app, &grant, &identity).await?;
     // A node of the cluster is known by the certificate that it has.
     let node = machine.clustered.node();
     if node.is_none_or(|node| node.cluster() != grant.membership.cluster) {
         trust
             .join(grant.membership.clone())
-            .map_err(|error| trouble::internal(&error))?;
+            .map_err(|error| tasks::internal(&error))?;
     }
-    let portals = admin.service().portals().into_iter();
+    let portals = app.san().portals().into_iter();
     let portals = portals
         .filter(|portal| portal.listening)
         .map(|portal| portal.address);
@@ -87,20 +85,20 @@ fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
     })
 }
 
-fn device(admin: &Admin, grant: &DiskGrant) -> Result<iscsi_target::info::DeviceInfo, Problem> {
+fn device(app: &App, grant: &DiskGrant) -> Result<san_config::info::DeviceInfo, Problem> {
     let missing = || {
         let what = format!("target {} has no LUN {} here", grant.target, grant.lun);
         Problem::new(Code::NotFound, what)
             .next("list what there is, on the SAN: sanctum target list")
     };
-    let current = admin.current()?;
+    let current = app.current()?;
     let mut targets = current.document.iscsi.targets.iter();
     let target = targets.find(|target| target.name == grant.target.to_lowercase());
     let mut luns = target.ok_or_else(missing)?.luns.iter();
     let lun = luns
         .find(|lun| lun.number == grant.lun)
         .ok_or_else(missing)?;
-    let mut devices = admin.service().devices().into_iter();
+    let mut devices = app.san().devices().into_iter();
     devices
         .find(|device| device.name == lun.device)
         .ok_or_else(missing)
@@ -118,13 +116,13 @@ fn guests_account(cluster: &str, identity: &str) -> String {
 }
 
 /// An account with the secret that it has, or with a new one.
-fn with_secret(admin: &Admin, user: String) -> Result<(String, SecretString), Problem> {
-    let current = admin.current()?;
+fn with_secret(app: &App, user: String) -> Result<(String, SecretString), Problem> {
+    let current = app.current()?;
     let mut accounts = current.document.iscsi.accounts.iter();
     let known = accounts.find(|account| account.user == user);
-    let secret = match known.and_then(|account| admin.secret_of(&account.secret)) {
+    let secret = match known.and_then(|account| app.secret_of(&account.secret)) {
         Some(secret) => SecretString::from(secret),
-        None => settings::random_secret().map_err(|error| trouble::secrets(&error))?,
+        None => settings::random_secret().map_err(|error| errors::secrets(&error))?,
     };
     Ok((user, secret))
 }
@@ -132,19 +130,19 @@ fn with_secret(admin: &Admin, user: String) -> Result<(String, SecretString), Pr
 /// One rule and one account for all nodes, those to come included: their initiator names begin alike. And one of each for
 /// the virtual machines that log in to this LUN themselves. The accounts, in this order, with their secrets.
 async fn let_in(
-    admin: &Admin,
+    app: &App,
     grant: &DiskGrant,
     identity: &str,
 ) -> Result<[(String, SecretString); 2], Failed> {
     let cluster = &grant.membership.cluster;
-    let nodes = with_secret(admin, account(cluster))?;
-    let guests = with_secret(admin, guests_account(cluster, identity))?;
+    let nodes = with_secret(app, account(cluster))?;
+    let guests = with_secret(app, guests_account(cluster, identity))?;
     let both = [nodes, guests];
     let by = By {
-        caller: crate::peer::Caller {
+        caller: auth::Caller {
             name: format!("cluster {}", grant.name),
             role: Some(api::people::UserRole::Administrator),
-            proof: crate::people::Proof::Here,
+            proof: auth::Credential::Here,
         },
         expect: None,
         why: None,
@@ -170,7 +168,7 @@ async fn let_in(
         }
         Ok(((), secrets))
     };
-    admin.edit_with_secrets(by, what, edit).await?;
+    app.edit_with_secrets(by, what, edit).await?;
     Ok(both)
 }
 
@@ -274,7 +272,7 @@ pub(crate) fn dismiss(document: &mut Document, cluster: &str, device: &str) {
 
 /// A LUN has a new owner. Whoever brings the word: the cluster's signature counts.
 pub(super) async fn advance(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     body: Bytes,
@@ -287,11 +285,11 @@ pub(super) async fn advance(
             .into());
     }
     let signed: Signed = parsed(&body)?;
-    let service = machine.admin.service().clone();
+    let service = machine.app.san().clone();
     let done = machine
-        .admin
+        .app
         .ask(async move { service.advance(&signed).await });
-    done.await.map_err(|error| trouble::service(&error))?;
+    done.await.map_err(|error| errors::service(&error))?;
     Ok(Json(()))
 }
 
@@ -366,11 +364,11 @@ mod unit {
     fn machines_see_their_disk_alone_by_an_account_of_their_own() {
         let document = given();
         let portal = serde_json::json!({"name": "p", "address": "192.0.2.1"});
-        let portals: [iscsi_target::config::Portal; 1] = [serde_json::from_value(portal).unwrap()];
+        let portals: [san_config::Portal; 1] = [serde_json::from_value(portal).unwrap()];
         let decided = |initiator: &str| {
             let target = &document.iscsi.targets[0];
             let from = [192, 0, 2, 7].into();
-            let decision = iscsi_target::decide(target, &portals, initiator, from).remove(0);
+            let decision = san_config::decide(target, &portals, initiator, from).remove(0);
             let luns = decision.luns.iter().map(|lun| lun.seen);
             (decision.accounts, luns.collect::<Vec<_>>())
         };

@@ -1,4 +1,4 @@
-//! The screen and the serial line of a machine that runs here, for a node where somebody looks at them.
+//! Relays the console and the serial console of a local VM to another node.
 
 use api::{Code, Problem};
 use axum::Extension;
@@ -14,13 +14,13 @@ use node::trust::Caller;
 use tokio::io::{AsyncRead, AsyncWrite, copy, split};
 use tokio::time::{sleep, timeout};
 
-use super::machine::{Machine, of_node};
+use super::{PeerState, of_node};
 use crate::limits;
-use crate::server::Failed;
+use crate::response::Failed;
 
 /// Who may look was asked at the other node, where they have signed in.
 pub(super) async fn give(
-    State(machine): State<Machine>,
+    State(machine): State<PeerState>,
     Extension(caller): Extension<Caller>,
     Path((cluster, epoch)): Path<(String, u32)>,
     request: Request<Body>,
@@ -33,7 +33,7 @@ pub(super) async fn give(
         Problem::new(Code::InvalidRequest, what).next("run the same release on all hosts")
     })?;
     let node = machine.clustered.needed()?;
-    let places = &machine.admin.people().screens_of_nodes;
+    let places = &machine.app.auth().screens_of_nodes;
     let place = places.take_as("the cluster".to_owned())?;
     let connected = node.connect_here(Epoch(epoch), to).await;
     let connected = connected.map_err(|error| match error {
@@ -61,7 +61,7 @@ pub(super) async fn give(
 }
 
 /// Ends when a host is no node of the cluster any more.
-async fn put_out(machine: &Machine, caller: &Caller, cluster: &str) {
+async fn put_out(machine: &PeerState, caller: &Caller, cluster: &str) {
     while of_node(machine, caller, cluster).is_ok() {
         sleep(limits::STAY_ASKS).await;
     }

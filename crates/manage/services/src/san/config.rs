@@ -1,16 +1,17 @@
-//! What the data path serves of a document: the iSCSI part, and where people reach this service, which initiators can
-//! tell them of a disk.
+//! Derives the iSCSI service's configuration from the settings, with the console addresses that initiators can query.
 
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
-use iscsi_target::config::Config;
+use api::view::LunPlace;
+use san_config::Config;
 use settings::Document;
 
 /// Addresses that are told at most; one is enough to find the way.
 const TOLD_MAX: usize = 4;
 
 /// The configuration of the data path.
-pub(crate) fn served(document: &Document) -> Config {
+pub fn served(document: &Document) -> Config {
     let mut config = document.iscsi.clone();
     config.management = addresses(document);
     config
@@ -41,6 +42,18 @@ fn addresses(document: &Document) -> Vec<String> {
         }
     }
     told
+}
+
+/// Where initiators see devices, by the devices' names.
+pub fn lun_places(document: &Document) -> HashMap<&str, LunPlace> {
+    let targets = document.iscsi.targets.iter();
+    let places = targets.flat_map(|target| {
+        target.luns.iter().map(|lun| {
+            let (target, number) = (target.name.clone(), lun.number);
+            (lun.device.as_str(), LunPlace { target, number })
+        })
+    });
+    places.collect()
 }
 
 #[cfg(test)]

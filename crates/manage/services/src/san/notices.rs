@@ -1,4 +1,4 @@
-//! What the data path tells becomes events.
+//! Converts notices of the iSCSI service into events.
 
 use events::{Draft, Store};
 use iscsi_target::Notice;
@@ -52,7 +52,7 @@ fn command(notice: &Notice) -> Option<String> {
 }
 
 /// Records notices until the data path has ended and all of them are taken.
-pub(crate) async fn record(mut notices: mpsc::Receiver<Notice>, events: Store) {
+pub async fn record(mut notices: mpsc::Receiver<Notice>, events: Store) {
     while let Some(notice) = notices.recv().await {
         events.record(draft(&notice));
     }

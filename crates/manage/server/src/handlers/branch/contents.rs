@@ -1,51 +1,56 @@
-//! What is published, by the paths where it begins.
+//! `/branch/contents`: published content, by URL path.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use api::branch::{Account, Content, NewContent, NewVisitor};
+use api::operations::table as op;
 use api::request::Page;
 use api::view::Applied;
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By, NewSecrets};
 use secrecy::SecretString;
 use settings::Document;
 
-use crate::admin::{Admin, By, NewSecrets};
-use crate::server::extract::{Body, Names, Params};
-use crate::server::parts::{Part, part};
-use crate::server::{Answer, Failed, fresh};
+use crate::extract::{Body, Names, Params};
+use crate::handlers::fresh;
+use crate::paging::{Part, part};
+use crate::response::{Answer, Failed};
+use crate::routes::Routes;
 
-pub(super) async fn list(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::branch_contents(), list)
+        .on(op::add_branch_content(), add)
+        .on(op::branch_content(), show)
+        .on(op::replace_branch_content(), replace)
+        .on(op::remove_branch_content(), remove)
+}
+
+async fn list(
     State(admin): State<Admin>,
     Params(page): Params<Page>,
 ) -> Result<Part<Content>, Failed> {
-    admin.branched()?;
+    admin.branch_cache()?;
     let all = admin.current()?.document.branch.contents.clone();
     Ok(part(all, &page, |content| content.path.clone()))
 }
 
-pub(super) async fn show(
-    State(admin): State<Admin>,
-    Names(path): Names<String>,
-) -> Answer<Content> {
-    admin.branched()?;
+async fn show(State(admin): State<Admin>, Names(path): Names<String>) -> Answer<Content> {
+    admin.branch_cache()?;
     let current = admin.current()?;
     let place = find(&current.document, &path)?;
     Ok(Json(current.document.branch.contents[place].clone()))
 }
 
-pub(super) async fn add(
-    State(admin): State<Admin>,
-    by: By,
-    Body(new): Body<NewContent>,
-) -> Answer<Applied> {
+async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewContent>) -> Answer<Applied> {
     put(&admin, by, None, new).await
 }
 
-pub(super) async fn replace(
+async fn replace(
     State(admin): State<Admin>,
     Names(path): Names<String>,
     by: By,
@@ -54,12 +59,8 @@ pub(super) async fn replace(
     put(&admin, by, Some(path), new).await
 }
 
-pub(super) async fn remove(
-    State(admin): State<Admin>,
-    Names(path): Names<String>,
-    by: By,
-) -> Answer<Applied> {
-    admin.branched()?;
+async fn remove(State(admin): State<Admin>, Names(path): Names<String>, by: By) -> Answer<Applied> {
+    admin.branch_cache()?;
     let what = format!("publish {path} no more");
     let changed = admin.edit(by, what, move |document| {
         let place = find(document, &path)?;
@@ -83,7 +84,7 @@ fn find(document: &Document, path: &str) -> Result<usize, Problem> {
 
 /// Publishes something, in the place of another where one is named.
 async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) -> Answer<Applied> {
-    admin.branched()?;
+    admin.branch_cache()?;
     let source = match (&new.directory, &new.origin) {
         (Some(directory), _) => directory.display().to_string(),
         (None, Some(_)) => "another server".to_owned(),

@@ -1,20 +1,29 @@
-//! What takes long: tasks, which can be followed and cancelled.
+//! Long-running branch cache operations (hashing, packages), run as tasks.
 
 use std::path::{Path, PathBuf};
 
 use api::branch::{PackageExport, PackageImport, Published};
+use api::operations::table as op;
 use api::view::Task;
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
 use branch::status::Progress;
 use branch::{Refused, Service};
+use changes::{Admin, AuditEntry, By};
+use services::branch_cache::refused;
 
 use super::SUBJECT;
-use crate::admin::{Admin, By, Deed};
-use crate::branched::refused;
-use crate::server::Answer;
-use crate::server::extract::Body;
+use crate::extract::Body;
+use crate::response::Answer;
+use crate::routes::Routes;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::publish_branch(), publish)
+        .on(op::export_branch_package(), export)
+        .on(op::import_branch_package(), import)
+}
 
 /// Work of the branch cache.
 enum Long {
@@ -64,11 +73,7 @@ impl Long {
     }
 }
 
-pub(super) async fn publish(
-    State(admin): State<Admin>,
-    by: By,
-    Body(what): Body<Published>,
-) -> Answer<Task> {
+async fn publish(State(admin): State<Admin>, by: By, Body(what): Body<Published>) -> Answer<Task> {
     let work = match what.verify {
         true => Long::Verify(what.path),
         false => Long::Publish(what.path),
@@ -76,11 +81,7 @@ pub(super) async fn publish(
     begin(&admin, by, work).await
 }
 
-pub(super) async fn export(
-    State(admin): State<Admin>,
-    by: By,
-    Body(to): Body<PackageExport>,
-) -> Answer<Task> {
+async fn export(State(admin): State<Admin>, by: By, Body(to): Body<PackageExport>) -> Answer<Task> {
     let file = to.file.clone();
     let free = admin.look(move |admin| {
         let dir = admin.data_dir().clone();
@@ -95,7 +96,7 @@ pub(super) async fn export(
     begin(&admin, by, Long::Export(to.path, to.file)).await
 }
 
-pub(super) async fn import(
+async fn import(
     State(admin): State<Admin>,
     by: By,
     Body(from): Body<PackageImport>,
@@ -132,9 +133,9 @@ fn among_our_own(file: &Path) -> Problem {
 async fn begin(admin: &Admin, by: By, work: Long) -> Answer<Task> {
     admin.expected(&by)?;
     // One that is not there is told at once.
-    let branched = admin.branched()?.clone();
+    let branched = admin.branch_cache()?.clone();
     let what = work.what();
-    let deed = Deed {
+    let deed = AuditEntry {
         code: work.code(),
         subject: SUBJECT.to_owned(),
         what: format!("had this done: {what}"),
@@ -162,7 +163,7 @@ async fn begin(admin: &Admin, by: By, work: Long) -> Answer<Task> {
             Err(error) => Err(refused(&error)),
         };
         if ended.is_ok() {
-            admin.tell_done(&by, &deed, None);
+            admin.audit(&by, &deed, None);
         }
         running.end(ended);
     });

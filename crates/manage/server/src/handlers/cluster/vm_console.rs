@@ -1,39 +1,48 @@
-//! `/cluster/machines/{role}/screen` and `/serial`: the screen of a virtual machine, for noVNC, and its serial line, wherever it
-//! runs.
+//! `/cluster/machines/{role}/screen` and `/serial`: WebSockets for the console (noVNC) and the serial console of a VM.
 //!
-//! Browsers let every page open a WebSocket to every host, and send its cookie along. So nobody is let in by the cookie
-//! alone: the page names its guard among the protocols, and it has to come from here, which browsers say (`Origin`).
+//! A browser lets any page open a WebSocket to any host and sends that host's cookie. So the cookie alone is not
+//! enough: the page must list its guard among the subprotocols, and `Origin` must be this host.
 
 use std::io;
 
 use api::machine::PIECES;
+use api::operations::table as op;
 use api::{Code, Problem};
+use auth::{Caller, Credential};
 use axum::Extension;
 use axum::extract::State;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::handler::Handler as _;
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
+use changes::By;
 use events::Draft;
 use node::connector::{Connector, Duplex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, interval, timeout};
 
-use super::super::Failed;
-use super::super::extract::Names;
-use super::machines::refused;
-use crate::admin::{Admin, By};
+use super::vms::refused;
+use crate::app::App;
+use crate::extract::Names;
 use crate::limits;
-use crate::peer::Caller;
-use crate::people::Proof;
-use crate::people::stay::Stay;
+use crate::reauth::Authorization;
+use crate::response::Failed;
+use crate::routes::Routes;
 
-pub(in crate::server) async fn open(
-    State(admin): State<Admin>,
+pub(super) fn routes() -> Routes {
+    let connect = |connector| open.layer(Extension::<Connector>(connector));
+    Routes::default()
+        .on(op::screen(), connect(Connector::Screen))
+        .on(op::serial(), connect(Connector::Serial))
+}
+
+async fn open(
+    State(app): State<App>,
     Names(name): Names<String>,
     Extension(to): Extension<Connector>,
     By { caller, .. }: By,
-    stay: Stay,
+    stay: Authorization,
     headers: HeaderMap,
     socket: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Failed> {
@@ -47,8 +56,8 @@ pub(in crate::server) async fn open(
             .detail(rejection.body_text())
             .next("look at it in the console")
     })?;
-    let place = admin.people().screens.take_as(caller.proof.person())?;
-    let node = admin.clustered().needed()?;
+    let place = app.auth().screens.take_as(caller.proof.person())?;
+    let node = app.node()?;
     let machine = node.connect(&name, to).await;
     let machine = machine.map_err(|error| refused(&error))?;
     let who = &caller.name;
@@ -59,7 +68,7 @@ pub(in crate::server) async fn open(
     };
     let opened = Draft::info(code, &name, &message).by(who);
     // A browser that loses it comes again and again.
-    admin.events().record(opened.provoked());
+    app.events().record(opened.provoked());
     let socket = socket
         .protocols([PIECES])
         .max_message_size(limits::SCREEN_BYTES)
@@ -68,7 +77,7 @@ pub(in crate::server) async fn open(
         let _place = place;
         tokio::select! {
             _ = timeout(limits::SCREEN_TIME_MAX, pass(socket, machine)) => {}
-            () = stay.over(&admin) => {}
+            () = stay.over(&app) => {}
         }
     }))
 }
@@ -77,7 +86,7 @@ pub(in crate::server) async fn open(
 fn is_from_here(caller: &Caller, headers: &HeaderMap) -> bool {
     let said = |name| headers.get(name).and_then(|value| value.to_str().ok());
     match (headers.get(header::ORIGIN), said(header::HOST)) {
-        (None, _) => !matches!(caller.proof, Proof::User(..)),
+        (None, _) => !matches!(caller.proof, Credential::User(..)),
         (Some(origin), Some(host)) => *origin == format!("https://{host}"),
         (Some(_), None) => false,
     }
@@ -148,8 +157,8 @@ mod tests {
             role: None,
             proof,
         };
-        let person = caller(Proof::User("anna".to_owned(), String::new()));
-        let program = caller(Proof::Token("backup".to_owned(), None));
+        let person = caller(Credential::User("anna".to_owned(), String::new()));
+        let program = caller(Credential::Token("backup".to_owned(), None));
         let headers = |origin: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::HOST, "10.0.0.1:7260".parse().unwrap());

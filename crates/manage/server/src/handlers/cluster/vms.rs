@@ -1,4 +1,4 @@
-//! `/cluster/machines`: virtual machines. Each is a role; here is how it is where it runs, and a short way to make one.
+//! `/cluster/machines`: virtual machines. Each VM is a cluster role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,12 @@ use api::cluster::{ClusterView, Moves, Resource, RoleText};
 use api::machine::{
     Ask, EndMachine, Ending, Guest, Journey, MachinePlace, MachineView, NewMachine, Then,
 };
+use api::operations::table as op;
 use api::{Code, Problem};
 use aws_lc_rs::rand;
 use axum::Json;
 use axum::extract::State;
+use changes::By;
 use cluster::command::{Command, Next};
 use cluster::limits::{PATIENCE_MAX, SATA_PORTS};
 use cluster::machine::{Bus, Card, Drive, Mac, Machine};
@@ -19,11 +21,25 @@ use cluster::{Standing, State as Database};
 use node::guests::GuestError;
 use tokio::time::timeout;
 
-use super::super::Answer;
-use super::super::extract::{Body, Names};
-use super::{act, known_to_member, look, node_named, role, tell, view};
-use crate::admin::{Admin, By};
-use crate::limits;
+use super::{act, known_to_member, look, node_named, role, tell};
+use crate::app::App;
+use crate::extract::{Body, Names};
+use crate::response::Answer;
+use crate::routes::Routes;
+use crate::{cluster_view, limits};
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::machines(), list)
+        .on(op::add_machine(), create)
+        .on(op::moves(), rules)
+        .on(op::set_moves(), set_rules)
+        .on(op::machine(), show)
+        .on(op::ask_machine(), ask)
+        .on(op::end_machine(), end)
+        .on(op::keep_machine(), stay)
+        .on(op::journeys(), journeys)
+}
 
 /// What a machine is called in its role.
 const MACHINE: &str = "machine";
@@ -46,7 +62,7 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
             .is_some_and(|one| one.life != Life::Down)
     };
     let follows = at.and(standing.follows_from).filter(is_up);
-    let (word, why) = view::stands(state, name, standing);
+    let (word, why) = cluster_view::stands(state, name, standing);
     let next = standing.next.as_ref().map(|_| standing.wanted());
     Some(MachineView {
         role: name.to_owned(),
@@ -66,19 +82,16 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
     })
 }
 
-pub(in crate::server) async fn list(State(admin): State<Admin>) -> Answer<Vec<MachineView>> {
+async fn list(State(app): State<App>) -> Answer<Vec<MachineView>> {
     let all = |state: &Database| {
         let roles = state.roles.iter();
         let machines = roles.filter_map(|(name, standing)| seen(state, name, standing));
         machines.collect()
     };
-    Ok(Json(known_to_member(&admin, all)?))
+    Ok(Json(known_to_member(&app, all)?))
 }
 
-pub(in crate::server) async fn show(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-) -> Answer<MachineView> {
+async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<MachineView> {
     let one = |state: &Database| {
         let mut machine = seen(state, &name, state.roles.get(&name)?)?;
         let place = |(node, why): (&str, Option<Obstacle>)| MachinePlace {
@@ -88,9 +101,9 @@ pub(in crate::server) async fn show(
         machine.places = state.places(&name).into_iter().map(place).collect();
         Some(machine)
     };
-    let mut machine = known_to_member(&admin, one)?.ok_or_else(|| unknown(&name))?;
+    let mut machine = known_to_member(&app, one)?.ok_or_else(|| unknown(&name))?;
     if machine.node.is_some()
-        && let Some(node) = admin.clustered().node()
+        && let Some(node) = app.cluster().node()
     {
         match timeout(limits::GUEST_TIME_MAX, node.guest(&name, &Ask::Look)).await {
             Ok(Ok(guest)) => machine.guest = Some(guest),
@@ -124,13 +137,13 @@ pub(super) fn refused(error: &GuestError) -> Problem {
     Problem::new(code, error.to_string()).next(next)
 }
 
-pub(in crate::server) async fn ask(
-    State(admin): State<Admin>,
+async fn ask(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(wanted): Body<Ask>,
 ) -> Answer<Guest> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let is_machine = look(&node, |state| {
         let standing = state.roles.get(&name);
         standing.is_some_and(|standing| standing.role.machine().is_some())
@@ -149,18 +162,18 @@ pub(in crate::server) async fn ask(
         Ask::Eject { number } => format!("ejected what was in drive {number} of {name}"),
         Ask::Insert { number } => format!("put its disk into drive {number} of {name}"),
     };
-    tell(&admin, &by, &name, &done, "");
+    tell(&app, &by, &name, &done, "");
     Ok(Json(guest))
 }
 
 /// Ends a machine as somebody wants it.
-pub(in crate::server) async fn end(
-    State(admin): State<Admin>,
+async fn end(
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(EndMachine { ending, next, to }): Body<EndMachine>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let command = look(&node, |state| {
         let to = to.as_deref().map(|to| node_named(state, to)).transpose()?;
         ends(state, &name, (ending, next), to)
@@ -176,7 +189,7 @@ pub(in crate::server) async fn end(
         (Then::Elsewhere, None) => ", to move it".to_owned(),
         (Then::Elsewhere, Some(to)) => format!(", to move it to {to}"),
     };
-    act(&admin, &by, command, &name, &format!("{way} {name}{next}")).await
+    act(&app, &by, command, &name, &format!("{way} {name}{next}")).await
 }
 
 /// What ends a machine where it is.
@@ -216,16 +229,12 @@ fn ends(
 }
 
 /// Calls a move off that is under way, or is to begin.
-pub(in crate::server) async fn stay(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+async fn stay(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<ClusterView> {
+    let node = app.node()?;
     let why = format!("called off by {}", by.caller.name);
     let command = look(&node, |state| calling_off(state, &name, why))?;
     let what = format!("called off the move of {name}");
-    act(&admin, &by, command, &name, &what).await
+    act(&app, &by, command, &name, &what).await
 }
 
 /// What calls a machine's move off, as long as it can be.
@@ -266,31 +275,31 @@ fn calling_off(state: &Database, name: &str, why: String) -> Result<Command, Pro
 }
 
 /// The rules for moves.
-pub(in crate::server) async fn rules(State(admin): State<Admin>) -> Answer<Moves> {
-    Ok(Json(known_to_member(&admin, |state| state.settings.moves)?))
+async fn rules(State(app): State<App>) -> Answer<Moves> {
+    Ok(Json(known_to_member(&app, |state| state.settings.moves)?))
 }
 
-pub(in crate::server) async fn set_rules(
-    State(admin): State<Admin>,
+async fn set_rules(
+    State(app): State<App>,
     by: By,
     Body(moves): Body<Moves>,
 ) -> Answer<ClusterView> {
     let command = Command::SetMoves { moves };
     let what = "changed the rules for moves of virtual machines";
-    act(&admin, &by, command, "cluster", what).await
+    act(&app, &by, command, "cluster", what).await
 }
 
-pub(in crate::server) async fn journeys(State(admin): State<Admin>) -> Answer<Vec<Journey>> {
+async fn journeys(State(app): State<App>) -> Answer<Vec<Journey>> {
     let all = |state: &Database| state.journeys.iter().cloned().collect();
-    Ok(Json(known_to_member(&admin, all)?))
+    Ok(Json(known_to_member(&app, all)?))
 }
 
-pub(in crate::server) async fn create(
-    State(admin): State<Admin>,
+async fn create(
+    State(app): State<App>,
     by: By,
     Body(new): Body<NewMachine>,
 ) -> Answer<ClusterView> {
-    let node = admin.clustered().needed()?;
+    let node = app.node()?;
     let wish = match new.offline {
         true => Wish::Offline,
         false => Wish::Online,
@@ -299,7 +308,7 @@ pub(in crate::server) async fn create(
     let role = look(&node, |state| role(state, &name, role_of(new)?, wish))?;
     let (role, about) = (Box::new(role), name.clone());
     let what = format!("made the virtual machine {name}");
-    act(&admin, &by, Command::AddRole { name, role }, &about, &what).await
+    act(&app, &by, Command::AddRole { name, role }, &about, &what).await
 }
 
 /// The role of a machine with nothing but its disks: such a one moves while it runs.
@@ -404,7 +413,7 @@ pub(super) fn give_addresses(
 
 fn chance<const N: usize>() -> Result<[u8; N], Problem> {
     let mut bytes = [0; N];
-    rand::fill(&mut bytes).map_err(|error| crate::trouble::internal(&error))?;
+    rand::fill(&mut bytes).map_err(|error| tasks::internal(&error))?;
     Ok(bytes)
 }
 

@@ -1,24 +1,24 @@
-//! Deletes image files: with their device, or because the device they were made for did not come
-//! to be.
+//! Deletes image files, with their device or after the device could not be added.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::{Code, Problem};
+use changes::path_probe::PathProbe;
+use changes::removals::Removal;
+use changes::{Admin, By};
 use events::Draft;
-use iscsi_target::provision;
-use iscsi_target::provision::{FileId, ProvisionError};
+use iscsi_target::provision::{self, FileId, ProvisionError};
 use settings::Document;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::deed;
-use crate::admin::{Admin, By, Paths, Removal};
 use crate::limits;
 
 /// The device that uses a file.
 pub(super) fn user_of<'a>(
-    paths: &Paths,
+    paths: &PathProbe,
     document: &'a Document,
     path: &Path,
 ) -> Result<Option<&'a str>, Problem> {
@@ -99,7 +99,7 @@ pub(super) fn recognised(admin: &Admin, name: &str, path: &Path) -> Result<Remov
             "remove the device alone, then what is to go by hand: sanctum device delete {name}"
         ))
     };
-    let Some(file) = admin.service().file_of(name) else {
+    let Some(file) = admin.san().file_of(name) else {
         return Err(refused(&format!(
             "it could not be opened, so the service cannot tell whether {} is its file",
             path.display()
@@ -120,7 +120,7 @@ pub(super) fn delete(admin: &Admin, by: By, name: String, removal: Removal) -> D
         let Err(error) = removed else {
             let mut deed = deed("file-deleted", &name, "deleted the file of device");
             deed.what = format!("{}: {}", deed.what, path.display());
-            admin.tell_done(&by, &deed, None);
+            admin.audit(&by, &deed, None);
             return Ok(());
         };
         let problem = not_deleted(&name, path, &error);
@@ -202,7 +202,7 @@ fn not_deleted(name: &str, path: &Path, error: &ProvisionError) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::waiting::tests::serving;
+    use changes::testing::serving;
 
     #[tokio::test]
     async fn who_waits_for_a_deletion_that_does_not_end_is_told_what_holds() {
@@ -223,15 +223,12 @@ mod tests {
         let file = FileId::at(directory.path()).unwrap();
         let begin = || admin.removals().begin("/nowhere/d.img".into(), file);
         let under_way: Vec<_> = std::iter::repeat_with(begin)
-            .take(limits::REMOVALS_MAX)
+            .take(changes::limits::REMOVALS_MAX)
             .map(Result::unwrap)
             .collect();
         assert_eq!(begin().unwrap_err().code, Code::Busy);
         drop(under_way);
         begin().unwrap();
-        admin
-            .stop(crate::admin::StopBounds::default())
-            .await
-            .unwrap();
+        admin.stop(changes::StopBounds::default()).await.unwrap();
     }
 }

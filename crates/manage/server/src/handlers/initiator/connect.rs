@@ -1,20 +1,20 @@
-//! LUNs become disks of this host.
+//! Connects LUNs as disks of this host.
 
 use std::net::SocketAddr;
 
 use api::initiator::{Connect, Connected, LunSeen, State as Stands, TargetFound, Which};
 use api::{Code, Problem};
-use attach::config::{Attachment, free_id};
 use attach::ways;
+use attach_config::config::{Attachment, free_id};
 use axum::Json;
 use axum::extract::State;
+use changes::{Admin, By};
 use settings::Document;
 
 use super::{Checked, accounts, ensure_name, luns_of, named, proven, search, view};
-use crate::admin::{Admin, By};
+use crate::extract::Body;
 use crate::limits;
-use crate::server::Answer;
-use crate::server::extract::Body;
+use crate::response::Answer;
 
 /// What is found out before anything is changed.
 struct Found {
@@ -22,12 +22,12 @@ struct Found {
     portals: Vec<SocketAddr>,
     luns: Vec<LunSeen>,
     /// The accounts of the discovery portal prove it.
-    borrowed: attach::config::Proof,
+    borrowed: attach_config::config::Proof,
 }
 
 /// Finds the target, asks it for its LUNs, and makes them attachments; then waits a while until
 /// they are online.
-pub(in crate::server) async fn connect(
+pub(crate) async fn connect(
     State(admin): State<Admin>,
     by: By,
     Body(wish): Body<Connect>,
@@ -81,8 +81,8 @@ pub(in crate::server) async fn connect(
 }
 
 /// Waits until an attachment is online or will not be by itself.
-pub(in crate::server) async fn settled(admin: &Admin, id: &str) {
-    let done = admin.attached().supervisor.until(id, |status| {
+pub(crate) async fn settled(admin: &Admin, id: &str) {
+    let done = admin.initiator().supervisor.until(id, |status| {
         !matches!(status.state, Stands::Connecting | Stands::Offline)
     });
     // Past the bound the answer is what there is; it goes on by itself.
@@ -220,7 +220,7 @@ fn insert(
     document: &mut Document,
     wish: &Connect,
     found: &Found,
-    proof: &attach::config::Proof,
+    proof: &attach_config::config::Proof,
 ) -> Result<Vec<String>, Problem> {
     let config = &mut document.initiator;
     let mut ids = Vec::new();

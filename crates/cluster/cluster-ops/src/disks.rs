@@ -1,0 +1,174 @@
+//! Workflows that add and remove cluster disks.
+
+use std::net::SocketAddr;
+
+use cluster::command::Command;
+use cluster::model::{Account, Disk};
+use node::admit;
+use node::node::Node;
+use node::trust::Purpose;
+
+use crate::error::Error;
+use crate::host::ClusterHost;
+use crate::members::{contact, look};
+use crate::progress::{Progress, StepError};
+
+/// A LUN that is to become a cluster disk.
+#[derive(Clone, Copy, Debug)]
+pub struct NewDisk<'a> {
+    /// Name of the disk in the cluster.
+    pub name: &'a str,
+    /// Name of the iSCSI target.
+    pub target: &'a str,
+    /// LUN number.
+    pub lun: u16,
+    /// File system to create when a role first uses the disk.
+    pub format: Option<&'a str>,
+}
+
+impl NewDisk<'_> {
+    fn step(&self) -> String {
+        let (lun, target, name) = (self.lun, self.target, self.name);
+        format!("LUN {lun} of {target} is the cluster's disk {name}")
+    }
+
+    fn advise_use(&self, progress: &mut Progress) {
+        if let Some(format) = self.format {
+            progress.advise(format!("{format} is made when a role first uses the disk"));
+        }
+        progress.advise("use it in a role: sanctum cluster role add");
+        if self.format.is_none() {
+            let name = self.name;
+            progress.advise(format!(
+                "or in a virtual machine: sanctum vm create {name} --disk {name}"
+            ));
+        }
+    }
+}
+
+/// Adds a LUN of the Sanctum SAN that created the disk token. The SAN admits all nodes and enforces the disk's epoch.
+pub async fn add(
+    host: &ClusterHost,
+    new: NewDisk<'_>,
+    token: &str,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let node = host.needed()?;
+    let san = contact(host, token, Purpose::Disk).await?;
+    let work = async {
+        let format = new.format.map(str::to_owned);
+        let disk = admit::disk(&node, &san, new.name, new.target, new.lun, format).await?;
+        Ok(format!("{}, which lets all nodes in", disk.identity))
+    };
+    match progress.step(new.step(), work).await {
+        Ok(()) => new.advise_use(progress),
+        Err(_) => progress.advise(format!(
+            "on {}: see its LUNs (sanctum target list), let go of one that is another cluster's \
+             (sanctum device release), and make a new token (sanctum host token --for disk)",
+            san.introduction.name
+        )),
+    }
+    Ok(())
+}
+
+/// Adds a LUN of a third-party array, which is fenced by persistent reservations only.
+///
+/// `chap` is the nodes' user name and secret. `identify` logs in to the array and returns the LUN's identity.
+pub async fn add_third_party(
+    host: &ClusterHost,
+    new: NewDisk<'_>,
+    portals: &[SocketAddr],
+    chap: Option<(&str, &str)>,
+    identify: impl Future<Output = Result<String, StepError>>,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let node = host.needed()?;
+    let work = async {
+        if portals.is_empty() {
+            let advice = "name them, or give a token of the SAN: sanctum host token --for disk";
+            return Err(StepError::new("the disk's portals are not named", advice));
+        }
+        let identity = identify.await?;
+        let sealed = chap.map(|chap| seal(&node, new.name, chap)).transpose()?;
+        let (chap, set_secret) = sealed.unzip();
+        let disk = Disk {
+            target: new.target.to_owned(),
+            lun: new.lun,
+            portals: portals.to_vec(),
+            identity,
+            chap,
+            guests: None,
+            gate: None,
+            format: new.format.map(str::to_owned),
+        };
+        let name = new.name.to_owned();
+        let mut commands = Vec::from_iter(set_secret);
+        commands.push(Command::AddDisk { name, disk });
+        let added = node.member().ask(Command::Each { commands }).await;
+        added.map_err(Error::Command)?;
+        Ok("fenced by reservations alone".to_owned())
+    };
+    if progress.step(new.step(), work).await.is_ok() {
+        new.advise_use(progress);
+    }
+    Ok(())
+}
+
+/// The CHAP account of a disk, and the command that stores its encrypted secret.
+fn seal(
+    node: &Node,
+    disk: &str,
+    (user, secret): (&str, &str),
+) -> Result<(Account, Command), StepError> {
+    let name = format!("chap.disk.{disk}");
+    let sealed = node.keyring().seal(&name, secret.as_bytes());
+    let advice = "see the service's log; the cause is on this host";
+    let sealed = sealed.map_err(|error| StepError::new(error.to_string(), advice))?;
+    let account = Account {
+        user: user.to_owned(),
+        secret: name.clone(),
+    };
+    Ok((account, Command::SetSecret { name, sealed }))
+}
+
+/// Removes a disk from the cluster. The data on the LUN stays.
+pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> Result<(), Error> {
+    let node = host.needed()?;
+    let (san, mut commands) = look(&node, |state| {
+        let san = state.disks.get(name).and_then(|disk| disk.gate.clone());
+        (san, leftovers(state, name))
+    });
+    let disk = name.to_owned();
+    commands.insert(0, Command::RemoveDisk { name: disk });
+    node.member().ask(Command::Each { commands }).await?;
+    progress.done(format!("{name} is no cluster disk any more"));
+    if let Some(san) = san {
+        progress.advise(format!(
+            "on {san}, to use the LUN otherwise: sanctum device release"
+        ));
+    }
+    Ok(())
+}
+
+/// Commands that remove the secrets and the SAN entry that only this disk uses.
+fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
+    let Some(disk) = state.disks.get(name) else {
+        return Vec::new();
+    };
+    let others = || state.disks.iter().filter(|(other, _)| *other != name);
+    let secrets = disk.accounts().map(|account| account.secret.clone());
+    let secrets = secrets.filter(|secret| {
+        let uses = |other: &Disk| other.accounts().any(|account| account.secret == *secret);
+        !others().any(|(_, other)| uses(other))
+    });
+    let san = disk.gate.clone().filter(|san| {
+        let votes = state
+            .helpers
+            .get(san)
+            .is_some_and(|san| san.voter.is_some());
+        !votes && !others().any(|(_, other)| other.gate.as_ref() == Some(san))
+    });
+    let secrets = secrets.map(|name| Command::RemoveSecret { name });
+    let san = san.map(|name| Command::RemoveHelper { name });
+    secrets.chain(san).collect()
+}

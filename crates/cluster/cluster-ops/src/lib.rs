@@ -1,0 +1,20 @@
+//! A host's cluster membership, and the workflows that span several hosts.
+//!
+//! A workflow is a function of a [`ClusterHost`] and a [`Progress`]. It returns an [`Error`] if it cannot begin or
+//! continue. A step that fails without ending the workflow is recorded in the progress, with advice.
+
+#![forbid(unsafe_code)]
+
+pub mod disks;
+mod error;
+mod host;
+pub mod lifecycle;
+mod limits;
+pub mod members;
+pub mod nodes;
+mod progress;
+pub mod witness;
+
+pub use error::Error;
+pub use host::{ClusterHost, HostOptions};
+pub use progress::{Progress, Report, Step, StepError};

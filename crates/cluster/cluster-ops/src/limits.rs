@@ -1,0 +1,9 @@
+//! Limits of cluster workflows.
+
+use std::time::Duration;
+
+/// How long a member that is put out is waited for to be done without.
+pub(crate) const VOTE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Interval at which the set of voters is checked while a member is being removed.
+pub(crate) const VOTERS_POLL: Duration = Duration::from_millis(100);

@@ -1,0 +1,117 @@
+//! Steps that the workflows share: contacting a new host, finding members and dismissing them.
+
+use std::net::SocketAddr;
+
+use cluster::State;
+use cluster::model::NodeId;
+use node::admit::Guest;
+use node::consensus::VoterId;
+use node::links::Place;
+use node::node::Node;
+use node::trust::{Purpose, Token};
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::host::ClusterHost;
+use crate::limits;
+use crate::progress::Progress;
+
+/// Reads this node's copy of the cluster state.
+pub fn look<R>(node: &Node, read: impl FnOnce(&State) -> R) -> R {
+    node.member().voter().look(read)
+}
+
+/// Finds a node by its name.
+pub fn node_named(state: &State, name: &str) -> Result<NodeId, Error> {
+    let found = state.node_named(name);
+    found.ok_or_else(|| Error::UnknownNode(name.to_owned()))
+}
+
+/// Names and addresses of all voting members except the host with the fingerprint `own`.
+pub fn others(state: &State, own: &str) -> Vec<(String, Place)> {
+    let nodes = state.nodes.values();
+    let nodes = nodes.map(|one| (&one.name, &one.host, &one.addresses));
+    let helpers = state.helpers.values().filter(|one| one.voter.is_some());
+    let helpers = helpers.map(|one| (&one.name, &one.host, &one.addresses));
+    let others = nodes.chain(helpers).filter(|(_, host, _)| *host != own);
+    let place = |(name, host, addresses): (&String, &String, &Vec<_>)| {
+        let host = host.parse().ok()?;
+        let addresses = addresses.clone();
+        Some((name.clone(), Place { host, addresses }))
+    };
+    others.filter_map(place).collect()
+}
+
+/// Contacts the host that created a one-time token.
+pub(crate) async fn contact(
+    host: &ClusterHost,
+    token: &str,
+    wanted: Purpose,
+) -> Result<Guest, Error> {
+    let token = token.trim().parse::<Token>();
+    let token = token.map_err(|error| Error::InvalidToken(error, wanted))?;
+    let found = token.purpose();
+    if found != wanted {
+        return Err(Error::WrongPurpose { found, wanted });
+    }
+    let guest = Guest::meet(&host.trust(), &token).await;
+    guest.map_err(Error::Unreachable)
+}
+
+/// Where a member is reached, from its entry in the cluster state.
+pub(crate) fn place_of(
+    name: &str,
+    fingerprint: &str,
+    addresses: &[SocketAddr],
+) -> Result<Place, Error> {
+    let host = fingerprint.parse();
+    Ok(Place {
+        host: host.map_err(|_| Error::UnreadableMember(name.to_owned()))?,
+        addresses: addresses.to_vec(),
+    })
+}
+
+/// Waits until a member is no longer a voter; false on timeout. Stopping it earlier could lose the quorum.
+pub(crate) async fn wait_until_not_voter(node: &Node, id: VoterId) -> bool {
+    let voter = node.member().voter();
+    let mut state = voter.watch();
+    let without = async {
+        loop {
+            let members = voter.members();
+            if !members.changing && !members.is_voter(id) {
+                return;
+            }
+            // A membership change does not always notify the watcher.
+            let _ = timeout(limits::VOTERS_POLL, state.changed()).await;
+        }
+    };
+    timeout(limits::VOTE_TIME_MAX, without).await.is_ok()
+}
+
+/// Tells another host to leave the cluster. Returns whether it did.
+pub(crate) async fn dismiss(
+    node: &Node,
+    name: &str,
+    place: &Place,
+    progress: &mut Progress,
+) -> bool {
+    let path = format!("/api/v1/machine/clusters/{}/leave", node.cluster());
+    let work = async {
+        let links = node.member().links();
+        let (): () = links
+            .call(place, &path, &(), node::limits::CALL_TIME_MAX)
+            .await?;
+        Ok(String::new())
+    };
+    let what = format!("told {name} that it is no member any more");
+    progress.step(what, work).await.is_ok()
+}
+
+/// Ends this host's own membership as the step `what`. Returns whether that succeeded.
+pub(crate) async fn leave(host: &ClusterHost, what: &str, progress: &mut Progress) -> bool {
+    let work = async {
+        host.leave().await?;
+        Ok(String::new())
+    };
+    progress.step(what, work).await.is_ok()
+}

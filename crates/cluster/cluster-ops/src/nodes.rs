@@ -1,0 +1,72 @@
+//! Workflows that add and evict nodes.
+
+use cluster::command::Command;
+use cluster::events::{Code as Event, Note};
+use cluster::model::Life;
+use node::admit::{self, Guest};
+use node::node::Node;
+use node::trust::Purpose;
+
+use crate::error::Error;
+use crate::host::ClusterHost;
+use crate::members::{contact, dismiss, leave, look, node_named, place_of, wait_until_not_voter};
+use crate::progress::Progress;
+
+/// Adds the host that created the join token. Returns the host's name.
+pub async fn add(
+    host: &ClusterHost,
+    token: &str,
+    progress: &mut Progress,
+) -> Result<String, Error> {
+    let node = host.needed()?;
+    let guest = contact(host, token, Purpose::Join).await?;
+    join(&node, &guest, progress).await;
+    Ok(guest.introduction.name)
+}
+
+/// Makes a contacted host a node.
+pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) {
+    let name = &guest.introduction.name;
+    let work = async { Ok(format!("it is node {}", admit::node(node, guest).await?)) };
+    if let Err(error) = progress.step(format!("took {name} in"), work).await {
+        progress.advise(format!(
+            "make a new token on {name}, then: sanctum cluster node add"
+        ));
+        node.member()
+            .tell(Note::new(Event::NodeRefused, name, &error.reason));
+    }
+}
+
+/// Evicts a node, and tells it to leave if it is reachable. A node that is down is evicted only with `force`.
+pub async fn evict(
+    host: &ClusterHost,
+    name: &str,
+    force: bool,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let node = host.needed()?;
+    let (id, voter, place, is_up) = look(&node, |state| {
+        let id = node_named(state, name)?;
+        let known = &state.nodes[&id];
+        let place = place_of(name, &known.host, &known.addresses)?;
+        Ok::<_, Error>((id, known.voter, place, known.life != Life::Down))
+    })?;
+    if !is_up && !force {
+        return Err(Error::NodeDown(name.to_owned()));
+    }
+    node.member().ask(Command::RemoveNode { node: id }).await?;
+    progress.done(format!("put {name} out"));
+    let is_own = place.host == host.trust().fingerprint();
+    // A node that is down cannot be notified. That is not a failed step.
+    let has_left = match is_up && wait_until_not_voter(&node, voter).await {
+        true if is_own => leave(host, "ended its own part", progress).await,
+        true => dismiss(&node, name, &place, progress).await,
+        false => false,
+    };
+    if !has_left {
+        progress.advise(format!(
+            "on {name}, when it is back: sanctum cluster forget"
+        ));
+    }
+    Ok(())
+}

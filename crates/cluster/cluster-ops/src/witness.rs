@@ -1,0 +1,73 @@
+//! Workflows that set and remove the cluster's witness.
+
+use cluster::model::Helper;
+use node::admit::{self, Guest};
+use node::node::Node;
+use node::trust::Purpose;
+
+use crate::error::Error;
+use crate::host::ClusterHost;
+use crate::members::{contact, dismiss, look, place_of, wait_until_not_voter};
+use crate::progress::Progress;
+
+/// Makes the host that created the token the witness, in place of any earlier one. Returns the host's name.
+pub async fn set(
+    host: &ClusterHost,
+    token: &str,
+    progress: &mut Progress,
+) -> Result<String, Error> {
+    let node = host.needed()?;
+    let guest = contact(host, token, Purpose::Witness).await?;
+    let previous = look(&node, |state| state.witness().map(|(_, one)| one.clone()));
+    let is_set = join(&node, &guest, progress).await;
+    let name = guest.introduction.name;
+    if let Some(previous) = previous.filter(|previous| is_set && previous.name != name) {
+        retire(&node, &previous, progress).await?;
+    }
+    Ok(name)
+}
+
+/// Removes the witness. Returns its name.
+pub async fn remove(host: &ClusterHost, progress: &mut Progress) -> Result<String, Error> {
+    let node = host.needed()?;
+    let witness = look(&node, |state| {
+        let (name, helper) = state.witness()?;
+        Some((helper.clone(), admit::demotion(state, name)?))
+    });
+    let (witness, demotion) = witness.ok_or(Error::NoWitness)?;
+    node.member().ask(demotion).await?;
+    progress.done(format!("{} is the witness no more", witness.name));
+    retire(&node, &witness, progress).await?;
+    Ok(witness.name)
+}
+
+/// Makes a contacted host the witness. Returns whether that succeeded.
+pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) -> bool {
+    let work = async {
+        admit::witness(node, guest).await?;
+        Ok(String::new())
+    };
+    let what = format!("made {} the witness", guest.introduction.name);
+    let is_set = progress.step(what, work).await.is_ok();
+    if !is_set {
+        progress.advise("set a witness: sanctum cluster witness set");
+    }
+    is_set
+}
+
+/// Tells a former witness to leave once it is no longer a voter. It remains a voter while the quorum depends on it.
+async fn retire(node: &Node, witness: &Helper, progress: &mut Progress) -> Result<(), Error> {
+    let name = &witness.name;
+    let place = place_of(name, &witness.host, &witness.addresses)?;
+    let is_free = match witness.voter {
+        Some(voter) => wait_until_not_voter(node, voter).await,
+        None => true,
+    };
+    if !is_free || !dismiss(node, name, &place, progress).await {
+        let cluster = look(node, |state| state.settings.name.clone());
+        progress.advise(format!(
+            "on {name}, when it is back: sanctum cluster forget --witness-of {cluster}"
+        ));
+    }
+    Ok(())
+}

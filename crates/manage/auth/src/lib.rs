@@ -1,0 +1,19 @@
+//! Authentication and access control: users, sessions, API tokens, rate limits and the management socket.
+
+#![forbid(unsafe_code)]
+
+pub mod accounts;
+mod authenticator;
+mod caller;
+pub mod connections;
+pub mod limits;
+pub mod password;
+pub mod peer;
+pub mod quota;
+pub mod sessions;
+pub mod socket;
+pub mod socket_access;
+mod throttle;
+
+pub use authenticator::{Authenticator, TOKEN_MARK, unknown};
+pub use caller::{Address, Caller, Credential};

@@ -1,0 +1,87 @@
+//! Fixtures for the tests of this crate and of the crates above it. They panic on failure.
+//!
+//! The module is always compiled: a Cargo feature would make a test run build this crate and its dependents twice.
+
+use std::path::Path;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use auth::Caller;
+use auth::socket::Socket;
+use auth::socket_access::SocketAccess;
+use iscsi_target::Options;
+use services::attachments::Initiator;
+use services::san::San;
+use settings::{Document, Secrets, Store};
+use tokio::runtime::Handle;
+
+use super::{Admin, By, Parts};
+use crate::data_dir::DataDir;
+
+/// Longer than any wait that ends.
+pub(crate) const BOUND: Duration = Duration::from_secs(60);
+
+/// A service on an empty document, with all that is around it.
+pub async fn serving(dir: &Path) -> Admin {
+    let events = events::Store::in_memory(events::Options::default());
+    serving_with(dir, events).await
+}
+
+/// As [`serving`], with the given event store.
+pub async fn serving_with(dir: &Path, events: events::Store) -> Admin {
+    let data_dir = DataDir::make(dir).unwrap();
+    let store = Store::open(dir).unwrap();
+    let plan = store.propose(Document::default(), &|_| Ok(())).unwrap();
+    store.commit(plan, "test", "first").unwrap();
+    let options = Options {
+        shards: 1,
+        pool_bytes_per_shard: 1 << 20,
+        ..Options::new(dir)
+    };
+    let (notices, _) = tokio::sync::mpsc::channel(8);
+    let document = Document::default();
+    let service = San::open(options, &document, iscsi_target::Secrets::new(), notices);
+    let secrets = Secrets::load(dir).unwrap();
+    let attached = Initiator::start(data_dir.attachments(), &document, &secrets, events.clone());
+    let parts = Parts {
+        attached,
+        branched: None,
+        data_dir,
+        service: service.await.unwrap(),
+        store,
+        events,
+        door: SocketAccess::new(Socket::listen(&dir.join("s")).unwrap()),
+        control: Handle::current(),
+    };
+    Admin::new(parts, secrets)
+}
+
+/// A local administrator, without a condition or a reason.
+pub fn by() -> By {
+    let caller = Caller {
+        name: "test".to_owned(),
+        role: Some(api::people::UserRole::Administrator),
+        proof: auth::Credential::Here,
+    };
+    By {
+        caller,
+        expect: None,
+        why: None,
+    }
+}
+
+/// Holds what a change holds while the disk does not answer it, until told to let go. Where the
+/// test is kept from telling, lets go by itself, and the telling fails.
+pub fn hang(admin: &Admin) -> SyncSender<()> {
+    let (let_go, told) = sync_channel(0);
+    let (held, is_held) = sync_channel(1);
+    let admin = admin.clone();
+    std::thread::spawn(move || {
+        admin.change_secrets(|_| {
+            held.send(()).unwrap();
+            let _ = told.recv_timeout(BOUND);
+        });
+    });
+    is_held.recv().unwrap();
+    let_go
+}

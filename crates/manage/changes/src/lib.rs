@@ -1,0 +1,15 @@
+//! Settings changes as transactions: plan, stage, prepare, activate, commit. Start at [`Admin`].
+
+#![forbid(unsafe_code)]
+
+mod admin;
+pub mod data_dir;
+pub mod errors;
+pub mod limits;
+pub mod path_probe;
+pub mod removals;
+
+pub use admin::{
+    Admin, AuditEntry, By, Changed, DiskClaim, Keys, NewSecrets, Parts, StopBounds, check,
+    check_new, handed_over, new_key, testing,
+};

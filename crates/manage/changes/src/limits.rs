@@ -1,0 +1,59 @@
+//! Limits of settings changes and of blocking work.
+
+use std::time::Duration;
+
+pub(crate) use auth::limits::{CHANGES_MAX, OTHERS_CONNECTIONS_MAX, REQUESTS_EACH};
+pub(crate) use services::limits::BRANCH_STOP_MAX;
+
+/// Accounts that a refused document's next step names.
+pub(crate) const ACCOUNTS_NAMED_MAX: usize = 5;
+
+/// Changes that wait for the one under way. Each has a connection, of which some are left for who
+/// only looks, even while a change does not end.
+pub(crate) const CHANGES_WAITING_MAX: usize = 24;
+
+/// What looks at the data directory at once, those included that its disk has left without an
+/// answer.
+pub(crate) const LOOKING_MAX: usize = 16;
+
+/// Looks at what is on the disks of this host at once; each of them may look at several disks.
+pub(crate) const LOOKING_AT_DISKS_MAX: usize = 4;
+
+/// Time for what looks at a disk. A disk that sleeps takes some seconds to wake up.
+pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// What looks at a path on any other disk at once, those included that were left without an answer:
+/// as many as can be asked for, so that none waits for a place while the disks answer.
+pub(crate) const PATHS_MAX: usize = LOOKING_MAX;
+
+/// Time for a look at a path: it ends within what it is a part of, so that it is what is told.
+pub(crate) const PATH_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Image files that are being deleted at once. Each has a thread that waits for its disk.
+pub const REMOVALS_MAX: usize = 16;
+
+/// Time for tasks and a change in progress to end at a stop. What goes on after it is cut off with
+/// the process, as by a power cut.
+pub const CHANGE_END_MAX: Duration = Duration::from_secs(5);
+
+/// Time for the data path to end at a stop: somewhat more than its own bounds (`iscsi_target::limits`:
+/// `FAREWELL_TIME_MAX`, twice `DRAIN_TIME_MAX`, and `FLUSH_TIME_MAX`). A whole stop takes at most this,
+/// `CHANGE_END_MAX`, `EVENTS_SYNC_MAX`, `REQUESTS_END_MAX` three times, `LEAVE_TIME_MAX`
+/// three times and `events::limits::CLOSE_TIME_MAX`, whatever the disks do; some seconds when those
+/// of the devices answer.
+pub const STOP_TIME_MAX: Duration = Duration::from_secs(80);
+
+const _: () = assert!(
+    iscsi_target::limits::FAREWELL_TIME_MAX.as_secs()
+        + 2 * iscsi_target::limits::DRAIN_TIME_MAX.as_secs()
+        + iscsi_target::limits::FLUSH_TIME_MAX.as_secs()
+        < STOP_TIME_MAX.as_secs()
+);
+
+const _: () = assert!(BRANCH_STOP_MAX.as_secs() < STOP_TIME_MAX.as_secs());
+
+const _: () = assert!(PATH_TIME_MAX.as_secs() < LOOK_TIME_MAX.as_secs());
+
+const _: () = assert!(REQUESTS_EACH < LOOKING_MAX && CHANGES_MAX < CHANGES_WAITING_MAX);
+
+const _: () = assert!(CHANGES_WAITING_MAX + LOOKING_MAX < OTHERS_CONNECTIONS_MAX);

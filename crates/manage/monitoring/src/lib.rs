@@ -1,0 +1,9 @@
+//! Monitoring of a running service: alerts, Prometheus metrics, performance history and the log file.
+
+#![forbid(unsafe_code)]
+
+pub mod alerts;
+mod limits;
+pub mod log_file;
+pub mod metrics;
+pub mod performance;

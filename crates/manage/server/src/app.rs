@@ -1,0 +1,112 @@
+//! The state that all handlers share.
+
+use std::fmt;
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Problem;
+use axum::extract::FromRef;
+use changes::Admin;
+use cluster_ops::ClusterHost;
+use monitoring::log_file;
+use monitoring::performance::History;
+use node::Once;
+use node::node::Node;
+
+use crate::certificate::Certificate;
+use crate::response::cluster_problem;
+use crate::validator::Validator;
+
+/// The running service as handlers see it. Cheap to clone. Dereferences to [`Admin`], and a handler that needs
+/// nothing else can extract `State<Admin>`.
+///
+/// The contents are behind a trait object, so that the compiler does not prove `Send` for them in every handler.
+#[derive(Clone)]
+pub struct App(Arc<dyn Deref<Target = Inner> + Send + Sync>);
+
+struct Inner {
+    admin: Admin,
+    cluster: ClusterHost,
+    history: Arc<History>,
+    certificate: Arc<Certificate>,
+    repeats: Once,
+    validator: Validator,
+}
+
+impl App {
+    /// Creates the state. `history` is filled by [`monitoring::performance::follow`].
+    pub fn new(admin: Admin, cluster: ClusterHost, history: Arc<History>) -> Self {
+        Self(Arc::new(Box::new(Inner {
+            validator: Validator::new(admin.clone(), cluster.clone()),
+            admin,
+            cluster,
+            history,
+            certificate: Arc::default(),
+            repeats: Once::default(),
+        })))
+    }
+
+    /// This host's part in clusters.
+    pub fn cluster(&self) -> &ClusterHost {
+        &self.0.cluster
+    }
+
+    /// The cluster node of this host, for requests that need one.
+    pub(crate) fn node(&self) -> Result<Node, Problem> {
+        let node = self.cluster().needed();
+        node.map_err(|error| cluster_problem(&error))
+    }
+
+    /// I/O history of the devices.
+    pub fn history(&self) -> &Arc<History> {
+        &self.0.history
+    }
+
+    /// TLS certificate of the console and the API.
+    pub(crate) fn certificate(&self) -> &Arc<Certificate> {
+        &self.0.certificate
+    }
+
+    /// Stored answers to requests with an idempotency key.
+    pub(crate) fn repeats(&self) -> &Once {
+        &self.0.repeats
+    }
+
+    pub(crate) fn validator(&self) -> &Validator {
+        &self.0.validator
+    }
+
+    /// The lines that this service logged in the last `seconds`.
+    pub(crate) async fn read_log(&self, seconds: u64) -> Result<Vec<String>, Problem> {
+        // The log is in the runtime directory, beside the directory of the roles.
+        let roles = self.cluster().options().run;
+        let directory = roles
+            .parent()
+            .map_or_else(|| roles.clone(), Path::to_path_buf);
+        let within = Duration::from_secs(seconds);
+        let read = tasks::blocking(move || log_file::read(&directory, within)).await?;
+        read.map_err(|error| tasks::internal(&error))
+    }
+}
+
+impl Deref for App {
+    type Target = Admin;
+
+    fn deref(&self) -> &Admin {
+        &self.0.admin
+    }
+}
+
+impl FromRef<App> for Admin {
+    fn from_ref(app: &App) -> Self {
+        app.0.admin.clone()
+    }
+}
+
+impl fmt::Debug for App {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("App").field(&self.0.admin).finish()
+    }
+}

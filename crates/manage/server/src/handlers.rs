@@ -1,0 +1,101 @@
+//! Request handlers, one module for each resource. Each module binds its handlers in its own `routes`.
+
+mod access;
+mod branch;
+mod chap;
+mod cluster;
+mod device_owner;
+mod devices;
+mod discovery;
+mod disks;
+mod events;
+mod folder;
+mod host;
+mod initiator;
+mod isns;
+mod login;
+mod luns;
+mod metrics;
+mod openapi;
+mod policy;
+mod portals;
+mod sessions;
+mod settings;
+mod status;
+mod targets;
+mod tasks;
+mod users;
+mod validation;
+
+use api::people::UserRole;
+use api::{Code, Problem};
+use axum::middleware::{from_fn, from_fn_with_state};
+use changes::{Admin, By};
+
+use crate::middleware::{audit_cluster_request, run_to_completion};
+use crate::routes::Routes;
+
+/// All operations of the API.
+pub(crate) fn routes(admin: &Admin) -> Routes {
+    let record = from_fn_with_state(admin.clone(), audit_cluster_request);
+    let cluster = cluster::routes()
+        .merge(device_owner::routes())
+        .merge(host::routes())
+        .merge(folder::routes())
+        .merge(validation::routes())
+        .wrap(|router| router.layer(from_fn(run_to_completion)).layer(record));
+    let branch = branch::routes().wrap(|router| router.layer(from_fn(run_to_completion)));
+    cluster
+        .merge(branch)
+        .merge(access::routes())
+        .merge(chap::routes())
+        .merge(devices::routes())
+        .merge(discovery::routes())
+        .merge(disks::routes())
+        .merge(events::routes())
+        .merge(initiator::routes())
+        .merge(isns::routes())
+        .merge(login::routes())
+        .merge(luns::routes())
+        .merge(metrics::routes())
+        .merge(openapi::routes())
+        .merge(policy::routes())
+        .merge(portals::routes())
+        .merge(sessions::routes())
+        .merge(settings::routes())
+        .merge(status::routes())
+        .merge(targets::routes())
+        .merge(tasks::routes())
+        .merge(users::routes())
+        .body_limit(api::limits::BODY_BYTES_MAX)
+}
+
+/// What was looked for by its name. `noun` is the command line's word for its kind.
+fn named<T>(found: Option<T>, noun: &str, what: &str) -> Result<T, Problem> {
+    found.ok_or_else(|| {
+        Problem::new(Code::NotFound, format!("there is no {what}"))
+            .next(format!("list what there is: sanctum {noun} list"))
+    })
+}
+
+/// Refuses a second thing of a name.
+fn fresh(taken: bool, what: &str, next_step: &str) -> Result<(), Problem> {
+    if !taken {
+        return Ok(());
+    }
+    let what = format!("{what} exists already");
+    Err(Problem::new(Code::AlreadyExists, what).next(next_step))
+}
+
+/// The least that somebody has to be for something that not every operator may do.
+fn needs(by: &By, least: UserRole, what: &str, next: &str) -> Result<(), Problem> {
+    if by.caller.role >= Some(least) {
+        return Ok(());
+    }
+    let what = format!(
+        "{} may not {what}: it needs {}",
+        by.caller.name,
+        least.name()
+    );
+    Err(Problem::new(Code::Forbidden, what).next(next))
+}

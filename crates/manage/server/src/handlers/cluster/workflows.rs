@@ -1,0 +1,209 @@
+//! Operations that span several hosts. Each runs a workflow of `cluster_ops` and answers with its report.
+
+use api::cluster::{Admit, ForceQuorum, NewCluster, NewDisk, ProcessReport, ProcessStep, Removal};
+use api::operations::table as op;
+use api::{Code, Problem, Secret};
+use attach::Proven;
+use attach::wanted::Secrets;
+use axum::Json;
+use axum::extract::State;
+use changes::By;
+use cluster_ops::{Progress, Step, StepError, disks, lifecycle, nodes, witness};
+use node::node::{Node, initiator_name, initiator_prefix};
+use services::attachments::find_trouble;
+
+use super::tell;
+use crate::app::App;
+use crate::extract::{Body, Names, Params};
+use crate::response::Answer;
+use crate::routes::Routes;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(op::create_cluster(), create)
+        .on(op::destroy_cluster(), destroy)
+        .on(op::add_node(), add_node)
+        .on(op::evict_node(), remove_node)
+        .on(op::set_witness(), set_witness)
+        .on(op::remove_witness(), remove_witness)
+        .on(op::add_cluster_disk(), add_disk)
+        .on(op::remove_cluster_disk(), remove_disk)
+        .on(op::force_quorum(), force)
+}
+
+fn progress() -> Progress {
+    Progress::new(|step| tracing::debug!(?step, "cluster workflow"))
+}
+
+/// Records who ran the workflow, and returns its report.
+fn report(
+    app: &App,
+    by: &By,
+    subject: &str,
+    what: &str,
+    progress: &Progress,
+) -> Json<ProcessReport> {
+    let report = progress.report();
+    let rest = match report.has_failure() {
+        true => "; not all of it was done",
+        false => "",
+    };
+    tell(app, by, subject, &format!("{what}{rest}"), "");
+    let view = |step: &Step| ProcessStep {
+        what: step.what.clone(),
+        detail: step.detail.clone(),
+        milliseconds: u64::try_from(step.duration.as_millis()).unwrap_or(u64::MAX),
+        failed: step.failed,
+    };
+    Json(ProcessReport {
+        steps: report.steps.iter().map(view).collect(),
+        next_steps: report.next_steps.clone(),
+    })
+}
+
+async fn create(
+    State(app): State<App>,
+    by: By,
+    Body(new): Body<NewCluster>,
+) -> Answer<ProcessReport> {
+    let cluster = lifecycle::NewCluster {
+        name: &new.name,
+        addresses: &new.addresses,
+        sensitivity: new.sensitivity,
+        node_tokens: new.nodes.iter().map(Secret::expose).collect(),
+        witness_token: new.witness.as_ref().map(Secret::expose),
+    };
+    let mut progress = progress();
+    lifecycle::create(app.cluster(), cluster, &mut progress).await?;
+    let what = format!("made the cluster {}", new.name);
+    Ok(report(&app, &by, &new.name, &what, &progress))
+}
+
+async fn destroy(
+    State(app): State<App>,
+    by: By,
+    Params(Removal { force }): Params<Removal>,
+) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    let name = lifecycle::destroy(app.cluster(), force, &mut progress).await?;
+    Ok(report(&app, &by, &name, "ended the cluster", &progress))
+}
+
+async fn force(
+    State(app): State<App>,
+    by: By,
+    Body(ForceQuorum { confirm }): Body<ForceQuorum>,
+) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    lifecycle::force_quorum(app.cluster(), &confirm, &mut progress).await?;
+    let what = "made this node decide alone";
+    Ok(report(&app, &by, "cluster", what, &progress))
+}
+
+async fn add_node(
+    State(app): State<App>,
+    by: By,
+    Body(Admit { token }): Body<Admit>,
+) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    let name = nodes::add(app.cluster(), token.expose(), &mut progress).await?;
+    let what = format!("took {name} into the cluster");
+    Ok(report(&app, &by, &name, &what, &progress))
+}
+
+async fn remove_node(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    by: By,
+    Params(Removal { force }): Params<Removal>,
+) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    nodes::evict(app.cluster(), &name, force, &mut progress).await?;
+    let what = format!("put {name} out of the cluster");
+    Ok(report(&app, &by, &name, &what, &progress))
+}
+
+async fn set_witness(
+    State(app): State<App>,
+    by: By,
+    Body(Admit { token }): Body<Admit>,
+) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    let name = witness::set(app.cluster(), token.expose(), &mut progress).await?;
+    let what = format!("chose {name} as the cluster's witness");
+    Ok(report(&app, &by, &name, &what, &progress))
+}
+
+async fn remove_witness(State(app): State<App>, by: By) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    let name = witness::remove(app.cluster(), &mut progress).await?;
+    let what = format!("took the cluster's witness {name} away");
+    Ok(report(&app, &by, &name, &what, &progress))
+}
+
+async fn add_disk(
+    State(app): State<App>,
+    by: By,
+    Body(new): Body<NewDisk>,
+) -> Answer<ProcessReport> {
+    let disk = disks::NewDisk {
+        name: &new.name,
+        target: &new.target,
+        lun: new.lun,
+        format: new.format.as_deref(),
+    };
+    let (host, mut progress) = (app.cluster(), progress());
+    if let Some(token) = &new.san {
+        disks::add(host, disk, token.expose(), &mut progress).await?;
+    } else {
+        let node = app.node()?;
+        let secret = new.chap_secret.as_ref().map(Secret::expose);
+        let chap = new.chap_user.as_deref().zip(secret);
+        let identity = async {
+            let identity = identify(&app, &node, &new).await;
+            identity.map_err(|problem| StepError::new(problem.what, problem.next_step))
+        };
+        let added = disks::add_third_party(host, disk, &new.portals, chap, identity, &mut progress);
+        Box::pin(added).await?;
+    }
+    let what = format!("added the cluster disk {}", new.name);
+    Ok(report(&app, &by, &new.name, &what, &progress))
+}
+
+/// Logs in to a third-party array and reads the identity of the LUN.
+async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String, Problem> {
+    let name = initiator_name(node.cluster(), &app.cluster().options().name);
+    let proven = Proven {
+        user: new.chap_user.clone(),
+        mutual_user: None,
+        secrets: Secrets {
+            secret: new
+                .chap_secret
+                .as_ref()
+                .map(|secret| secret.expose().to_owned()),
+            mutual: None,
+        },
+    };
+    let finder = &app.initiator().finder;
+    let luns = finder.luns(&name, &new.target, &new.portals, &proven).await;
+    let luns = luns.map_err(|error| find_trouble(&error))?;
+    let found = luns.into_iter().find(|found| found.number == Some(new.lun));
+    found.map(|found| found.identity).ok_or_else(|| {
+        let what = format!("{} shows no LUN {} to this node", new.target, new.lun);
+        Problem::new(Code::NotFound, what).next(format!(
+            "let the nodes in, whose names begin with {}",
+            initiator_prefix(node.cluster())
+        ))
+    })
+}
+
+async fn remove_disk(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    by: By,
+) -> Answer<ProcessReport> {
+    let mut progress = progress();
+    disks::remove(app.cluster(), &name, &mut progress).await?;
+    let what = format!("let the cluster disk {name} go");
+    Ok(report(&app, &by, &name, &what, &progress))
+}

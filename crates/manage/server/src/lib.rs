@@ -1,0 +1,30 @@
+//! The HTTP servers of a host: the management API, the web console and the API between cluster hosts.
+//!
+//! Paths, methods and required roles come from the table in `api::operations`. Handlers only translate: changes run
+//! in `changes`, cluster workflows in `cluster_ops` and authentication in `auth`.
+
+#![forbid(unsafe_code)]
+
+mod app;
+mod certificate;
+mod cluster_view;
+mod console;
+mod extract;
+mod handlers;
+mod https;
+mod idempotency;
+pub mod limits;
+mod middleware;
+mod paging;
+mod peer_api;
+mod reauth;
+mod response;
+mod router;
+mod routes;
+mod unix;
+mod validator;
+
+pub use app::App;
+pub use https::Listeners;
+pub use response::{Failed, cluster_problem};
+pub use unix::serve;

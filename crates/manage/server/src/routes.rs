@@ -1,0 +1,58 @@
+//! Binds handlers to the operations of the API's table, which holds each path and method.
+
+use api::operations::{Method, Operation};
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::handler::Handler;
+use axum::routing::{MethodFilter, on};
+
+use crate::app::App;
+
+/// Operations with their handlers.
+#[derive(Default)]
+pub(crate) struct Routes {
+    router: Router<App>,
+    /// What `router` serves.
+    pub(crate) bound: Vec<(Method, &'static str)>,
+}
+
+impl Routes {
+    /// Serves `operation` with `handler`. Panics if the operation has a handler already.
+    pub(crate) fn on<T: 'static>(
+        mut self,
+        operation: Operation,
+        handler: impl Handler<T, App>,
+    ) -> Self {
+        let method = match operation.method {
+            Method::Get => MethodFilter::GET,
+            Method::Post => MethodFilter::POST,
+            Method::Put => MethodFilter::PUT,
+            Method::Patch => MethodFilter::PATCH,
+            Method::Delete => MethodFilter::DELETE,
+        };
+        self.bound.push((operation.method, operation.path));
+        self.wrap(|router| router.route(operation.path, on(method, handler)))
+    }
+
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.bound.extend(other.bound);
+        self.wrap(|router| router.merge(other.router))
+    }
+
+    /// Limits the request bodies of the operations bound so far, unless they have a limit already.
+    pub(crate) fn body_limit(self, bytes: usize) -> Self {
+        self.wrap(|router| router.layer(DefaultBodyLimit::max(bytes)))
+    }
+
+    /// Changes the router, for example to add middleware to the operations bound so far.
+    pub(crate) fn wrap(self, change: impl FnOnce(Router<App>) -> Router<App>) -> Self {
+        Self {
+            router: change(self.router),
+            bound: self.bound,
+        }
+    }
+
+    pub(crate) fn into_router(self) -> Router<App> {
+        self.router
+    }
+}

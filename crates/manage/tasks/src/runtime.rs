@@ -1,0 +1,31 @@
+//! Blocking calls, the clock, and the problem that reports an unexpected failure.
+
+use std::error::Error;
+use std::time::Instant;
+
+use api::{Code, Problem};
+
+/// Runs `work` to completion on a blocking thread, so that it does not delay requests.
+///
+/// The number of such threads is not limited here. Use it for work that only computes, or whose concurrency is
+/// limited elsewhere. `Admin::look` in `changes` is the variant with a limit and a timeout.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| {
+        Problem::new(Code::Internal, "the work broke off").next("see the service's log")
+    })
+}
+
+/// Reports an unexpected failure on this host, with its causes.
+pub fn internal(error: &dyn Error) -> Problem {
+    Problem::new(Code::Internal, error.to_string())
+        .causes(error)
+        .next("see the service's log; the cause is on this host")
+}
+
+/// The monotonic clock of the management plane.
+#[expect(clippy::disallowed_methods, reason = "the management plane's clock")]
+pub fn now() -> Instant {
+    Instant::now()
+}
