@@ -43,10 +43,10 @@ fn progress() -> Progress {
     Progress::new(|_| {})
 }
 
-async fn add_disk(host: &ClusterHost) -> Progress {
+async fn add_disk(host: &ClusterHost, identity: &str) -> Progress {
     // Never contacted: no role uses the disk.
     let portals: [SocketAddr; 1] = ["127.0.0.1:9".parse().unwrap()];
-    let identify = async { Ok("naa.6001405000000001".to_owned()) };
+    let identify = async { Ok(identity.to_owned()) };
     let chap = Some(("nodes", "a-test-secret"));
     let mut progress = progress();
     let added = disks::add_third_party(host, DISK, &portals, chap, identify, &mut progress);
@@ -74,9 +74,11 @@ async fn a_cluster_is_created_gets_a_disk_and_is_destroyed() {
             (state.disks.len(), state.secrets.len())
         })
     };
-    assert!(!add_disk(&host).await.report().has_failure());
+    let added = add_disk(&host, "naa.6001405000000001").await;
+    assert!(!added.report().has_failure(), "{added:?}");
     assert_eq!(counts(), (1, 1));
-    let duplicate = add_disk(&host).await;
+    // Another LUN under the same name.
+    let duplicate = add_disk(&host, "naa.6001405000000002").await;
     assert!(duplicate.report().has_failure());
     assert_eq!(duplicate.report().next_steps, ["choose another name"]);
     disks::remove(&host, DISK.name, &mut progress())

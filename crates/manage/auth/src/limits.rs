@@ -18,26 +18,26 @@ pub const BACKLOG: i32 = 64;
 /// and looks at disks, so that nobody keeps those of the host out.
 pub const REQUESTS_EACH: usize = 12;
 
-/// See above.
+/// Concurrent requests of all network users and tokens together.
 pub(crate) const REQUESTS_MAX: usize = 64;
 
 /// Changes among them, of one and of all: some places in the queue of changes are left to those of the host.
 pub(crate) const CHANGES_EACH: usize = 8;
 
-/// See above.
+/// Concurrent changes of all network users and tokens together.
 pub const CHANGES_MAX: usize = 16;
 
 /// Windows of one user or token that follow the news, and those of all.
 pub(crate) const FOLLOWERS_EACH: usize = 24;
 
-/// See above; some places are left to those of the host.
+/// Event streams of all network users together. The remaining subscriptions are for local users.
 pub(crate) const FOLLOWERS_MAX: usize = events::limits::SUBSCRIBERS - 16;
 
 /// Screens and serial lines of virtual machines that one user or token looks at, and all together. A screen costs its QEMU a
 /// picture whenever it changes.
 pub(crate) const SCREENS_EACH: usize = 8;
 
-/// See above.
+/// Open VM consoles and serial consoles of all users together.
 pub(crate) const SCREENS_MAX: usize = 32;
 
 /// Look-ups in the system's user and group files at once, those included that a disk has left

@@ -370,6 +370,7 @@ mod tests {
         assert!(problem.what.contains("images"), "{}", problem.what);
         std::fs::set_permissions(&images, std::fs::Permissions::from_mode(0o700)).unwrap();
         if !geteuid().is_root() {
+            eprintln!("skipped: only root can give a directory to another user");
             return;
         }
         // Only root can give something away to see it refused.

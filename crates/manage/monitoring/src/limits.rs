@@ -20,7 +20,7 @@ pub(crate) const ALERT_EVENTS_MAX: usize = 50;
 /// Tries in a row after which an event says that a message waits, and the time between these.
 pub(crate) const ALERT_TRIES: u32 = 3;
 
-/// See above.
+/// Interval between the first `ALERT_TRIES` delivery attempts.
 pub(crate) const ALERT_TRY_AGAIN: Duration = Duration::from_secs(20);
 
 /// How long a server of mail or of the web may take.
