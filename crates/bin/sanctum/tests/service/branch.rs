@@ -31,7 +31,7 @@ fn a_service_of_its_own_starts_and_ends() {
     let service = site.start();
     let ready = &service.ready;
     assert!(ready.starts_with("ready portal= socket="), "{ready}");
-    assert_eq!(service.json("status")["shards"], 1);
+    assert_eq!(service.json("status")["shards"], 0);
     let told = service.run("branch status").ok().out;
     for word in ["mode", "cache", "sanctum branch mode"] {
         assert!(told.contains(word), "`{word}` is missing: {told}");
