@@ -9,14 +9,15 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use atomic_file::AtomicFile;
 use tokio::time::timeout;
 
 use crate::host::Shared;
-use crate::{Orders, Trouble, limits, log, tool, trusted};
+use crate::{Orders, Trouble, limits, log, trusted};
 
 const ROOT: &str = "/usr/lib/ocf";
 const PACKAGE: &str = "resource-agents";
@@ -50,10 +51,8 @@ pub(crate) fn install(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(state(directory))?;
     for name in TOOLS {
         // An earlier one may be running.
-        let new = shim.join(".new");
-        fs::write(&new, include_str!("agent/tools.sh"))?;
-        fs::set_permissions(&new, fs::Permissions::from_mode(0o755))?;
-        fs::rename(&new, shim.join(name))?;
+        let file = AtomicFile::new(shim.join(name)).mode(0o755).no_sync();
+        file.write(include_bytes!("agent/tools.sh"))?;
     }
     for name in NEIGHBOURS {
         let made = symlink(Path::new("/usr/sbin").join(name), shim.join(name));
@@ -157,7 +156,7 @@ impl Agent<'_> {
         let child = tokio::process::Command::from(command)
             .spawn()
             .map_err(failed)?;
-        let Ok(status) = timeout(bound, tool::finish(child)).await else {
+        let Ok(status) = timeout(bound, process::wait(child)).await else {
             return Err(Trouble::Late {
                 what: format!("{}:{} {action}", self.provider, self.agent),
                 bound,
@@ -187,7 +186,7 @@ impl Agent<'_> {
         // started by somebody else.
         let interval = if action == "monitor" { "10000" } else { "0" };
         let fixed = [
-            ("PATH", format!("{shim}:{}", tool::PATH)),
+            ("PATH", format!("{shim}:{}", process::SYSTEM_PATH)),
             ("HA_SBIN_DIR", shim),
             ("HA_RSCTMP", state(directory).display().to_string()),
             ("OCF_ROOT", ROOT.to_owned()),

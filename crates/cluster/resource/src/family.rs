@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::unix::AsyncFd;
 
 use crate::until::until;
-use crate::{Trouble, limits, log, tool};
+use crate::{Trouble, limits, log};
 
 /// The variable that says to which family a process belongs.
 const MARK: &str = "SANCTUM_FAMILY";
@@ -161,7 +161,7 @@ impl Family {
         };
         command
             .env_clear()
-            .env("PATH", tool::PATH)
+            .env("PATH", process::SYSTEM_PATH)
             .env("HOME", "/root")
             .env(MARK, &self.note)
             .stdin(Stdio::null())

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use atomic_file::AtomicFile;
 use cluster::Place;
 use cluster::model::Boot;
 use parking_lot::Mutex;
@@ -149,8 +150,9 @@ impl Records {
             .map_err(Trouble::Record)?;
         let path = self.directory.join(name(&record.orders.place));
         let new = path.with_added_extension(NEW);
-        let written = fs::write(&new, text).and_then(|()| fs::rename(&new, &path));
-        written.map_err(Trouble::Record)?;
+        let file = AtomicFile::new(path).temporary(new).no_sync();
+        let written = file.write(&text);
+        written.map_err(|error| Trouble::Record(error.source))?;
         self.all.lock().insert(record.orders.place.clone(), record);
         Ok(())
     }

@@ -2,26 +2,20 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use process::{Error, Limits, SYSTEM_PATH};
 use secrecy::{ExposeSecret, SecretString};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
 
 use crate::{Trouble, limits, log};
-
-/// Where tools lie, and what they themselves run; nowhere else is looked.
-pub(crate) const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// A program that is run for its answer.
 #[derive(Debug)]
 pub(crate) struct Tool {
     name: String,
     command: Command,
-    input: Option<SecretString>,
+    input: SecretString,
 }
 
 /// Its answer.
@@ -42,16 +36,12 @@ impl Tool {
     /// A program by its whole path.
     pub(crate) fn at(program: &Path) -> Self {
         let mut command = Command::new(program);
-        command
-            .env_clear()
-            .env("PATH", PATH)
-            // Words as programs read them.
-            .env("LC_ALL", "C");
+        command.env_clear().env("PATH", SYSTEM_PATH);
         let name = program.file_name().unwrap_or_default();
         Self {
             name: name.to_string_lossy().into_owned(),
             command,
-            input: None,
+            input: SecretString::default(),
         }
     }
 
@@ -65,9 +55,9 @@ impl Tool {
         self
     }
 
-    /// What it reads. It has to fit into a pipe.
+    /// What it reads.
     pub(crate) fn input(mut self, text: SecretString) -> Self {
-        self.input = Some(text);
+        self.input = text;
         self
     }
 
@@ -78,36 +68,29 @@ impl Tool {
 
     /// Runs it to its end, whatever its exit code. It is killed with all that it has started when it is
     /// late, and when nobody waits for it any more.
-    pub(crate) async fn status(mut self, bound: Duration) -> Result<Said, Trouble> {
-        let tool = self.name;
-        let failed = |source| Trouble::Run {
-            program: tool.clone(),
-            source,
+    pub(crate) async fn status(self, bound: Duration) -> Result<Said, Trouble> {
+        let limits = Limits {
+            time: bound,
+            output_bytes: limits::OUTPUT_BYTES_MAX,
+            kill_time: Duration::ZERO,
         };
-        let input = if self.input.is_some() {
-            Stdio::piped()
-        } else {
-            Stdio::null()
-        };
-        let command = self.command.stdin(input);
-        let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.process_group(0).spawn().map_err(failed)?;
-        let (out, err) = (child.stdout.take(), child.stderr.take());
-        if let Some((mut pipe, text)) = child.stdin.take().zip(self.input) {
-            // One that does not read says why by itself.
-            let _ = pipe.write_all(text.expose_secret().as_bytes()).await;
+        let input = self.input.expose_secret().as_bytes();
+        match process::run(self.command, input, limits).await {
+            Ok(output) => Ok(Said {
+                tool: self.name,
+                status: output.status,
+                out: output.stdout,
+                err: output.stderr,
+            }),
+            Err(Error::Timeout) => Err(Trouble::Late {
+                what: self.name,
+                bound,
+            }),
+            Err(Error::Spawn(source) | Error::Wait(source)) => Err(Trouble::Run {
+                program: self.name,
+                source,
+            }),
         }
-        let all = async { tokio::join!(finish(child), read(out), read(err)) };
-        let Ok((status, out, err)) = timeout(bound, all).await else {
-            return Err(Trouble::Late { what: tool, bound });
-        };
-        let status = status.map_err(failed)?;
-        Ok(Said {
-            tool,
-            status,
-            out,
-            err,
-        })
     }
 }
 
@@ -133,44 +116,13 @@ impl Said {
 
 /// Where a tool of the system lies.
 pub(crate) fn find(name: &'static str, package: &'static str) -> Result<PathBuf, Trouble> {
-    let mut all = PATH
+    let mut all = SYSTEM_PATH
         .split(':')
         .map(|directory| Path::new(directory).join(name));
     all.find(|path| path.is_file()).ok_or(Trouble::Missing {
         tool: name,
         package,
     })
-}
-
-/// Waits for a child that leads a process group. Where nobody waits for this any more, the group is killed.
-pub(crate) async fn finish(mut child: Child) -> std::io::Result<ExitStatus> {
-    struct Group(Option<Pid>);
-    impl Drop for Group {
-        fn drop(&mut self) {
-            if let Some(pid) = self.0 {
-                let _ = kill_process_group(pid, Signal::KILL);
-            }
-        }
-    }
-    let pid = child.id().and_then(|id| i32::try_from(id).ok());
-    let mut group = Group(pid.and_then(Pid::from_raw));
-    let status = child.wait().await;
-    // Its number may be somebody else's from now on.
-    group.0 = None;
-    status
-}
-
-async fn read(from: Option<impl AsyncRead + Unpin>) -> String {
-    let mut bytes = Vec::new();
-    if let Some(mut from) = from {
-        let _ = (&mut from)
-            .take(limits::OUTPUT_BYTES_MAX)
-            .read_to_end(&mut bytes)
-            .await;
-        // It must not wait for a reader, nor die of having none.
-        let _ = tokio::io::copy(&mut from, &mut tokio::io::sink()).await;
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[cfg(test)]

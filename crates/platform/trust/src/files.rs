@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::io::Read;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -59,23 +59,10 @@ pub fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, TrustError> {
 /// # Errors
 /// [`TrustError::Write`]
 pub fn write(path: &Path, content: &[u8]) -> Result<(), TrustError> {
-    replace(path, content).map_err(|source| TrustError::Write {
+    atomic_file::write(path, content).map_err(|error| TrustError::Write {
         path: path.to_owned(),
-        source,
+        source: error.source,
     })
-}
-
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let new = path.with_added_extension("new");
-    let mut options = File::options();
-    let options = options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&new)?;
-    // One that a crash has left may have other rights.
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 pub(crate) fn damaged(path: &Path, why: &dyn fmt::Display) -> TrustError {

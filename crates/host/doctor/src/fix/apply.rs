@@ -5,11 +5,12 @@
 //! firewall's steps build on each other. A file gets its new text by rename, after its old text was
 //! kept: at every moment one of the two is there whole.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use atomic_file::AtomicFile;
 use serde::Serialize;
 
 use crate::collect::{read, run, words};
@@ -149,14 +150,8 @@ fn replace(path: &Path, was: Option<&str>, text: &str, kept: &Path) -> io::Resul
     if let Some(was) = was {
         whole(kept, was, mode)?;
     }
-    let draft = draft_name(path);
-    let made = whole(&draft, text, mode).and_then(|()| fs::rename(&draft, path));
-    if made.is_err() {
-        // The draft is of no use to anybody.
-        let _ = fs::remove_file(&draft);
-    }
-    made?;
-    File::open(directory)?.sync_all()
+    let file = AtomicFile::new(path).temporary(draft_name(path));
+    Ok(file.mode(mode).write(text.as_bytes())?)
 }
 
 fn draft_name(path: &Path) -> PathBuf {
