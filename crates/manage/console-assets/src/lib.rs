@@ -1,23 +1,21 @@
 //! The web console's files, built into the binary: who has the service has the console of the same version.
 //!
-//! They are written in TypeScript in `console/`, and built by `cargo xtask`. A binary that was built without them has
-//! none ([`is_there`]), and works otherwise. One of the dev profile reads them when they are asked for, from where it
-//! was built.
+//! The sources are in `console/`. `cargo xtask` builds them, and so does this crate's build script for a release build.
+//! A binary built without Node.js has no console ([`is_there`], [`NOT_BUILT`]) and works otherwise. A development build
+//! reads the files from the checkout on each request.
 
 #![forbid(unsafe_code)]
 
 use std::borrow::Cow;
 
-use rust_embed::{Embed, EmbeddedFile};
+use rust_embed::EmbeddedFile;
 
-#[derive(Embed)]
-#[folder = "../../../console/dist"]
-#[allow_missing = true]
-struct Built;
+// Declares `Built`, the files that the build script chose.
+include!(concat!(env!("OUT_DIR"), "/built.rs"));
 
 /// Where a package of binaries of the dev profile has them. Optimized ones hold them and look nowhere.
 #[cfg(debug_assertions)]
-#[derive(Embed)]
+#[derive(rust_embed::Embed)]
 #[folder = "/usr/share/sanctum/console"]
 #[allow_missing = true]
 struct Installed;
@@ -28,6 +26,9 @@ fn find(name: &str) -> Option<EmbeddedFile> {
     let found = found.or_else(|| Installed::get(name));
     found
 }
+
+/// Plain text that a build without the console shows in its place: what is missing, and how to get it.
+pub const NOT_BUILT: &str = include_str!("not-built.txt");
 
 /// What the page may do: load what came with it and talk to where it came from, nothing else. No script or style that
 /// is written into a page runs.

@@ -1,0 +1,66 @@
+//! What the web console is built from, and the Node.js that builds it. `xtask` includes this file too.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::SystemTime;
+
+/// The oldest Node.js that the build tools support.
+pub(crate) const NODE: (u32, u32) = (20, 19);
+
+/// The console's source files and directories, relative to the workspace root.
+pub(crate) const SOURCES: [&str; 8] = [
+    "console/src",
+    "console/public",
+    "console/index.html",
+    "console/package.json",
+    "console/package-lock.json",
+    "console/tsconfig.json",
+    "console/vite.config.ts",
+    "docs/openapi.json",
+];
+
+/// Why the installed Node.js cannot build the console, or `None` if it can.
+pub(crate) fn node_problem() -> Option<String> {
+    let needed = format!(
+        "the web console needs Node.js {}.{} or newer",
+        NODE.0, NODE.1
+    );
+    let output = match Command::new("node").arg("--version").output() {
+        Ok(output) => output,
+        Err(error) => return Some(format!("cannot run node: {error}; {needed}")),
+    };
+    let text = String::from_utf8_lossy(&output.stdout);
+    let too_old = version(&text).is_none_or(|found| found < NODE);
+    too_old.then(|| format!("Node.js {} is installed; {needed}", text.trim()))
+}
+
+/// The major and minor version in `v20.19.1`.
+pub(crate) fn version(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text.trim().strip_prefix('v')?.split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+/// Whether `console/dist` exists and no source is newer.
+pub(crate) fn dist_is_current(root: &Path) -> bool {
+    let built = modified(&root.join("console/dist/index.html"));
+    let sources = SOURCES.iter().filter_map(|name| newest(&root.join(name)));
+    built.is_some() && built >= sources.max()
+}
+
+/// The modification time of a file, if the file exists.
+pub(crate) fn modified(path: &Path) -> Option<SystemTime> {
+    path.metadata().ok()?.modified().ok()
+}
+
+/// The latest modification time of a file or of the files in a directory. Generated files do not count.
+fn newest(path: &Path) -> Option<SystemTime> {
+    if path.ends_with("src/api/schema.ts") {
+        return None;
+    }
+    let Ok(entries) = fs::read_dir(path) else {
+        return modified(path);
+    };
+    let inside = entries.filter_map(|entry| newest(&entry.ok()?.path()));
+    inside.max()
+}
