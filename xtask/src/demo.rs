@@ -7,7 +7,6 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Subcommand;
 
-use crate::workspace::target_dir;
 use crate::{packages, service};
 
 /// What the hosts of a demonstration are made of, and run.
@@ -62,12 +61,12 @@ impl Demo {
             Self::Branch { keep } => ("tests/branch/demo.py", keep),
         };
         packages::install_only(&needed)?;
-        service::build(root, "dev")?;
+        let programs = service::build(root, service::Profile::Dev)?;
         let mut show = Command::new("python3");
         show.arg("-u")
             .arg(root.join(script))
             .arg("--bin-dir")
-            .arg(target_dir(root).join("debug"))
+            .arg(programs)
             .args(keep.then_some("--keep"));
         // In the place of this process, so that ctrl-C reaches it and it cleans up.
         Err(show.exec()).context("cannot run python3")

@@ -27,8 +27,11 @@ pub(crate) struct Up {
     /// Where everything is kept (default: target/sanctum-up)
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Builds with the release profile
-    #[arg(long)]
+    /// Runs the binaries in this directory, such as target/debug; without it, optimized ones are built
+    #[arg(long, value_name = "DIR")]
+    bin_dir: Option<PathBuf>,
+    /// Has no effect: the release profile is the default
+    #[arg(long, hide = true, conflicts_with = "bin_dir")]
     release: bool,
     /// ADDRESS:PORT of the portal, for a new data directory
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3260")]
@@ -48,13 +51,13 @@ pub(crate) struct Down {
 
 /// What `sanctumd init` made or found.
 #[derive(Debug, Deserialize)]
-struct Report {
+pub(crate) struct Report {
     created: bool,
     portal: Option<String>,
-    target: Option<String>,
-    user: Option<String>,
-    secrets_file: PathBuf,
-    socket: PathBuf,
+    pub(crate) target: Option<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) secrets_file: PathBuf,
+    pub(crate) socket: PathBuf,
     #[serde(default)]
     notes: Vec<String>,
 }
@@ -69,11 +72,12 @@ fn data_dir(root: &Path, given: Option<&PathBuf>) -> Result<PathBuf> {
 impl Up {
     /// Builds, makes the data directory on first use, starts, prints.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
-        let profile = if self.release { "release" } else { "dev" };
-        build(root, profile)?;
-        let programs = target_dir(root).join(if self.release { "release" } else { "debug" });
+        let programs = match &self.bin_dir {
+            Some(directory) => std::path::absolute(directory)?,
+            None => build(root, Profile::Release)?,
+        };
         let directory = data_dir(root, self.data_dir.as_ref())?;
-        let report = self.init(&programs, &directory)?;
+        let report = init(&programs, &directory, &self.portal, self.size)?;
         let started = if answers(&programs, &report.socket) {
             println!("the service runs already");
             false
@@ -84,41 +88,55 @@ impl Up {
         print(&report, &programs, &directory, started);
         Ok(true)
     }
-
-    fn init(&self, programs: &Path, directory: &Path) -> Result<Report> {
-        let output = Command::new(programs.join("sanctumd"))
-            .args(["init", "--output", "json", "--data-dir"])
-            .arg(directory)
-            .args(["--portal", &self.portal, "--size", &self.size.to_string()])
-            .stdin(Stdio::null())
-            .output()
-            .context("cannot run sanctumd init")?;
-        if !output.status.success() {
-            bail!(
-                "sanctumd init failed: {}{}",
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr)
-            );
-        }
-        serde_json::from_slice(&output.stdout).context("cannot read what sanctumd init says")
-    }
 }
 
-/// Builds the service and its client.
-pub(crate) fn build(root: &Path, profile: &str) -> Result<()> {
+/// Creates the data directory unless it exists.
+pub(crate) fn init(programs: &Path, directory: &Path, portal: &str, size: u64) -> Result<Report> {
+    let output = Command::new(programs.join("sanctumd"))
+        .current_dir("/")
+        .args(["init", "--output", "json", "--data-dir"])
+        .arg(directory)
+        .args(["--portal", portal, "--size", &size.to_string()])
+        .stdin(Stdio::null())
+        .output()
+        .context("cannot run sanctumd init")?;
+    if !output.status.success() {
+        bail!(
+            "sanctumd init failed: {}{}",
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+    serde_json::from_slice(&output.stdout).context("cannot read what sanctumd init says")
+}
+
+/// A Cargo profile.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Profile {
+    /// The binaries that the tests use.
+    Dev,
+    /// Optimized like the packages.
+    Release,
+}
+
+/// Builds the console, the service and its client. Returns the directory of the binaries.
+pub(crate) fn build(root: &Path, profile: Profile) -> Result<PathBuf> {
     console::build(root)?;
+    let (selection, directory): (&[&str], _) = match profile {
+        // The example makes Cargo pick the features that tests have: nothing is compiled twice.
+        Profile::Dev => (&["--workspace", "--example", "lun"], "debug"),
+        Profile::Release => (&["--release", "-p", "sanctumd", "-p", "sanctum"], "release"),
+    };
     let mut build = cargo();
     build
-        .args(["build", "--locked", "--workspace"])
-        // The example makes Cargo pick the features that tests have: nothing is compiled twice.
-        .args(["--bin", "sanctumd", "--bin", "sanctum", "--example", "lun"])
-        .args(["--profile", profile])
+        .args(["build", "--locked", "--bin", "sanctumd", "--bin", "sanctum"])
+        .args(selection)
         .current_dir(root);
     let bound = Duration::from_secs(3600);
     if !process::run(&mut build, bound, |line| println!("{line}"))?.success() {
         bail!("the build failed");
     }
-    Ok(())
+    Ok(root.join(target_dir(root)).join(directory))
 }
 
 /// Whether a service answers at the socket.
@@ -132,12 +150,13 @@ fn answers(programs: &Path, socket: &Path) -> bool {
 }
 
 /// Starts the service apart from this terminal and waits until it answers.
-fn start(programs: &Path, directory: &Path, socket: &Path) -> Result<()> {
+pub(crate) fn start(programs: &Path, directory: &Path, socket: &Path) -> Result<()> {
     let log_path = directory.join("sanctumd.log");
     let log = File::options().create(true).append(true).open(&log_path);
     let log = log.with_context(|| format!("cannot write {}", log_path.display()))?;
     let second = log.try_clone().context("cannot share the log")?;
     let mut child = Command::new(programs.join("sanctumd"))
+        .current_dir("/")
         .args(["run", "--data-dir"])
         .arg(directory)
         .stdin(Stdio::null())
@@ -229,7 +248,7 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
 }
 
 /// Where the console is.
-fn console(programs: &Path, socket: &Path) -> Option<String> {
+pub(crate) fn console(programs: &Path, socket: &Path) -> Option<String> {
     let shown = Command::new(programs.join("sanctum"))
         .args(["host", "show", "--output", "json", "--socket"])
         .arg(socket)
@@ -267,37 +286,41 @@ fn list_luns(report: &Report, portal: &str) -> String {
 impl Down {
     /// Stops what `up` started.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
-        let directory = data_dir(root, self.data_dir.as_ref())?;
-        let file = pid_file(&directory);
-        let Ok(pid) = fs::read_to_string(&file) else {
-            println!("nothing to stop: {} is not there", file.display());
-            return Ok(true);
-        };
-        // The process id may have gone to another program since: only a sanctumd of this directory
-        // is stopped.
-        let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let ours = command_line.contains("sanctumd")
-            && command_line.contains(&*directory.to_string_lossy());
-        if ours {
-            Command::new("kill")
-                .args(["-TERM", &pid])
-                .status()
-                .context("cannot run kill")?;
-            if wait_for(STOP_MAX, || ended(&pid).then_some(())).is_none() {
-                bail!("sanctumd (process {pid}) does not stop");
-            }
-        }
-        fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))?;
-        println!(
-            "{}",
-            if ours {
-                "stopped"
-            } else {
-                "it was not running any more"
-            }
-        );
-        Ok(true)
+        stop(&data_dir(root, self.data_dir.as_ref())?).map(|()| true)
     }
+}
+
+/// Stops the service that [`start`] started in a data directory.
+pub(crate) fn stop(directory: &Path) -> Result<()> {
+    let file = pid_file(directory);
+    let Ok(pid) = fs::read_to_string(&file) else {
+        println!("nothing to stop: {} is not there", file.display());
+        return Ok(());
+    };
+    // The process id may have gone to another program since: only a sanctumd of this directory
+    // is stopped.
+    let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let ours =
+        command_line.contains("sanctumd") && command_line.contains(&*directory.to_string_lossy());
+    if ours {
+        Command::new("kill")
+            .args(["-TERM", &pid])
+            .status()
+            .context("cannot run kill")?;
+        if wait_for(STOP_MAX, || ended(&pid).then_some(())).is_none() {
+            bail!("sanctumd (process {pid}) does not stop");
+        }
+    }
+    fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))?;
+    println!(
+        "{}",
+        if ours {
+            "stopped"
+        } else {
+            "it was not running any more"
+        }
+    );
+    Ok(())
 }
 
 /// A process that is gone, or that nobody waited for yet, has no command line.
