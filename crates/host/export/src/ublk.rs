@@ -253,6 +253,7 @@ mod tests {
     #[tokio::test]
     async fn a_machine_without_the_driver_is_told_so() {
         if std::path::Path::new("/dev/ublk-control").exists() {
+            eprintln!("skipped: this machine has the ublk driver");
             return;
         }
         let error = probe().await.expect_err("no driver");

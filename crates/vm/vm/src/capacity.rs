@@ -231,6 +231,7 @@ mod tests {
     #[tokio::test]
     async fn what_qemu_says_of_itself() {
         let Some(installed) = installed().await else {
+            eprintln!("skipped: QEMU is not installed");
             return;
         };
         let qemu = ask(&installed.path, Accelerator::Tcg).await.unwrap();

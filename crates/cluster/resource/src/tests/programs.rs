@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster::model::Kind;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::testing::{World, orders, place};
 use crate::until::until;
@@ -94,9 +94,13 @@ async fn one_that_does_not_listen_is_killed() {
     assert!(until(10 * SECOND, || count("1000.75") == 2).await);
     let late = world.host.stop(&place("program")).await;
     assert!(matches!(late, Err(Trouble::Late { .. })), "{late:?}");
-    let begin = Instant::now();
-    world.host.kill(&place("program")).await.unwrap();
-    assert!(begin.elapsed() < SECOND);
+    // A kill must not wait for the stop timeout.
+    let records = &world.host.0.records;
+    let program = place("program");
+    let extended = records.add(&program, |record| record.orders.patience = 1000 * SECOND);
+    extended.unwrap();
+    let killed = timeout(60 * SECOND, world.host.kill(&program)).await;
+    killed.unwrap().unwrap();
     assert_eq!(count("1000.75"), 0);
 }
 

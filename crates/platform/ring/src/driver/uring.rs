@@ -758,7 +758,7 @@ mod tests {
         match &crate::probe::probe_once().uring {
             Ok(()) => Some(Uring::new(8, 1).expect("a ring")),
             Err(cause) => {
-                eprintln!("left out: {cause}");
+                eprintln!("skipped: {cause}");
                 None
             }
         }
@@ -774,7 +774,7 @@ mod tests {
             // Zeros change nothing, and what was in force comes back.
             let mut most = [0, 0];
             if let Err(old) = ring.ring.submitter().register_iowq_max_workers(&mut most) {
-                return eprintln!("left out: {old}");
+                return eprintln!("skipped: {old}");
             }
             assert_eq!(most[0], threads);
         }

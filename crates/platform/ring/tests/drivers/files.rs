@@ -511,7 +511,7 @@ fn block_devices_discard_and_zero(kind: DriverKind) {
     let path = directory.path().join("disk");
     std::fs::write(&path, pattern(1 << 20, 8)).expect("written");
     let Some(device) = Loop::over(&path) else {
-        eprintln!("left out: no loop device to be had");
+        eprintln!("skipped: no loop device to be had");
         return;
     };
     let open = OpenOptions::new()

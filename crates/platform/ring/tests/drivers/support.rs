@@ -37,7 +37,7 @@ pub(crate) fn on(kind: DriverKind, body: fn(DriverKind)) {
     if kind == DriverKind::Uring
         && let Err(cause) = probe().uring
     {
-        eprintln!("left out: {cause}");
+        eprintln!("skipped: {cause}");
         return;
     }
     body(kind);

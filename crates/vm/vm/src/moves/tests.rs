@@ -203,6 +203,7 @@ async fn a_machine_is_waited_for_at_a_port_of_the_range() {
 #[tokio::test]
 async fn several_machines_come_at_once_and_pass_over_ports_of_others() {
     let Some(installed) = crate::capacity::installed().await else {
+        eprintln!("skipped: QEMU is not installed");
         return;
     };
     let directory = tempfile::tempdir().unwrap();
