@@ -3,19 +3,19 @@
 use cluster::Place;
 use cluster::guest::{Ask, Guest, GuestState, Inside};
 use cluster::model::{Kind, Millis};
-use qmp::command::{
-    Continue, Line, PowerDown, QueryKvm, QueryLines, QueryStatus, Reset, RunState, Stop,
-};
+use qmp::command::{Continue, PowerDown, QueryKvm, QueryLines, QueryStatus, Reset, RunState, Stop};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
+use vm::console::{self, Connector, ConsoleError, serial_in_use};
+use vm::guest::{ANNOUNCEMENT, has_agent, state};
 use vm::moves::Stand;
 use vm::setup::sockets;
 use vm::{AgentError, agent, tray};
 
-use crate::connector::is_attended;
 use crate::host::{Host, Shared};
-use crate::machine::{ANNOUNCEMENT, Guest as One};
+use crate::machine::Guest as One;
 use crate::moves::guest;
-use crate::{Trouble, limits, machine};
+use crate::{Trouble, limits, machine, program};
 
 impl Host {
     /// Has a virtual machine do something; how it is then. One that is paused stays so, whoever looks at it and however often
@@ -35,7 +35,7 @@ impl Host {
             return Err(Trouble::NotHere(place.resource.clone()));
         }
         let one = guest(&record.orders)?;
-        let turn = host.asking.take(place).await?;
+        let turn = host.asking.acquire(place).await?;
         if !may() {
             return Err(Trouble::Moves);
         }
@@ -51,6 +51,38 @@ impl Host {
             guest.inside = inside(host, one).await;
         }
         Ok(guest)
+    }
+
+    /// A connection to a virtual machine that runs here.
+    ///
+    /// # Errors
+    /// It has no such connector, its QEMU does not answer, or somebody else has what only one can have
+    /// ([`Trouble::InUse`]).
+    pub async fn connect(&self, place: &Place, to: Connector) -> Result<UnixStream, Trouble> {
+        let record = self.machine(place)?;
+        let guest = guest(&record.orders)?;
+        let directory = guest.directory(&self.0);
+        let connected = match to {
+            Connector::Screen if !guest.machine.screen => {
+                let what = format!("{} was made without a screen", place.role);
+                return Err(Trouble::Senseless(what));
+            }
+            Connector::Screen => console::screen(&directory).await,
+            Connector::Serial => {
+                program::alive(&self.0, place)?;
+                let _turn = self.0.asking.acquire(place).await?;
+                let mut monitor = guest.monitor(&self.0, guest.for_people(&self.0)).await?;
+                console::serial(&mut monitor, &directory).await
+            }
+        };
+        let what = format!("the {} of {}", to.name(), place.role);
+        connected.map_err(|error| match error {
+            ConsoleError::Unreachable(error) => {
+                Trouble::Senseless(format!("{what} does not answer: {error}"))
+            }
+            ConsoleError::InUse => Trouble::InUse(what),
+            ConsoleError::Monitor(error) => error.into(),
+        })
     }
 
     /// Whether a virtual machine is being copied to another node, or stands still for that, and can be [kept](Self::keep).
@@ -82,7 +114,7 @@ impl Host {
                 let bound = record.orders.patience;
                 let guest = guest(&record.orders)?;
                 // Whoever would let it run meanwhile waits until it is off.
-                let _turn = self.0.asking.take(place).await?;
+                let _turn = self.0.asking.acquire(place).await?;
                 let rests = timeout(bound, guest.rest(&self.0, moves)).await;
                 let what = "keeping its memory".to_owned();
                 rests.map_err(|_| Trouble::Late { what, bound })?
@@ -112,7 +144,7 @@ impl Host {
             return Ok(None);
         }
         drop(monitor);
-        let _turn = self.0.agents.take(place).await?;
+        let _turn = self.0.agents.acquire(place).await?;
         let socket = guest.directory(&self.0).join(sockets::AGENT);
         Ok(Some(agent::set_clock(&socket, clock).await?))
     }
@@ -155,7 +187,7 @@ async fn carry_out(host: &Shared, one: One<'_>, ask: &Ask) -> Result<(Guest, boo
     let lines = monitor.ask(&QueryLines {}).await?;
     let guest = Guest {
         state,
-        attended: is_attended(&lines),
+        attended: serial_in_use(&lines),
         accelerated: monitor.ask(&QueryKvm {}).await?.enabled,
         qemu: monitor.version().to_string(),
         inside: None,
@@ -169,7 +201,7 @@ async fn carry_out(host: &Shared, one: One<'_>, ask: &Ask) -> Result<(Guest, boo
 async fn inside(host: &Shared, one: One<'_>) -> Option<Inside> {
     let socket = one.directory(host).join(sockets::AGENT);
     let asks = async {
-        let _turn = host.agents.take(one.place).await?;
+        let _turn = host.agents.acquire(one.place).await?;
         Ok::<_, Trouble>(agent::inside(&socket).await?)
     };
     let asked = timeout(vm::limits::AGENT_TIME, asks).await;
@@ -178,19 +210,4 @@ async fn inside(host: &Shared, one: One<'_>) -> Option<Inside> {
         tracing::debug!(place = %one.place, %error, "a guest says nothing of itself");
     }
     asked.ok()
-}
-
-/// Whether somebody in the guest listens at the agent's port.
-pub(crate) fn has_agent(lines: &[Line]) -> bool {
-    let mut lines = lines.iter();
-    lines.any(|line| line.label == "agent" && line.frontend_open)
-}
-
-fn state(status: &RunState, paused: bool) -> GuestState {
-    match status {
-        RunState::Running => GuestState::Running,
-        RunState::GuestPanicked | RunState::InternalError => GuestState::Failed,
-        _ if paused => GuestState::Paused,
-        _ => GuestState::Waits,
-    }
 }

@@ -14,12 +14,12 @@ use net::{Lease, Net};
 use tokio::sync::{Mutex, OnceCell, watch};
 use tokio::time::timeout;
 use vm::Accelerator;
+use vm::queue::RequestQueues;
 
 use crate::disk::Disks;
 use crate::ended::Ended;
 use crate::family::{Families, Family};
 use crate::records::{self, Records};
-use crate::turns::Turns;
 use crate::{Confirm, Orders, Trouble, address, agent, capacity};
 
 /// What a host is opened with.
@@ -90,9 +90,9 @@ pub(crate) struct Shared {
     /// What this host can give to them.
     pub(crate) capacity: Mutex<capacity::Found>,
     /// People who ask their QEMUs something.
-    pub(crate) asking: Turns,
+    pub(crate) asking: RequestQueues,
     /// Those who ask what runs in their guests.
-    pub(crate) agents: Turns,
+    pub(crate) agents: RequestQueues,
 }
 
 impl Shared {
@@ -167,8 +167,8 @@ impl Host {
             shares: Mutex::default(),
             accelerator: OnceCell::new(),
             capacity: Mutex::default(),
-            asking: Turns::default(),
-            agents: Turns::default(),
+            asking: RequestQueues::default(),
+            agents: RequestQueues::default(),
             directory,
             records,
             ended,

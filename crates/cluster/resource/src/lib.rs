@@ -54,7 +54,6 @@
 mod address;
 mod agent;
 mod capacity;
-mod connector;
 mod disk;
 mod dns;
 mod ended;
@@ -69,7 +68,6 @@ mod mount;
 mod moves;
 mod orders;
 mod passed;
-mod post_copy;
 mod program;
 mod records;
 mod share;
@@ -80,17 +78,15 @@ mod tests;
 mod tool;
 mod trouble;
 mod trusted;
-mod turns;
 mod unit;
 mod until;
-mod user;
 mod wall;
 
 pub use cluster::Place;
-pub use connector::Connector;
 pub use host::{Host, HostError, Options};
 pub use moves::Sent;
 pub use orders::{Confirm, DiskOrders, Orders, Secret};
 /// Words that moves of virtual machines are told in.
 pub use qmp;
 pub use trouble::Trouble;
+pub use vm::console::Connector;

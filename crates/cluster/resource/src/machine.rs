@@ -9,33 +9,26 @@ use std::time::Duration;
 
 use cluster::Place;
 use cluster::machine::{Bus, Firmware, Machine};
-use qmp::command::{Announce, PowerDown, QueryStatus, Quit, RunState, RunStatus};
+use qmp::command::{PowerDown, QueryStatus, Quit, RunState, RunStatus};
 use rustix::io::Errno;
 use rustix::net::netdevice::name_to_index;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
-use rustix::process::{Resource, getrlimit};
 use tokio::time::timeout;
 use vm::capacity;
+use vm::firewall::Migration;
 use vm::firmware::Files;
+use vm::guest::{ANNOUNCEMENT, wait_for_shutdown};
+use vm::limits::{QEMU_MEMORY_MAX, QEMU_THREADS_MAX};
 use vm::memory::{Back, Whose};
 use vm::moves::{MoveError, Stand};
 use vm::setup::sockets;
-use vm::{Accelerator, Monitor, MonitorError, Served, Setup, Uefi, growth, memory, moves, trial};
+use vm::user::{User, groups_for, prlimit_arguments};
+use vm::{Accelerator, Monitor, Served, Setup, Uefi, growth, memory, moves, trial};
 
 use crate::host::Shared;
 use crate::moves::stir;
 use crate::tool::{self, Tool};
-use crate::user::{User, groups_for};
-use crate::wall::Gate;
 use crate::{Trouble, limits, passed, program, wall};
-
-/// Tells the network where a guest is: at once, and some times more, for switches that were not listening.
-pub(crate) const ANNOUNCEMENT: Announce = Announce {
-    initial: 50,
-    max: 550,
-    rounds: 5,
-    step: 100,
-};
 
 /// The socket of the disk for its memory.
 const MEMORY: &str = "memory.sock";
@@ -85,7 +78,7 @@ impl<'a> Guest<'a> {
         monitor.ask(&ANNOUNCEMENT).await?;
         if stand == Stand::Leaves {
             // It has nobody to go to any more.
-            self.enclose(host, Gate::Closed).await;
+            self.enclose(host, Migration::None).await;
         }
         Ok(())
     }
@@ -185,7 +178,11 @@ impl<'a> Guest<'a> {
         disks: impl Future<Output = Result<(), Trouble>>,
     ) -> Result<(), Trouble> {
         let family = host.family(self.place);
-        let gate = if arrives { Gate::Here } else { Gate::Closed };
+        let gate = if arrives {
+            Migration::Incoming
+        } else {
+            Migration::None
+        };
         if family.is_alive() {
             tokio::try_join!(disks, self.enclose_late(host, gate))?;
         } else {
@@ -219,10 +216,10 @@ impl<'a> Guest<'a> {
                 arrives,
             };
             let mut command = family.command(&bounds);
-            command.args(bounds_of_files()).arg(&becomes);
-            let memory = u64::from(self.machine.memory) + limits::QEMU_MEMORY_MAX;
-            family.bound(memory << 20, limits::QEMU_THREADS_MAX);
-            command.args(user.words(&groups)).arg(&qemu);
+            command.args(prlimit_arguments()).arg(&becomes);
+            let memory = u64::from(self.machine.memory) + QEMU_MEMORY_MAX;
+            family.bound(memory << 20, QEMU_THREADS_MAX);
+            command.args(user.setpriv_arguments(&groups)).arg(&qemu);
             command.args(setup.arguments()).current_dir(&directory);
             family.start(command, &host.log(self.place))?;
             // Until this function has returned nothing of a guest gets to QEMU that could take it over.
@@ -241,7 +238,7 @@ impl<'a> Guest<'a> {
     /// QEMU has made its sockets, and its guest has not run: from now on it changes nothing in its directory any more.
     fn take_directory(self, host: &Shared) -> Result<(), Trouble> {
         let directory = self.directory(host);
-        let taken = self.user().leave(&directory);
+        let taken = self.user().revoke_write(&directory);
         taken.map_err(|error| unusable(&directory, &error))
     }
 
@@ -277,7 +274,7 @@ impl<'a> Guest<'a> {
                 }
                 let runs = status.is_ok_and(|status| status.running);
                 if runs && monitor.ask(&PowerDown {}).await.is_ok() {
-                    let _ = timeout(heeds, shut_down(&mut monitor, heeds)).await;
+                    let _ = timeout(heeds, wait_for_shutdown(&mut monitor, heeds)).await;
                 }
                 if first.is_alive() && monitor.ask(&Quit {}).await.is_ok() {
                     first.ended().await;
@@ -435,7 +432,7 @@ impl<'a> Guest<'a> {
     ) -> Result<Served, Trouble> {
         let path = directory.join(&socket);
         let served = host.records.device(self.place, on)?;
-        let lent = self.user().lend(&served, &path);
+        let lent = self.user().share_socket(&served, &path);
         lent.map_err(|error| unusable(&path, &error))?;
         let export = self.export(on);
         Ok(Served { socket, export })
@@ -472,40 +469,13 @@ impl<'a> Guest<'a> {
         let mut taps = BTreeMap::new();
         for card in &self.machine.cards {
             let tap = self.tap(card.number);
-            let user = self.user().number().to_string();
+            let user = self.user().id().to_string();
             ip(&["tuntap", "add", "dev", &tap, "mode", "tap", "user", &user]).await?;
             ip(&["link", "set", &tap, "master", &card.bridge, "up"]).await?;
             taps.insert(card.number, tap);
         }
         Ok(taps)
     }
-}
-
-/// What `prlimit` is told of the files that a QEMU may have open, and of their size: the service itself has more.
-fn bounds_of_files() -> [String; 2] {
-    let bound = |of, most: u64| getrlimit(of).maximum.map_or(most, |own| own.min(most));
-    [
-        format!(
-            "--nofile={}",
-            bound(Resource::Nofile, limits::QEMU_FILES_MAX)
-        ),
-        format!(
-            "--fsize={}",
-            bound(Resource::Fsize, limits::QEMU_FILE_BYTES_MAX)
-        ),
-    ]
-}
-
-/// Waits until a guest has shut down that was told to, or cannot any more. A QEMU that is busy for a while is asked again.
-async fn shut_down(monitor: &mut Monitor, bound: Duration) {
-    let is_over = |state: &RunState| {
-        matches!(
-            state,
-            RunState::Shutdown | RunState::GuestPanicked | RunState::InternalError
-        )
-    };
-    let what = "for its guest to shut down";
-    while let Err(MonitorError::Silent { .. }) = monitor.until(what, bound, is_over).await {}
 }
 
 /// Whether somebody has paused its guest.

@@ -30,16 +30,16 @@ use qmp::command::{QueryLines, QueryStatus, RunState, Stop};
 use qmp::migration::Progress;
 use rustix::process::Signal;
 use tokio::time::sleep;
-use vm::Monitor;
+use vm::firewall::Migration;
+use vm::guest::has_agent;
 use vm::moves::{self, MoveError, Stand};
 use vm::setup::sockets;
+use vm::{Monitor, post_copy};
 
-use crate::guests::has_agent;
 use crate::host::{Host, Shared};
 use crate::machine::{Guest, is_paused};
 use crate::records::Record;
-use crate::wall::Gate;
-use crate::{Orders, Secret, Trouble, disk, limits, log, post_copy};
+use crate::{Orders, Secret, Trouble, disk, limits, log};
 
 /// How a guest was copied.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -87,15 +87,15 @@ impl Host {
         tracing::debug!(place = %machine.place, "its QEMU is there");
         let key = lay(host, guest, key)?;
         let mut monitor = guest.monitor(host, sockets::MOVES).await?;
-        let _lent = match way.post_copy {
-            true => post_copy::lend(guest.user(), monitor.version()).await?,
+        let _grant = match way.post_copy {
+            true => post_copy::grant(guest.user(), monitor.version()).await?,
             false => None,
         };
         let port = moves::receive(&mut monitor, way, key, &host_of(address)).await?;
         if way.post_copy
             && let Some(qemu) = host.family(&machine.place).first()
         {
-            post_copy::watch(qemu, port)?;
+            post_copy::enable_keepalive(qemu.pid, port)?;
         }
         Ok(port)
     }
@@ -121,7 +121,7 @@ impl Host {
             return Err(MoveError::Comes.into());
         }
         let key = lay(host, guest, key)?;
-        let opens = guest.enclose(host, Gate::To(to));
+        let opens = guest.enclose(host, Migration::Outgoing(to));
         let mut monitor = guest.monitor(host, sockets::MOVES).await?;
         let copied = async {
             let prepares = async {
@@ -142,7 +142,7 @@ impl Host {
         let copied = copied.await;
         if copied.is_err() {
             moves::call_off(&mut monitor, is_paused(host, place)).await?;
-            guest.enclose(host, Gate::Closed).await;
+            guest.enclose(host, Migration::None).await;
         }
         copied
     }
@@ -164,7 +164,7 @@ impl Host {
             // Somebody has paused it meanwhile.
             monitor.ask(&Stop {}).await?;
         }
-        guest.enclose(&self.0, Gate::Closed).await;
+        guest.enclose(&self.0, Migration::None).await;
         Ok(())
     }
 

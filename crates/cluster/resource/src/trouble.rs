@@ -10,6 +10,8 @@ use cluster::events::Code;
 use net::{Mac, NetError};
 use vm::firmware::FirmwareError;
 use vm::memory::MemoryError;
+use vm::post_copy::PostCopyError;
+use vm::queue::Busy;
 
 /// What failed, on what, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -115,7 +117,7 @@ pub enum Trouble {
 
     /// A guest cannot change over to this node before all of its memory has.
     #[error("post-copy is not possible there: {0}. It can move without")]
-    PostCopy(String),
+    PostCopy(#[from] PostCopyError),
 
     /// A virtual machine did not move.
     #[error(transparent)]
@@ -283,6 +285,12 @@ impl Trouble {
             Self::Off => Some(Code::MachineOff),
             _ => None,
         }
+    }
+}
+
+impl From<Busy> for Trouble {
+    fn from(_: Busy) -> Self {
+        Self::Crowded
     }
 }
 

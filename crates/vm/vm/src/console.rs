@@ -1,30 +1,28 @@
-//! What people connect to a virtual machine: a screen, and a terminal at its serial line.
+//! Connections to a VM's graphical console and serial console.
 
 use std::io;
 use std::path::Path;
 
-use cluster::Place;
 use qmp::command::{Line, QueryLines};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
-use vm::owner::reach;
-use vm::setup::sockets;
-use vm::{Monitor, MonitorError};
 
-use crate::moves::guest;
-use crate::{Host, Trouble, limits, program};
+use crate::limits;
+use crate::monitor::{Monitor, MonitorError};
+use crate::owner::reach;
+use crate::setup::sockets;
 
-/// Where people connect to a virtual machine.
+/// A console of a VM.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Connector {
-    /// Its screen with its keyboard and pointer, by VNC (RFC 6143).
+    /// The screen, keyboard and pointer, over VNC (RFC 6143).
     Screen,
-    /// Its serial line, byte for byte. One at a time has it.
+    /// The serial console, as a byte stream. It takes one client at a time.
     Serial,
 }
 
 impl Connector {
-    /// As people call it.
+    /// The name in messages.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -32,74 +30,68 @@ impl Connector {
             Self::Serial => "serial line",
         }
     }
-
-    const fn socket(self) -> &'static str {
-        match self {
-            Self::Screen => sockets::SCREEN,
-            Self::Serial => sockets::SERIAL,
-        }
-    }
 }
 
-impl Host {
-    /// A connection to a virtual machine that runs here.
-    ///
-    /// # Errors
-    /// It has no such connector, its QEMU does not answer, or somebody else has what only one can have
-    /// ([`Trouble::InUse`]).
-    pub async fn connect(&self, place: &Place, to: Connector) -> Result<UnixStream, Trouble> {
-        let record = self.machine(place)?;
-        let guest = guest(&record.orders)?;
-        let socket = guest.directory(&self.0).join(to.socket());
-        let what = format!("the {} of {}", to.name(), place.role);
-        match to {
-            Connector::Screen if !guest.machine.screen => {
-                let what = format!("{} was made without a screen", place.role);
-                Err(Trouble::Senseless(what))
-            }
-            Connector::Screen => open(&socket, &what).await,
-            Connector::Serial => {
-                program::alive(&self.0, place)?;
-                let _turn = self.0.asking.take(place).await?;
-                let mut monitor = guest.monitor(&self.0, guest.for_people(&self.0)).await?;
-                take(&mut monitor, &socket, what).await
-            }
-        }
-    }
+/// Why there is no connection to a console.
+#[derive(Debug, thiserror::Error)]
+pub enum ConsoleError {
+    /// The console's socket does not accept the connection.
+    #[error("the console does not answer: {0}")]
+    Unreachable(#[source] io::Error),
+    /// Another client has the serial console.
+    #[error("the serial console is in use")]
+    InUse,
+    /// QEMU's monitor failed.
+    #[error(transparent)]
+    Monitor(#[from] MonitorError),
 }
 
-async fn open(socket: &Path, what: &str) -> Result<UnixStream, Trouble> {
-    let connected = timeout(limits::CONNECT_TIME, reach(socket)).await;
-    let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    connected.map_err(|error| Trouble::Senseless(format!("{what} does not answer: {error}")))
+/// Connects to the screen of the VM in this directory.
+///
+/// # Errors
+/// [`ConsoleError::Unreachable`]
+pub async fn screen(directory: &Path) -> Result<UnixStream, ConsoleError> {
+    connect(&directory.join(sockets::SCREEN)).await
 }
 
-/// Connects to the serial line. QEMU has one connection to it, and lets the next one wait without a word, so it is asked first. Its
-/// monitor has one visitor at a time, too: nobody else comes between the question and the moment when QEMU has the connection.
-async fn take(monitor: &mut Monitor, socket: &Path, what: String) -> Result<UnixStream, Trouble> {
-    if !becomes(monitor, false).await? {
-        return Err(Trouble::InUse(what));
+/// Connects to the serial console of the VM in this directory.
+///
+/// QEMU silently queues a second client, so the monitor is queried first. The monitor also takes one client at a time,
+/// which keeps other callers out until QEMU has accepted the connection.
+///
+/// # Errors
+/// See [`ConsoleError`].
+pub async fn serial(monitor: &mut Monitor, directory: &Path) -> Result<UnixStream, ConsoleError> {
+    if !wait_for_serial(monitor, false).await? {
+        return Err(ConsoleError::InUse);
     }
-    let stream = open(socket, &what).await?;
-    // A QEMU that is busy takes it later.
-    becomes(monitor, true).await?;
+    let stream = connect(&directory.join(sockets::SERIAL)).await?;
+    // A busy QEMU accepts the connection later.
+    wait_for_serial(monitor, true).await?;
     Ok(stream)
 }
 
-/// Whether somebody has the serial line, or nobody, within a moment: QEMU hears of a connection's end a little later.
-async fn becomes(monitor: &mut Monitor, wanted: bool) -> Result<bool, MonitorError> {
-    let until = Instant::now() + limits::LINE_TIME;
-    loop {
-        let is_so = is_attended(&monitor.ask(&QueryLines {}).await?) == wanted;
-        if is_so || Instant::now() >= until {
-            return Ok(is_so);
-        }
-        sleep(limits::STEP).await;
-    }
-}
-
-/// Whether somebody has the serial line, of a machine's lines.
-pub(crate) fn is_attended(lines: &[Line]) -> bool {
+/// Whether a client is connected to the serial console.
+#[must_use]
+pub fn serial_in_use(lines: &[Line]) -> bool {
     let mut lines = lines.iter();
     lines.any(|line| line.label == "serial" && line.is_connected())
+}
+
+async fn connect(socket: &Path) -> Result<UnixStream, ConsoleError> {
+    let connected = timeout(limits::CONNECT_TIME, reach(socket)).await;
+    let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    connected.map_err(ConsoleError::Unreachable)
+}
+
+/// Whether the serial console reaches the wanted state in time. QEMU notices a closed connection with a delay.
+async fn wait_for_serial(monitor: &mut Monitor, in_use: bool) -> Result<bool, MonitorError> {
+    let deadline = Instant::now() + limits::SERIAL_TIME;
+    loop {
+        let reached = serial_in_use(&monitor.ask(&QueryLines {}).await?) == in_use;
+        if reached || Instant::now() >= deadline {
+            return Ok(reached);
+        }
+        sleep(limits::POLL_INTERVAL).await;
+    }
 }

@@ -4,7 +4,8 @@
 //! by our own initiator (NBD over a socket), so that fencing is ours and the guest sees a pause where a path or a SAN is
 //! gone for a while. This crate turns a definition into arguments ([`setup`]), talks to the QEMU that was started with them
 //! ([`monitor`]) and to what runs in its guest ([`agent`]), and has two of them hand a running guest over ([`moves`]). What a
-//! host can give to machines is found out, too ([`capacity`]).
+//! host can give to machines is found out, too ([`capacity`]). QEMU is confined by an unprivileged [`user`] and by [`firewall`]
+//! rules. The `resource` crate starts the process and keeps the records.
 //!
 //! # Who starts and who ends
 //!
@@ -20,18 +21,25 @@
 
 pub mod agent;
 pub mod capacity;
+pub mod console;
 mod disk;
+pub mod firewall;
 pub mod firmware;
 pub mod growth;
+pub mod guest;
 pub mod limits;
+pub mod login;
 pub mod memory;
 pub mod monitor;
 pub mod moves;
 pub mod owner;
 pub mod passed;
+pub mod post_copy;
+pub mod queue;
 pub mod setup;
 pub mod tray;
 pub mod trial;
+pub mod user;
 
 pub use agent::{Agent, AgentError};
 pub use monitor::{Monitor, MonitorError};

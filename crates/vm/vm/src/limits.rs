@@ -90,3 +90,42 @@ pub const REMEMBERED_MIN: u64 = 16 << 20;
 
 /// See [`REMEMBERED_PART`]: at most, in bytes. It comes out of what the node keeps for itself, for each machine that leaves.
 pub const REMEMBERED_MAX: u64 = 128 << 20;
+
+/// Timeout for a connection to a console socket or to a portal.
+pub const CONNECT_TIME: Duration = Duration::from_secs(2);
+
+/// How long QEMU may take to notice that a client has connected to the serial console or has left it.
+pub const SERIAL_TIME: Duration = Duration::from_millis(500);
+
+/// Interval between two checks of a condition that has no event.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Concurrent requests to one VM. Further requests are refused as busy.
+pub const QUEUED_REQUESTS_MAX: usize = 16;
+
+/// How long a request waits in a VM's queue: longer than a guest agent can delay the request ahead.
+pub const QUEUE_TIME: Duration = Duration::from_secs(4);
+
+const _: () = assert!(AGENT_TIME.as_secs() < QUEUE_TIME.as_secs());
+
+/// Memory that QEMU may use in addition to its guest's, in MiB: several times what it needs.
+pub const QEMU_MEMORY_MAX: u64 = 2048;
+
+/// Threads of one QEMU: one for each vCPU, and the I/O threads.
+pub const QEMU_THREADS_MAX: u32 = 512;
+
+/// Open files of one QEMU; the largest VM needs half as many. With the service's own limit, QEMU could take every port
+/// that the node's connections need.
+pub const QEMU_FILES_MAX: u64 = 4096;
+
+/// The largest file that QEMU may write, in bytes. Its log is in memory and is truncated only at health checks.
+pub const QEMU_FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// How long an incoming post-copy migration waits for another one to release `/dev/userfaultfd`.
+pub const USERFAULTFD_LOCK_TIME: Duration = Duration::from_secs(10);
+
+/// Idle time and interval of the TCP keepalive probes on a post-copy connection.
+pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A post-copy connection is dead after this long without an acknowledgement.
+pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);

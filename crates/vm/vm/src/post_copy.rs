@@ -1,50 +1,70 @@
-//! What a node needs to have for a machine whose guest changes over before all of its memory has (post-copy).
+//! Host support for post-copy live migration, in which the guest runs before all its memory has arrived.
 //!
-//! QEMU has the kernel hold whoever touches memory that has not come, also where the kernel itself does, for a disk. Who is not
-//! privileged may do that only with a device of the kernel's: QEMU is given it for the moment in which it opens it, and keeps it
-//! open.
+//! QEMU uses userfaultfd to block accesses to missing pages, including the kernel's own accesses for disk I/O. An
+//! unprivileged process can do that only through `/dev/userfaultfd`. QEMU gets access to the device just long enough to
+//! open it, and keeps it open.
 
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use procfs::process::{FDTarget, Process as Entry};
+use procfs::process::{FDTarget, Process};
 use qmp::Version;
 use rustix::fs::{FlockOperation, flock};
 use rustix::net::sockopt;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use tokio::time::{Instant, sleep};
 
-use crate::family::Process;
-use crate::until::until;
+use crate::limits;
 use crate::user::User;
-use crate::{Trouble, limits};
 
-/// Whoever opens it may have the kernel wait for memory.
 const DEVICE: &str = "/dev/userfaultfd";
 
-/// Lets everybody do that where it is 1.
+/// If this setting is 1, every user can use userfaultfd without the device.
 const SETTING: &str = "/proc/sys/vm/unprivileged_userfaultfd";
 
-/// This release of QEMU, and later ones, open the device.
+/// The first QEMU release that opens the device.
 const OPENS_DEVICE: Version = Version {
     major: 8,
     minor: 1,
     micro: 0,
 };
 
-/// A device that is lent to somebody until this is dropped.
+/// Why this host cannot receive a post-copy migration.
+#[derive(Debug, thiserror::Error)]
+pub enum PostCopyError {
+    /// This QEMU cannot use the userfaultfd device.
+    #[error("QEMU {0} may not wait for memory here: install 8.1 or later")]
+    QemuTooOld(Version),
+    /// The userfaultfd device is missing, locked, or cannot be shared.
+    #[error(
+        "{} cannot be used ({source}): it takes Linux 6.1 or later, and must be there for this service",
+        path.display()
+    )]
+    Device {
+        /// The device.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// TCP keepalive cannot be enabled on QEMU's socket.
+    #[error("a connection that breaks would not be noticed here: {0}")]
+    Keepalive(#[source] io::Error),
+}
+
+/// A user's access to the userfaultfd device. Dropping this value revokes the access.
 #[derive(Debug)]
-pub(crate) struct Lent {
+pub struct Grant {
     device: File,
     mode: u32,
     group: u32,
-    /// Nobody else is lent it meanwhile.
+    /// Excludes other grants.
     _lock: File,
 }
 
-impl Drop for Lent {
+impl Drop for Grant {
     fn drop(&mut self) {
         let back = self
             .device
@@ -56,79 +76,83 @@ impl Drop for Lent {
     }
 }
 
-/// Lets a QEMU of this release open the device, where it needs that.
-pub(crate) async fn lend(user: User, qemu: Version) -> Result<Option<Lent>, Trouble> {
+/// Lets QEMU's user open the userfaultfd device. Returns `None` if the host does not require the device.
+///
+/// # Errors
+/// [`PostCopyError::QemuTooOld`], [`PostCopyError::Device`]
+pub async fn grant(user: User, qemu: Version) -> Result<Option<Grant>, PostCopyError> {
     let setting = fs::read_to_string(SETTING).unwrap_or_default();
     if setting.trim() == "1" {
         return Ok(None);
     }
     if qemu < OPENS_DEVICE {
-        return Err(Trouble::PostCopy(format!(
-            "QEMU {qemu} may not wait for memory here: install 8.1 or later"
-        )));
+        return Err(PostCopyError::QemuTooOld(qemu));
     }
-    lend_device(user, Path::new(DEVICE)).await.map(Some)
+    grant_device(user, Path::new(DEVICE)).await.map(Some)
 }
 
-async fn lend_device(user: User, path: &Path) -> Result<Lent, Trouble> {
-    let failed = |error: io::Error| {
-        let why = format!("{} cannot be used ({error}): ", path.display());
-        Trouble::PostCopy(why + "it takes Linux 6.1 or later, and must be there for this service")
+async fn grant_device(user: User, path: &Path) -> Result<Grant, PostCopyError> {
+    let failed = |source| PostCopyError::Device {
+        path: path.to_owned(),
+        source,
     };
     let device = File::open(path).map_err(failed)?;
-    // It is lent to one at a time, whichever service does that. What is locked is root's alone: who has been lent the device
-    // keeps it open, and could keep it locked.
+    // One grant at a time, across all services. The lock is a separate root-only file, because a QEMU keeps the device
+    // open and could hold a lock on it forever.
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
     let lock = options.open(path.with_extension("lock")).map_err(failed)?;
-    let locks = || flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok();
-    if !until(limits::LOOK_TIME, locks).await {
-        return Err(failed(io::ErrorKind::ResourceBusy.into()));
+    let deadline = Instant::now() + limits::USERFAULTFD_LOCK_TIME;
+    while flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+        if Instant::now() >= deadline {
+            return Err(failed(io::ErrorKind::ResourceBusy.into()));
+        }
+        sleep(limits::POLL_INTERVAL).await;
     }
     let data = device.metadata().map_err(failed)?;
-    // A service that was killed meanwhile has not taken it back.
-    let (mode, group) = match User::is_one(data.gid()) {
+    // A service that was killed has left its grant in place.
+    let (mode, group) = match User::is_vm_id(data.gid()) {
         true => (0o600, 0),
         false => (data.mode() & 0o777, data.gid()),
     };
-    let lent = Lent {
+    let grant = Grant {
         device,
         mode,
         group,
         _lock: lock,
     };
-    fchown(&lent.device, None, Some(user.number())).map_err(failed)?;
+    fchown(&grant.device, None, Some(user.id())).map_err(failed)?;
     let open = Permissions::from_mode(mode | 0o060);
-    lent.device.set_permissions(open).map_err(failed)?;
-    Ok(lent)
+    grant.device.set_permissions(open).map_err(failed)?;
+    Ok(grant)
 }
 
-/// Has the kernel end connections to a port of a QEMU on which nobody answers any more. TCP itself waits for a quarter of an
-/// hour, and so would a guest whose memory is to come over them.
-pub(crate) fn watch(qemu: Process, port: u16) -> Result<(), Trouble> {
-    let watched = find(qemu, port).and_then(|socket| {
-        // The connections that it takes have these from it.
+/// Makes the kernel close dead connections to a port of the QEMU process `pid`. By default TCP waits for 15 minutes, and
+/// so would a guest whose memory arrives on that connection.
+///
+/// # Errors
+/// [`PostCopyError::Keepalive`]
+pub fn enable_keepalive(pid: i32, port: u16) -> Result<(), PostCopyError> {
+    let enabled = find_listener(pid, port).and_then(|socket| {
+        // Accepted connections inherit these options.
         sockopt::set_socket_keepalive(&socket, true)?;
-        sockopt::set_tcp_keepidle(&socket, limits::PROBE_AFTER)?;
-        sockopt::set_tcp_keepintvl(&socket, limits::PROBE_AFTER)?;
-        let bound = u32::try_from(limits::UNANSWERED_MAX.as_millis()).map_err(io::Error::other)?;
+        sockopt::set_tcp_keepidle(&socket, limits::KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(&socket, limits::KEEPALIVE_INTERVAL)?;
+        let bound =
+            u32::try_from(limits::UNACKNOWLEDGED_MAX.as_millis()).map_err(io::Error::other)?;
         Ok(sockopt::set_tcp_user_timeout(&socket, bound)?)
     });
-    watched.map_err(|error| {
-        let why = format!("a connection that breaks would not be noticed here: {error}");
-        Trouble::PostCopy(why)
-    })
+    enabled.map_err(PostCopyError::Keepalive)
 }
 
-/// The socket with which a process listens at a port.
-fn find(process: Process, port: u16) -> io::Result<TcpListener> {
+/// A duplicate of the socket on which a process listens at a port.
+fn find_listener(pid: i32, port: u16) -> io::Result<TcpListener> {
     let gone = || io::Error::from(io::ErrorKind::NotFound);
-    let pid = Pid::from_raw(process.pid).ok_or_else(gone)?;
-    let handle = pidfd_open(pid, PidfdFlags::empty())?;
-    let entry = Entry::new(process.pid).map_err(io::Error::other)?;
+    let handle = pidfd_open(Pid::from_raw(pid).ok_or_else(gone)?, PidfdFlags::empty())?;
+    let entry = Process::new(pid).map_err(io::Error::other)?;
     let all = entry.fd().map_err(io::Error::other)?.flatten();
     let sockets = all.filter(|each| matches!(each.target, FDTarget::Socket(_)));
-    // It may have closed some of them since.
+    // The process may have closed some sockets since.
     let sockets =
         sockets.filter_map(|each| pidfd_getfd(&handle, each.fd, PidfdGetfdFlags::empty()).ok());
     let is_it = |socket: &TcpListener| socket.local_addr().is_ok_and(|own| own.port() == port);
@@ -140,11 +164,10 @@ mod tests {
     use cluster::model::Epoch;
 
     use super::*;
-    use crate::testing::is_root;
 
     #[tokio::test]
-    async fn a_device_is_lent_for_a_moment() {
-        if !is_root() {
+    async fn device_access_is_granted_and_revoked() {
+        if !rustix::process::geteuid().is_root() {
             eprintln!("skipped: only root gives files away");
             return;
         }
@@ -158,35 +181,35 @@ mod tests {
         };
         own(0o600);
         let user = User::of(Epoch(7));
-        let lent = lend_device(user, &path).await.unwrap();
-        assert_eq!(now(), (0o660, user.number()));
-        drop(lent);
+        let grant = grant_device(user, &path).await.unwrap();
+        assert_eq!(now(), (0o660, user.id()));
+        drop(grant);
         assert_eq!(now(), (0o600, 0));
-        // What a service that was killed has left is not taken for how it was.
+        // A killed service's grant is not mistaken for the original mode.
         own(0o660);
-        std::os::unix::fs::chown(&path, None, Some(user.number())).unwrap();
-        drop(lend_device(User::of(Epoch(8)), &path).await.unwrap());
+        std::os::unix::fs::chown(&path, None, Some(user.id())).unwrap();
+        drop(grant_device(User::of(Epoch(8)), &path).await.unwrap());
         assert_eq!(now(), (0o600, 0));
-        // Whoever has been lent it may keep it, and lock it.
+        // A lock that QEMU holds on the device itself blocks nothing.
         let kept = File::open(&path).unwrap();
         flock(&kept, FlockOperation::NonBlockingLockExclusive).unwrap();
-        drop(lend_device(user, &path).await.unwrap());
+        drop(grant_device(user, &path).await.unwrap());
         let lock = fs::metadata(path.with_extension("lock")).unwrap();
         assert_eq!((lock.mode() & 0o777, lock.uid()), (0o600, 0));
-        let missing = lend_device(user, Path::new("/dev/no-such-device")).await;
+        let missing = grant_device(user, Path::new("/dev/no-such-device")).await;
         assert!(missing.unwrap_err().to_string().contains("Linux 6.1"));
     }
 
     #[test]
-    fn a_port_is_watched() {
+    fn keepalive_is_enabled_on_a_listening_port() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let own = Process::of(i32::try_from(std::process::id()).unwrap()).unwrap();
-        watch(own, port).unwrap();
+        let own = i32::try_from(std::process::id()).unwrap();
+        enable_keepalive(own, port).unwrap();
         assert!(sockopt::socket_keepalive(&listener).unwrap());
         let bound = sockopt::tcp_user_timeout(&listener).unwrap();
-        assert_eq!(u128::from(bound), limits::UNANSWERED_MAX.as_millis());
+        assert_eq!(u128::from(bound), limits::UNACKNOWLEDGED_MAX.as_millis());
         drop(listener);
-        assert!(watch(own, port).is_err());
+        assert!(enable_keepalive(own, port).is_err());
     }
 }

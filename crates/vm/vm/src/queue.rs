@@ -1,41 +1,46 @@
-//! People ask a virtual machine one after the other: QEMU listens to one at a time at a socket, and so does a guest's agent.
+//! Serializes the requests to each VM: a QEMU monitor socket and a guest agent each serve one client at a time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use cluster::Place;
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
+use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 use tokio::time::timeout;
 
-use crate::{Trouble, limits};
+use crate::limits;
 
-/// The lines before all machines. One ends with the last who stands there.
+/// The queue is full, or the requests ahead take too long.
+#[derive(Debug, thiserror::Error)]
+#[error("the VM is busy with other requests")]
+pub struct Busy;
+
+/// The request queues of all VMs. A queue exists while a request is in it.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Mutex<BTreeMap<Place, Weak<Turn<()>>>>);
+pub struct RequestQueues(Mutex<BTreeMap<Place, Weak<Queue<()>>>>);
 
-impl Turns {
-    /// Waits for one's turn at a machine, which lasts until what this gives is dropped.
+impl RequestQueues {
+    /// Waits for exclusive access to a VM, which lasts until the guard is dropped.
     ///
     /// # Errors
-    /// [`Trouble::Crowded`]
-    pub(crate) async fn take(&self, place: &Place) -> Result<OwnedMutexGuard<()>, Trouble> {
-        let line = self.join(place)?;
-        let turn = timeout(limits::TURN_TIME, line.lock_owned()).await;
-        turn.map_err(|_| Trouble::Crowded)
+    /// [`Busy`]
+    pub async fn acquire(&self, place: &Place) -> Result<OwnedMutexGuard<()>, Busy> {
+        let queue = self.join(place)?;
+        let guard = timeout(limits::QUEUE_TIME, queue.lock_owned()).await;
+        guard.map_err(|_| Busy)
     }
 
-    fn join(&self, place: &Place) -> Result<Arc<Turn<()>>, Trouble> {
-        let mut lines = self.0.lock();
-        lines.retain(|_, line| line.strong_count() > 0);
-        let line = lines.get(place).and_then(Weak::upgrade);
-        let line = line.unwrap_or_default();
-        // Everybody who stands there holds it.
-        if Arc::strong_count(&line) > limits::ASKING_MAX {
-            return Err(Trouble::Crowded);
+    fn join(&self, place: &Place) -> Result<Arc<Queue<()>>, Busy> {
+        let mut queues = self.0.lock();
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        let queue = queues.get(place).and_then(Weak::upgrade);
+        let queue = queue.unwrap_or_default();
+        // Each request in the queue holds one reference.
+        if Arc::strong_count(&queue) > limits::QUEUED_REQUESTS_MAX {
+            return Err(Busy);
         }
-        lines.insert(place.clone(), Arc::downgrade(&line));
-        Ok(line)
+        queues.insert(place.clone(), Arc::downgrade(&queue));
+        Ok(queue)
     }
 }
 
@@ -43,34 +48,39 @@ impl Turns {
 mod tests {
     use std::time::Duration;
 
+    use cluster::model::Epoch;
+
     use super::*;
-    use crate::testing::place;
+
+    fn place(resource: &str) -> Place {
+        Place {
+            role: "role".to_owned(),
+            resource: resource.to_owned(),
+            epoch: Epoch(7),
+        }
+    }
 
     #[tokio::test]
-    async fn one_after_the_other_and_no_crowd() {
-        let turns = Turns::default();
+    async fn requests_are_serialized_and_the_queue_is_bounded() {
+        let queues = RequestQueues::default();
         let machine = place("machine");
-        let first = turns.take(&machine).await.unwrap();
-        drop(turns.take(&place("another")).await.unwrap());
-        let mut line: Vec<_> = (1..limits::ASKING_MAX)
-            .map(|_| Box::pin(turns.take(&machine)))
+        let first = queues.acquire(&machine).await.unwrap();
+        drop(queues.acquire(&place("another")).await.unwrap());
+        let mut waiting: Vec<_> = (1..limits::QUEUED_REQUESTS_MAX)
+            .map(|_| Box::pin(queues.acquire(&machine)))
             .collect();
-        for waits in &mut line {
-            assert!(timeout(Duration::ZERO, waits).await.is_err());
+        for request in &mut waiting {
+            assert!(timeout(Duration::ZERO, request).await.is_err());
         }
-        let one_more = turns.take(&machine).await;
-        assert!(matches!(one_more, Err(Trouble::Crowded)));
+        let one_more = queues.acquire(&machine).await;
+        assert!(matches!(one_more, Err(Busy)));
         drop(first);
-        let second = line.remove(0).await.unwrap();
-        // Whoever goes away before their turn keeps nobody waiting.
-        drop(line);
+        let second = waiting.remove(0).await.unwrap();
+        // A cancelled request does not block later ones.
+        drop(waiting);
         drop(second);
-        drop(turns.take(&machine).await.unwrap());
-        drop(turns.take(&place("another")).await.unwrap());
-        assert_eq!(
-            turns.0.lock().len(),
-            1,
-            "nothing is kept of a line that is over"
-        );
+        drop(queues.acquire(&machine).await.unwrap());
+        drop(queues.acquire(&place("another")).await.unwrap());
+        assert_eq!(queues.0.lock().len(), 1, "empty queues are removed");
     }
 }

@@ -13,10 +13,10 @@ use serde::Serialize;
 use vm::MonitorError;
 use vm::moves::MoveError;
 use vm::setup::sockets;
+use vm::user::User;
 
 use crate::moves::guest;
 use crate::testing::{World, orders, own_network, place, run};
-use crate::user::User;
 use crate::{Connector, Orders, Secret, Trouble, limits, tool, wall};
 
 /// One without disks, whose firmware looks for some for ever.
@@ -84,8 +84,8 @@ fn is_held(pid: i32, user: u32) {
     assert_eq!(status.nonewprivs, Some(1));
     let bounds = Process::new(pid).unwrap().limits().unwrap();
     for (bound, most) in [
-        (bounds.max_open_files, limits::QEMU_FILES_MAX),
-        (bounds.max_file_size, limits::QEMU_FILE_BYTES_MAX),
+        (bounds.max_open_files, vm::limits::QEMU_FILES_MAX),
+        (bounds.max_file_size, vm::limits::QEMU_FILE_BYTES_MAX),
     ] {
         assert!(
             matches!(bound.hard_limit, LimitValue::Value(own) if own <= most),
@@ -105,7 +105,7 @@ async fn a_machine_is_nobody_and_does_what_it_is_asked() {
     world.host.start(machine()).await.unwrap();
 
     let first = world.host.0.family(&at).first().unwrap();
-    is_held(first.pid, User::of(at.epoch).number());
+    is_held(first.pid, User::of(at.epoch).id());
 
     // What it can open: the files of everybody, and those in its directory.
     let directory = guest(&machine()).unwrap().directory(&world.host.0);
