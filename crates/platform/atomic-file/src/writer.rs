@@ -20,7 +20,7 @@ pub fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
 #[derive(Debug)]
 #[must_use]
 pub struct AtomicFile {
-    path: PathBuf,
+    destination: PathBuf,
     temporary: PathBuf,
     mode: u32,
     sync: bool,
@@ -32,7 +32,7 @@ impl AtomicFile {
         let path = path.into();
         Self {
             temporary: path.with_added_extension("new"),
-            path,
+            destination: path,
             mode: PRIVATE,
             sync: true,
         }
@@ -53,8 +53,10 @@ impl AtomicFile {
     /// Uses a hidden, random temporary name, so that writers can run concurrently. The last rename wins.
     /// No later writer removes a temporary file that a crash leaves behind.
     pub fn unique_temporary(self) -> Self {
-        let random = RandomState::new().hash_one(&self.path);
-        let temporary = self.path.with_file_name(format!(".{random:016x}.tmp"));
+        let random = RandomState::new().hash_one(&self.destination);
+        let temporary = self
+            .destination
+            .with_file_name(format!(".{random:016x}.tmp"));
         self.temporary(temporary)
     }
 
@@ -133,7 +135,7 @@ impl<F: FileSystem + ?Sized> Pending<'_, F> {
     /// # Errors
     /// The destination keeps its old content, unless [`Error::renamed`] is true.
     pub fn commit(mut self) -> Result<(), Error> {
-        let destination = &self.options.path;
+        let destination = &self.options.destination;
         Step::Rename.check(self.files.rename(self.path(), destination))?;
         self.renamed = true;
         if !self.options.sync {

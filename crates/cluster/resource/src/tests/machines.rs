@@ -17,7 +17,7 @@ use vm::user::User;
 
 use crate::moves::guest;
 use crate::testing::{World, orders, own_network, place, run};
-use crate::{Connector, Orders, Secret, Trouble, limits, tool, wall};
+use crate::{Connector, Orders, Secret, Trouble, tool, wall};
 
 /// One without disks, whose firmware looks for some for ever.
 pub(super) fn machine() -> Orders {
@@ -263,7 +263,7 @@ async fn a_machine_that_has_begun_to_move_is_not_paused() {
     let Some(world) = bridged() else { return };
     let at = place("machine");
     world.host.start(machine()).await.unwrap();
-    let (moves, turn) = (Cell::new(false), world.host.0.asking.take(&at).await);
+    let (moves, turn) = (Cell::new(false), world.host.0.asking.acquire(&at).await);
     let pauses = world.host.guest(&at, &Ask::Pause, || !moves.get());
     let begins = async {
         moves.set(true);
