@@ -70,7 +70,10 @@ fn open(image: &Path, journal: &Path) {
         read_only: false,
     };
     let disk = disk::open(&backing, CacheMode::WriteThrough).expect("the image is whole");
-    disk.use_journal(journal).expect("the file has its size");
+    disk.maintenance()
+        .expect("an image")
+        .use_journal(journal)
+        .expect("the file has its size");
 }
 
 /// Where old contents of so many bytes begin in a record.

@@ -12,9 +12,10 @@ use super::{Finding, Source, files, sources};
 const PAGE: &str = "docs/limits.md";
 
 /// The crates of a target, with the headings of their limits.
-const CRATES: [(&str, &str); 5] = [
+const CRATES: [(&str, &str); 6] = [
     ("san_config", "Settings"),
     ("iscsi_target", "The service"),
+    ("lun", "Logical units"),
     ("iscsi", "iSCSI"),
     ("scsi", "SCSI"),
     ("disk", "Devices"),

@@ -436,7 +436,7 @@ impl BesideStore {
         &self.path
     }
 
-    /// Where the journal of atomic writes lies ([`crate::Disk::use_journal`]), whether or not there is one.
+    /// Where the journal of atomic writes lies ([`crate::FileMaintenance::use_journal`]), whether or not there is one.
     pub fn journal(&self) -> PathBuf {
         journal_of(&self.path)
     }

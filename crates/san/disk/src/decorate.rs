@@ -24,35 +24,8 @@ macro_rules! as_inner {
             self.inner.broken()
         }
 
-        fn file(&self) -> Option<$crate::FileId> {
-            self.inner.file()
-        }
-
-        fn cached(&self) -> $crate::request::CacheFigures {
-            self.inner.cached()
-        }
-
-        fn space(&self) -> Option<$crate::request::Space> {
-            self.inner.space()
-        }
-
-        fn set_cache_limit(&self, bytes: u64) {
-            self.inner.set_cache_limit(bytes);
-        }
-
-        fn use_journal(&self, path: &std::path::Path) -> Result<(), $crate::error::DeviceError> {
-            self.inner.use_journal(path)
-        }
-
-        fn wipe_journal(&self) -> Result<(), $crate::error::DeviceError> {
-            self.inner.wipe_journal()
-        }
-
-        fn sync_ahead(
-            &self,
-            mode: $crate::request::CacheMode,
-        ) -> Result<(), $crate::error::DeviceError> {
-            self.inner.sync_ahead(mode)
+        fn maintenance(&self) -> Option<&dyn $crate::FileMaintenance> {
+            self.inner.maintenance()
         }
 
         fn set_cache_mode(

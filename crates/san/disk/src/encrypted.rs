@@ -58,24 +58,24 @@ impl Encrypted {
     }
 }
 
-/// Puts the key that the settings name between a device and its users, if it is the one that the document beside the device
-/// knows. A device that was never encrypted is from now on, where it is empty. `true`: the document changed and has to be saved
+/// Checks the configured key, or its absence, against the key check in the device's state. A blank
+/// device without a key check adopts the key. Returns `true` if the state changed: it must be saved
 /// before anything is written. Blocks.
 ///
 /// # Errors
 /// [`DeviceError::Key`], and what looking for data can say.
-pub fn unlock(
-    disk: Arc<dyn Disk>,
+pub fn verify_key(
+    disk: &dyn Disk,
     key: Option<&Key>,
     beside: &mut Beside,
-) -> Result<(Arc<dyn Disk>, bool), DeviceError> {
+) -> Result<bool, DeviceError> {
     let refused = |reason| Err(DeviceError::Key { reason });
     let Some(key) = key else {
         return match beside.key_check {
             Some(_) => refused(
                 "its data are encrypted, and the settings name no key for it; name the secret that holds it",
             ),
-            None => Ok((disk, false)),
+            None => Ok(false),
         };
     };
     let is_new = match beside.key_check {
@@ -96,7 +96,7 @@ pub fn unlock(
     if is_new {
         beside.key_check = Some(key.check());
     }
-    Ok((Arc::new(Encrypted::new(disk, key)), is_new))
+    Ok(is_new)
 }
 
 /// What is to be done with a reply.
@@ -182,9 +182,5 @@ impl Disk for Encrypted {
         let after = After::sealing(&self.cipher, &self.sealed, &mut request);
         let answer = self.inner.at_once(request)?;
         Ok(answer.map(|reply| after.open(&self.cipher, reply)))
-    }
-
-    fn with_key(&self, key: &Key) -> Option<Arc<dyn Disk>> {
-        Some(Arc::new(Self::new(Arc::clone(&self.inner), key)))
     }
 }

@@ -22,6 +22,8 @@
 //! | type | what |
 //! |---|---|
 //! | [`Disk`] | the trait: geometry, features, `execute`, and a control plane that blocks |
+//! | [`FileMaintenance`] | what only files and block devices have: page cache, free space, journal |
+//! | [`Kind`] | how the kinds of device differ, for code that must not match on them |
 //! | [`Features`] | what is told to initiators: what is done, not what was asked |
 //! | [`Wanted`] | who gives a change up and who makes it agree whether it comes about |
 //! | [`RamDisk`] | chunks of memory, made when written, freed by unmap |
@@ -86,6 +88,8 @@ mod file_id;
 mod gate;
 mod image;
 mod iso;
+mod kind;
+mod maintenance;
 mod open;
 mod ram;
 mod request;
@@ -99,16 +103,17 @@ mod wanted;
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};
-pub use encrypted::{Encrypted, Key, NoKey, unlock};
+pub use encrypted::{Encrypted, Key, NoKey, verify_key};
 pub use error::DeviceError;
 pub use fault::Fault;
 pub use file_id::FileId;
+pub use kind::{Kind, same_storage};
+pub use maintenance::{CacheFigures, FileMaintenance, Space};
 pub use open::{open, open_now};
 pub use power::Drive;
 pub use ram::RamDisk;
 pub use request::{
-    CacheFigures, CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, OpKind, Reply,
-    Request, Space,
+    CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, OpKind, Reply, Request,
 };
 pub use san_config::{Backing, Provisioning};
 pub use wanted::Wanted;

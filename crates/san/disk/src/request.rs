@@ -2,17 +2,14 @@
 
 use std::fmt;
 use std::future::Future;
-use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use ring::{Buffer, Io};
 pub use san_config::CacheMode;
 
-use crate::encrypted::Key;
 use crate::error::DeviceError;
-use crate::file_id::FileId;
 use crate::limits;
+use crate::maintenance::FileMaintenance;
 use crate::wanted::Wanted;
 
 /// Size and shape.
@@ -99,29 +96,6 @@ pub struct Features {
     pub volatile_cache: bool,
     /// Bytes of the longest atomic write; 0: none can be promised.
     pub atomic: u32,
-}
-
-/// What the page cache in front of a device does for it.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct CacheFigures {
-    /// Bytes written under write-back that are not known to be stable: no less than a power cut can
-    /// take, for what is written twice counts twice.
-    pub dirty: u64,
-    /// As many may be ([`Disk::set_cache_limit`]); 0 for a device without a page cache.
-    pub limit: u64,
-    /// Reads that it had whole, since the device was opened.
-    pub hits: u64,
-    /// Those that had to wait for the disk.
-    pub misses: u64,
-}
-
-/// Space beneath a thin device, in bytes.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Space {
-    /// That its file system gives to whoever writes first.
-    pub available: u64,
-    /// That the device has.
-    pub used: u64,
 }
 
 /// A run of bytes.
@@ -334,69 +308,17 @@ pub trait Disk: Send + Sync + fmt::Debug {
         None
     }
 
-    /// The image or ISO file that it has open; `None` for everything else.
-    fn file(&self) -> Option<FileId> {
+    /// Maintenance of the file or block device under it; `None` for other storage.
+    fn maintenance(&self) -> Option<&dyn FileMaintenance> {
         None
-    }
-
-    /// What its page cache does; nothing where it has none.
-    fn cached(&self) -> CacheFigures {
-        CacheFigures::default()
-    }
-
-    /// Bounds what is written under write-back and not yet stable, from
-    /// [`limits::CACHE_LIMIT_MIN`] to [`limits::CACHE_LIMIT_MAX`] bytes. Holds at once: writes wait while
-    /// more is there. Without it, it is [`limits::CACHE_LIMIT_DEFAULT`]. A slow disk is given less, see
-    /// [`limits::STABLE_SECONDS`].
-    fn set_cache_limit(&self, bytes: u64) {
-        let _ = bytes;
     }
 
     // Control plane: these block, and are called from a blocking thread.
 
-    /// Says where the journal of atomic writes lies, and takes back what a power cut or a kill has left of one
-    /// half way. To be called once, before the first operation; without it a device that needs a journal promises
-    /// no atomic writes. The file is made when the first of them comes.
-    ///
-    /// Where one cannot be taken back its range cannot be read or written, which [`Disk::broken`] tells, until the
-    /// device is opened anew and that succeeds.
-    ///
-    /// # Errors
-    /// [`DeviceError::Journal`], [`DeviceError::Locked`] while an earlier process still writes there.
-    fn use_journal(&self, path: &Path) -> Result<(), DeviceError> {
-        let _ = path;
-        Ok(())
-    }
-
-    /// Overwrites what the journal still holds of contents that atomic writes have replaced: for whoever makes a
-    /// device forget everything. Waits for atomic writes under way.
-    ///
-    /// # Errors
-    /// [`DeviceError::Journal`].
-    fn wipe_journal(&self) -> Result<(), DeviceError> {
-        Ok(())
-    }
-
-    /// Space beneath it, where blocks that are written anew take some: of images that are not fully allocated.
-    fn space(&self) -> Option<Space> {
-        None
-    }
-
-    /// Makes most of what is in a cache stable while operations go on, so that the change to
-    /// the mode that follows holds them for a short time only. Ends within
-    /// [`limits::MODE_SYNC_SECONDS`].
-    ///
-    /// # Errors
-    /// [`DeviceError::Stuck`] and [`DeviceError::Sync`].
-    fn sync_ahead(&self, mode: CacheMode) -> Result<(), DeviceError> {
-        let _ = mode;
-        Ok(())
-    }
-
     /// Changes the mode; returns when everything acknowledged under the old mode is as safe as the
     /// new one promises. Operations that come meanwhile wait, within
     /// [`limits::MODE_DRAIN_SECONDS`], in which all that is in the cache has to become stable: see
-    /// [`Disk::sync_ahead`]. None runs beside one of another mode. A caller that goes
+    /// [`crate::FileMaintenance::sync_ahead`]. None runs beside one of another mode. A caller that goes
     /// *to* write-back tells initiators first: writes may be volatile before the call returns.
     ///
     /// What comes before operations are held waits for the disk without a bound. Whoever gives the
@@ -430,12 +352,6 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// [`DeviceError::Inspect`].
     fn is_blank(&self) -> Result<bool, DeviceError> {
         Ok(false)
-    }
-
-    /// The same device with another key: nobody can read any more what is stored. `None` where it is not encrypted.
-    fn with_key(&self, key: &Key) -> Option<Arc<dyn Disk>> {
-        let _ = key;
-        None
     }
 
     /// Makes everything acknowledged stable; called at a clean stop.

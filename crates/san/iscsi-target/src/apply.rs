@@ -8,7 +8,7 @@
 //!
 //! Everything that can fail comes first. What was opened or bound goes away by itself when a later
 //! step fails, a device that has grown keeps its longer file, which nobody is shown
-//! ([`devices::blocks`]), and cache modes go back. Publishing cannot fail: see [`crate::publish`].
+//! ([`lun::settings::blocks`]), and cache modes go back. Publishing cannot fail: see [`crate::publish`].
 //!
 //! What an operator asks for (a configuration, loading, ejecting, clearing) is done one at a time,
 //! in their turn (`Inner::operators`), and runs to its end even when nobody waits for it any more: a
@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use disk::{CacheMode, Disk, Wanted};
+use disk::{CacheMode, Disk, Kind, Wanted};
+use lun::store::Durable;
+use lun::{Failure, LogicalUnit, Overdue};
 use scsi::change::{Applied, Selector};
 use scsi::{Attention, Unit};
 use tokio::sync::OwnedMutexGuard;
@@ -26,7 +28,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::{Backing, Config, Device};
-use crate::control::{Failure, Overdue};
 use crate::devices;
 use crate::exports::Exports;
 use crate::limits;
@@ -35,7 +36,6 @@ use crate::opening::{Patience, unanswered, within};
 use crate::provision::Fault;
 use crate::secrets::Secrets;
 use crate::service::{Service, ServiceError, failed, not_switched};
-use crate::unit::{Durable, LogicalUnit};
 
 /// What is ready before anything is published.
 #[derive(Debug, Default)]
@@ -219,11 +219,11 @@ impl Service {
         beside: disk::Beside,
     ) -> Result<(), String> {
         let bound = self.shared().drain_time;
-        tokio::time::timeout(bound, crate::control::save(durable, beside))
+        tokio::time::timeout(bound, lun::persist::save(durable, beside))
             .await
             .map_or_else(
                 |_| Err(unanswered(bound)),
-                |saved| saved.map(drop).map_err(|error| devices::chain(&error)),
+                |saved| saved.map(drop).map_err(|error| lun::chain(&error)),
             )
     }
 
@@ -239,7 +239,7 @@ impl Service {
         // Once for the document, once for the barrier.
         let bound = 2 * self.shared().drain_time;
         let work =
-            to_the_end(async move { control.carry_out(&unit, durable, applied, None).await });
+            to_the_end(async move { control.luns.commit(&unit, durable, applied, None).await });
         tokio::time::timeout(bound, work)
             .await
             .unwrap_or(Err(Failure::Overdue))
@@ -353,7 +353,7 @@ impl Service {
         // Under the unit's lock no reservation comes in between; one that comes once the first
         // step is made meets a mode that is changing already.
         let control = &self.inner.control;
-        let durable = control.locked(unit).await;
+        let durable = control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&device.name))?;
         if reservations == Reservations::Respect {
             unreserved(&unit.published(), device, "changing the cache mode")?;
@@ -370,11 +370,11 @@ impl Service {
         let durable = match held {
             Some(durable) => durable,
             None => {
-                let durable = control.locked(unit).await;
+                let durable = control.luns.locked(unit).await;
                 durable.map_err(|Overdue| not_switched(&device.name))?
             }
         };
-        let adopt = |next: &mut Unit| devices::adopt_features(next, disk.as_ref(), device);
+        let adopt = |next: &mut Unit| lun::settings::adopt_features(next, disk.as_ref(), device);
         let told = self.tell(unit, durable, device, adopt).await;
         changed.and(told)
     }
@@ -388,7 +388,7 @@ impl Service {
         change: impl FnOnce(&mut Unit),
     ) -> Result<(), ServiceError> {
         let now = Arc::clone(&unit.published());
-        let mut applied = nothing(&now);
+        let mut applied = lun::settings::unchanged(&now);
         change(&mut applied.unit);
         if applied.unit.volatile_cache != now.volatile_cache {
             let news = (Selector::All, Attention::ModeChanged);
@@ -449,7 +449,8 @@ async fn sync_ahead(
         let device = device.clone();
         syncing.spawn(async move {
             let mode = device.cache;
-            on_disk(&device, move || disk.sync_ahead(mode)).await
+            let sync = move || disk.maintenance().map_or(Ok(()), |it| it.sync_ahead(mode));
+            on_disk(&device, sync).await
         });
     }
     syncing.join_all().await.into_iter().collect()
@@ -462,7 +463,7 @@ fn to_switch<'a>((old, device, unit): Kept<'a>) -> Option<(Kept<'a>, Arc<dyn Dis
         return None;
     }
     let kept = (old, device, unit);
-    if is_left_behind(kept) && devices::holders(&unit.published()).is_some() {
+    if is_left_behind(kept) && lun::status::holders(&unit.published()).is_some() {
         return None;
     }
     Some((kept, disk))
@@ -554,37 +555,18 @@ pub(crate) fn device_error(device: &Device, reason: String) -> ServiceError {
 pub(crate) fn device_failed(device: &Device, error: &disk::DeviceError) -> ServiceError {
     ServiceError::Device {
         device: device.name.clone(),
-        reason: devices::chain(error),
+        reason: lun::chain(error),
         fault: devices::fault(error),
     }
 }
 
-/// Changes nothing but what the caller puts into the unit.
-pub(crate) fn nothing(unit: &Unit) -> Applied {
-    let mut applied = scsi::change::resize(unit, unit.blocks);
-    applied.attentions.clear();
-    applied
-}
-
-const fn size_of(backing: &Backing) -> Option<u64> {
-    match backing {
-        Backing::Image { size, .. } | Backing::Ram { size, .. } => Some(*size),
-        Backing::Block { .. } | Backing::Iso { .. } => None,
-    }
-}
-
-/// The backing with its size taken out: what must not change while it is served.
-fn without_size(backing: &Backing) -> Backing {
-    let mut same = backing.clone();
-    if let Backing::Image { size, .. } | Backing::Ram { size, .. } = &mut same {
-        *size = 0;
-    }
-    same
+fn size_of(backing: &Backing) -> Option<u64> {
+    Kind::of(backing).size
 }
 
 /// Refused while initiators hold reservations, who are named.
 fn unreserved(unit: &Unit, device: &Device, what: &'static str) -> Result<(), ServiceError> {
-    devices::holders(unit).map_or(Ok(()), |holders| {
+    lun::status::holders(unit).map_or(Ok(()), |holders| {
         Err(ServiceError::Reserved {
             device: device.name.clone(),
             what,
@@ -596,10 +578,7 @@ fn unreserved(unit: &Unit, device: &Device, what: &'static str) -> Result<(), Se
 /// RAM disks that the host has no memory for would take the whole service with them once they are
 /// full.
 fn fits_memory(before: &Config, config: &Config) -> Result<(), ServiceError> {
-    let of = |device: &Device| match device.backing {
-        Backing::Ram { size, .. } => size,
-        Backing::Image { .. } | Backing::Block { .. } | Backing::Iso { .. } => 0,
-    };
+    let of = |device: &Device| Kind::of(&device.backing).memory();
     let sum = |config: &Config| {
         let sizes = config.devices.iter().map(of);
         sizes.fold(0, u64::saturating_add)
@@ -627,7 +606,7 @@ fn fits_memory(before: &Config, config: &Config) -> Result<(), ServiceError> {
 /// Whether a device may become what the new configuration says, as far as it can be known before
 /// anything is opened. Reservations are looked at once more when the change is made.
 fn allowed(old: &Device, device: &Device, unit: &LogicalUnit) -> Result<(), ServiceError> {
-    if without_size(&old.backing) != without_size(&device.backing) {
+    if !disk::same_storage(&old.backing, &device.backing) {
         let reason = "what it is made of cannot change; remove the device and add it anew";
         return Err(device_error(device, reason.to_owned()));
     }

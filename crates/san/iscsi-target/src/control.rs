@@ -14,24 +14,23 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use lun::store::Durable;
+use lun::{Coordinator, Event, Failure, LogicalUnit, Overdue, Place, persist};
 use rustix::process::{Resource, getrlimit};
 use san_config::access::permission;
 use scsi::change::Applied;
 use scsi::{Attention, Change, Fault, Nexus, Response};
-use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc};
 
 use crate::config::Target;
 use crate::door::Door;
 use crate::erasing::EraseNews;
 use crate::exports::Exports;
 use crate::limits;
-use crate::message::{
-    Abort, ControlRequest, Farewell, Reply, ShardHandle, ShardMessage, Ticket, UnitWork,
-};
+use crate::message::{ControlRequest, Farewell, Reply, ShardHandle, ShardMessage, Ticket};
 use crate::notice::Notice;
 use crate::registry::{Registry, SessionShared};
 use crate::secrets::Renewal;
-use crate::unit::{Durable, LogicalUnit, Place};
 
 /// What shards and the control plane share.
 #[derive(Debug)]
@@ -77,44 +76,9 @@ impl Shared {
     /// Tells the admin floor; never waits.
     pub(crate) fn tell(&self, notice: Notice) {
         if self.notices.try_send(notice).is_err() {
-            crate::unit::count(&self.notices_dropped, 1);
+            lun::count(&self.notices_dropped, 1);
         }
     }
-}
-
-/// The commands did not end within the bound.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Overdue;
-
-/// Why a change was not carried out to its end.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Failure {
-    /// The document beside the device could not be written, and why; nothing has changed.
-    NotSaved(String),
-    /// It is published and holds, but what it had to outlive did not end within the bound.
-    Overdue,
-}
-
-impl From<Failure> for Response {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::NotSaved(_) => Self::fault(Fault::Hardware, true),
-            Failure::Overdue => Self::fault(Fault::NotReady, true),
-        }
-    }
-}
-
-/// Why the document beside a device was not written.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SaveError {
-    /// The device is not open, and so its document is not ours; or the unit is retired, and the
-    /// document may be that of its successor.
-    #[error("the device is not open, or not served any more")]
-    Closed,
-    #[error(transparent)]
-    Device(#[from] disk::DeviceError),
-    #[error("the write was broken off")]
-    Broken(#[from] tokio::task::JoinError),
 }
 
 /// Serves the requests of the shards. Cheap to clone.
@@ -124,9 +88,29 @@ pub(crate) struct Control {
     /// Where devices get new keys from.
     pub(crate) renewal: Renewal,
     pub(crate) shards: Arc<[ShardHandle]>,
+    /// Commits changes of units, with the shards as barrier participants.
+    pub(crate) luns: Coordinator,
 }
 
 impl Control {
+    pub(crate) fn new(shared: Arc<Shared>, renewal: Renewal, shards: Arc<[ShardHandle]>) -> Self {
+        let participants = shards.iter().map(|shard| Box::new(shard.clone()) as _);
+        let observer = Arc::clone(&shared);
+        let report = move |unit: &LogicalUnit, event| {
+            let device = unit.name.clone();
+            observer.tell(match event {
+                Event::Stuck => Notice::DeviceStuck { device },
+                Event::Recovered => Notice::DeviceReady { device },
+            });
+        };
+        Self {
+            luns: Coordinator::new(participants.collect(), shared.drain_time, report),
+            shared,
+            renewal,
+            shards,
+        }
+    }
+
     /// Runs until all shards are gone. Never waits for anything but requests: each is carried out in
     /// a task of its own, and there are as many of these as there are places.
     pub(crate) async fn run(self, mut requests: mpsc::Receiver<ControlRequest>) {
@@ -174,10 +158,7 @@ impl Control {
                 }));
             }
             self.erase(unit);
-            if unit
-                .disk()
-                .is_some_and(|disk| crate::doubt::is_loss(disk.as_ref()))
-            {
+            if unit.has_lost_writes() {
                 found.extend(unit.place().map(|place| ControlRequest::Broken {
                     place,
                     unit: Arc::clone(unit),
@@ -235,11 +216,11 @@ impl Control {
                 place: _place,
                 unit,
                 nexus,
-            } => told(&unit, &nexus).await,
+            } => persist::record_notified(&unit, &nexus).await,
             ControlRequest::Broken {
                 place: _place,
                 unit,
-            } => broken(&unit).await,
+            } => persist::record_failed_flush(&unit).await,
             ControlRequest::Reset(reset) => self.reset_all(reset).await,
             ControlRequest::Admit {
                 place: _place,
@@ -256,11 +237,11 @@ impl Control {
             ControlRequest::Stuck {
                 place: _place,
                 unit,
-            } => self.stuck(&unit).await,
+            } => self.luns.mark_stuck(&unit).await,
             ControlRequest::Recovered {
                 place: _place,
                 unit,
-            } => self.recovered(&unit).await,
+            } => self.luns.recover(&unit).await,
         }
     }
 
@@ -300,13 +281,13 @@ impl Control {
             _ => scsi::change::apply(&unit.published(), nexus, change)?,
         };
         self.note(unit, nexus, &applied);
-        let mut done = self.carry_out(unit, durable, applied, Some(reply)).await;
+        let mut done = self.luns.commit(unit, durable, applied, Some(reply)).await;
         if matches!((&done, change), (Err(Failure::Overdue), Change::Erase(_))) {
             // It is written down, and begins once the disk answers: who heard of a failure would count on data that go.
             done = Ok(());
         }
         if let (Ok(()), Change::Erase(order)) = (&done, change) {
-            let how = crate::erasing::words(&order.method);
+            let how = lun::status::erase_method(&order.method);
             let initiator = nexus.initiator.to_string();
             self.shared.tell(Notice::Erase {
                 device: unit.name.clone(),
@@ -317,7 +298,7 @@ impl Control {
     }
 
     async fn record(&self, unit: Arc<LogicalUnit>, nexus: Nexus, shard: usize) {
-        let result = record(&unit, &nexus).await;
+        let result = persist::record_writer(&unit, &nexus).await;
         let done = ShardMessage::Recorded {
             unit,
             nexus,
@@ -351,7 +332,7 @@ impl Control {
         let lost = scsi::change::nexus_lost(&unit.published(), nexus);
         if let Some(applied) = lost {
             // The nexus is gone; there is nobody to tell about a failure.
-            let _ = self.carry_out(unit, durable, applied, None).await;
+            let _ = self.luns.commit(unit, durable, applied, None).await;
         }
     }
 
@@ -389,93 +370,6 @@ impl Control {
         .await;
     }
 
-    /// Persists, publishes, passes the barrier.
-    pub(crate) async fn carry_out(
-        &self,
-        unit: &Arc<LogicalUnit>,
-        mut durable: OwnedMutexGuard<Durable>,
-        applied: Applied,
-        asked_by: Option<Reply>,
-    ) -> Result<(), Failure> {
-        let before = unit.published().reservations.clone();
-        if applied.persist {
-            let mut beside = durable.beside.clone();
-            beside.reservations = applied.unit.reservations.saved();
-            beside.mode = Some(applied.unit.mode.saved);
-            beside.gate = applied.unit.gate.as_deref().cloned();
-            let erasing = applied.unit.erasing.as_ref();
-            beside.erasing = erasing.map(|erasing| erasing.saved.clone());
-            let paths = applied.unit.paths.as_ref();
-            beside.paths = paths.map_or_else(Vec::new, |paths| paths.chosen().to_vec());
-            durable = save(durable, beside).await.map_err(|error| {
-                let error = crate::devices::chain(&error);
-                tracing::error!(device = %unit.name, %error, "cannot write beside the device");
-                Failure::NotSaved(error)
-            })?;
-        }
-        let reserved = !Arc::ptr_eq(&before, &applied.unit.reservations);
-        let abort = match applied.abort {
-            nexuses if nexuses.is_empty() => Abort::None,
-            nexuses => Abort::Nexuses(nexuses),
-        };
-        unit.publish(applied.unit);
-        let work = UnitWork {
-            attentions: applied.attentions,
-            abort,
-            drain: reserved || applied.drain,
-            asked_by,
-            ..UnitWork::new(unit)
-        };
-        let passed = self.barrier(work).await;
-        if passed.is_err() {
-            self.declare_stuck(unit, &durable);
-        }
-        passed.map_err(|Overdue| Failure::Overdue)
-    }
-
-    /// The unit's lock, for those that must not wait for a disk that may never answer: whoever has
-    /// the lock can be writing beside the device.
-    pub(crate) async fn locked(
-        &self,
-        unit: &LogicalUnit,
-    ) -> Result<OwnedMutexGuard<Durable>, Overdue> {
-        let lock = Arc::clone(&unit.durable).lock_owned();
-        let locked = tokio::time::timeout(self.shared.drain_time, lock).await;
-        locked.map_err(|_| Overdue)
-    }
-
-    /// Passes through every shard. In each, from then on, every check is made against what is
-    /// published now; the answer comes when what had to end has ended.
-    pub(crate) async fn barrier(&self, work: UnitWork) -> Result<(), Overdue> {
-        let work = Arc::new(work);
-        let mut answers = Vec::with_capacity(self.shards.len());
-        for shard in self.shards.iter() {
-            let (done, answer) = oneshot::channel();
-            shard
-                .send(ShardMessage::Work {
-                    work: Arc::clone(&work),
-                    done,
-                })
-                .await;
-            answers.push(answer);
-        }
-        let all = async {
-            let mut gone = false;
-            for answer in answers {
-                gone |= answer.await.is_err();
-            }
-            // A shard that is gone starts nothing any more; what it had on the disk may go on, and
-            // was marked before its answer was given up.
-            if gone && work.unit.has_lost() {
-                return Err(Overdue);
-            }
-            Ok(())
-        };
-        tokio::time::timeout(self.shared.drain_time, all)
-            .await
-            .unwrap_or(Err(Overdue))
-    }
-
     /// Ends a session in peace, and waits until its last command has ended.
     pub(crate) async fn see_off(
         &self,
@@ -491,53 +385,6 @@ impl Control {
             .map(|_| ())
             .map_err(|_| Overdue)
     }
-
-    async fn stuck(&self, unit: &Arc<LogicalUnit>) {
-        let durable = unit.durable.lock().await;
-        self.declare_stuck(unit, &durable);
-    }
-
-    pub(crate) fn declare_stuck(&self, unit: &LogicalUnit, durable: &Durable) {
-        if unit.is_stuck() {
-            return;
-        }
-        unit.set_trouble(Some("commands on the disk do not end".to_owned()));
-        let mut next = scsi::Unit::clone(&unit.published());
-        unit.set_stuck(Some(next.medium));
-        next.medium = scsi::Medium::Stuck;
-        unit.publish(next);
-        self.shared.tell(Notice::DeviceStuck {
-            device: unit.name.clone(),
-        });
-        // No barrier: nothing was promised that a shard could break. What drained meanwhile is over.
-        self.declare_recovered(unit, durable);
-    }
-
-    async fn recovered(&self, unit: &Arc<LogicalUnit>) {
-        let durable = unit.durable.lock().await;
-        self.declare_recovered(unit, &durable);
-    }
-
-    /// Only under the unit's lock.
-    fn declare_recovered(&self, unit: &LogicalUnit, _durable: &Durable) {
-        if unit.zombies() > 0 {
-            return;
-        }
-        let Some(medium) = unit.set_stuck(None) else {
-            return;
-        };
-        // One that was being opened anew is as far as it was, and not ready.
-        let trouble = (medium == scsi::Medium::Stuck).then_some("its commands have ended; load it");
-        unit.set_trouble(trouble.map(str::to_owned));
-        let mut next = scsi::Unit::clone(&unit.published());
-        next.medium = medium;
-        unit.publish(next);
-        if medium == scsi::Medium::Present {
-            self.shared.tell(Notice::DeviceReady {
-                device: unit.name.clone(),
-            });
-        }
-    }
 }
 
 /// The unit's lock for a request whose turn has come; `None` when it was cancelled meanwhile.
@@ -549,95 +396,6 @@ async fn lock_for(
         durable = Arc::clone(&unit.durable).lock_owned() => Some((durable, ticket.begin()?)),
         () = ticket.cancelled() => None,
     }
-}
-
-async fn record(unit: &LogicalUnit, nexus: &Nexus) -> Result<(), Response> {
-    let durable = Arc::clone(&unit.durable).lock_owned().await;
-    if durable.store.is_none() {
-        // What is remembered is not what lies beside the device any more.
-        return Err(Response::fault(Fault::NotReady, true));
-    }
-    let mut beside = durable.beside.clone();
-    let failed = |error: String| {
-        tracing::error!(device = %unit.name, %error, "cannot write beside the device");
-        Response::fault(Fault::Hardware, true)
-    };
-    let news = crate::doubt::about_to_write(&mut beside, nexus)
-        .map_err(|error| failed(crate::devices::chain(&error)))?;
-    if !news {
-        return Ok(());
-    }
-    match save(durable, beside).await {
-        Ok(_) => Ok(()),
-        // Its writes were ended with it.
-        Err(SaveError::Closed) => Err(Response::fault(Fault::NotReady, true)),
-        Err(error) => Err(failed(crate::devices::chain(&error))),
-    }
-}
-
-/// Once the process has ended nobody could tell that a flush had failed: the next one, of a device
-/// that was opened anew, would succeed. So who wrote is noted as in doubt before that.
-async fn broken(unit: &LogicalUnit) {
-    let durable = Arc::clone(&unit.durable).lock_owned().await;
-    if let Err(error) = note_lost(durable).await {
-        let error = crate::devices::chain(&error);
-        tracing::error!(device = %unit.name, %error, "cannot write beside the device");
-    }
-}
-
-/// Notes what a device whose cache is lost owes to initiators.
-pub(crate) async fn note_lost(
-    durable: OwnedMutexGuard<Durable>,
-) -> Result<OwnedMutexGuard<Durable>, SaveError> {
-    let mut beside = durable.beside.clone();
-    if crate::doubt::lost(&mut beside) {
-        return save(durable, beside).await;
-    }
-    Ok(durable)
-}
-
-async fn told(unit: &LogicalUnit, nexus: &Nexus) {
-    let durable = Arc::clone(&unit.durable).lock_owned().await;
-    let mut beside = durable.beside.clone();
-    if !beside.told(&nexus.to_string()) {
-        return;
-    }
-    match save(durable, beside).await {
-        // It is told once more when the device is opened anew, which does no harm.
-        Ok(_) | Err(SaveError::Closed) => {}
-        // It will be told once more after the next start, which does no harm either.
-        Err(error) => {
-            let error = crate::devices::chain(&error);
-            tracing::warn!(device = %unit.name, %error, "cannot write beside the device");
-        }
-    }
-}
-
-/// Writes the document beside the device on a blocking thread; the guard comes back with it.
-pub(crate) async fn save(
-    mut durable: OwnedMutexGuard<Durable>,
-    beside: disk::Beside,
-) -> Result<OwnedMutexGuard<Durable>, SaveError> {
-    tokio::task::spawn_blocking(move || {
-        let store = durable.store.as_ref().ok_or(SaveError::Closed)?;
-        store.save(&beside)?;
-        durable.beside = beside;
-        Ok(durable)
-    })
-    .await?
-}
-
-/// The last act on a unit that is not served any more. Whoever comes late with something to write
-/// is refused ([`SaveError::Closed`]), for the document may be that of its successor by then. The
-/// device is let go after that: while an earlier write of the document does not end, an image is
-/// still locked and nobody opens it anew.
-pub(crate) async fn close(unit: Arc<LogicalUnit>) {
-    let mut durable = unit.durable.lock().await;
-    durable.store = None;
-    unit.set_disk(None);
-    drop(durable);
-    // Whoever erases it may have one more operation under way, and nobody can have the device before that has ended.
-    drop(unit.errand.lock().await);
 }
 
 #[cfg(test)]
@@ -722,27 +480,30 @@ mod tests {
         let apply = |config: &Config| service.apply(config.clone(), Secrets::new());
         let old = service.unit("a").unwrap();
         let mut durable = old.durable.lock().await;
-        let path = durable.store.as_ref().unwrap().path().to_path_buf();
+        let path = durable.path.clone();
         durable
-            .beside
+            .state
             .wrote(&nexus(1).to_string(), "an earlier boot");
-        assert!(durable.beside.settle("this boot"));
+        assert!(durable.state.settle("this boot"));
         drop(durable);
         apply(&Config::default()).await.unwrap();
         apply(&config).await.unwrap();
         let new = service.unit("a").unwrap();
         assert!(!Arc::ptr_eq(&old, &new));
-        record(&new, &nexus(2)).await.unwrap();
+        persist::record_writer(&new, &nexus(2)).await.unwrap();
         let document = std::fs::read(&path).unwrap();
-        told(&old, &nexus(1)).await;
-        assert!(record(&old, &nexus(3)).await.is_err());
+        persist::record_notified(&old, &nexus(1)).await;
+        assert!(persist::record_writer(&old, &nexus(3)).await.is_err());
         let durable = Arc::clone(&old.durable).lock_owned().await;
-        let beside = durable.beside.clone();
-        let late = save(durable, beside).await;
-        assert!(matches!(late, Err(SaveError::Closed)), "{late:?}");
+        let beside = durable.state.clone();
+        let late = persist::save(durable, beside).await;
+        assert!(
+            matches!(late, Err(lun::store::StoreError::Closed)),
+            "{late:?}"
+        );
         assert_eq!(std::fs::read(&path).unwrap(), document);
         // The successor's own notes are written.
-        record(&new, &nexus(3)).await.unwrap();
+        persist::record_writer(&new, &nexus(3)).await.unwrap();
         assert_ne!(std::fs::read(&path).unwrap(), document);
         service.shutdown().await.unwrap();
     }

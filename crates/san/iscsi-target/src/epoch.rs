@@ -13,16 +13,15 @@
 
 use std::sync::Arc;
 
+use lun::{LogicalUnit, Overdue};
 use scsi::Unit;
 use scsi::change::Applied;
 use scsi::epoch::{self, Enrolment, Gate, PublicKey, Refusal, Signed};
 
-use crate::control::Overdue;
 use crate::info::hex;
 use crate::notice::Notice;
 use crate::provision::Fault;
 use crate::service::{Service, ServiceError, failed, not_switched};
-use crate::unit::LogicalUnit;
 
 impl Service {
     /// The gate of a LUN, which is named as initiators know it: `naa.…`. `None` where there is no such
@@ -117,7 +116,7 @@ impl Service {
     ) -> Result<(), ServiceError> {
         let busy = || not_switched(&unit.name);
         let _place = unit.place().ok_or_else(busy)?;
-        let durable = self.inner.control.locked(unit).await;
+        let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| busy())?;
         if unit.is_stuck() {
             // It would wait for the commands that the one before has waited for in vain.

@@ -23,36 +23,30 @@
 use std::fmt;
 use std::sync::Arc;
 
-use disk::{DiskError, Key, Reply, Request};
+use disk::{DiskError, FileMaintenance, Key, Reply, Request};
+use lun::persist::save;
+use lun::store::Durable;
+use lun::store::StoreError;
+use lun::{Encryption, LogicalUnit, Overdue, Quiesced};
 use ring::Buffer;
 use scsi::Unit;
-use scsi::erasing::{Method, Saved, Work};
+use scsi::epoch::Hex;
+use scsi::erasing::{Saved, Work};
 use serde::Serialize;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::Instant;
 
 use crate::apply::blocking;
-use crate::control::{Control, Overdue, SaveError, save};
+use crate::control::Control;
 use crate::devices;
 use crate::limits::{ERASE_BYTES, ERASE_NOTED, TICK, ZERO_BYTES};
 use crate::message::ShardMessage;
 use crate::notice::{Notice, Severity};
 use crate::secrets::NotRenewed;
-use crate::unit::{Durable, LogicalUnit};
 
 /// Whether something is to be done to a medium.
 fn is_due(unit: &Unit) -> bool {
     unit.erasing.as_ref().is_some_and(|it| !it.saved.failed)
-}
-
-/// In the words of the standards, for people.
-pub(crate) const fn words(method: &Method) -> &'static str {
-    match method {
-        Method::Overwrite(_) => "SANITIZE, overwrite",
-        Method::Block => "SANITIZE, block erase",
-        Method::Cryptographic => "SANITIZE, cryptographic erase",
-        Method::Format => "FORMAT UNIT",
-    }
 }
 
 /// What became of a SANITIZE or FORMAT UNIT; `how` it is done is in the words of the standards.
@@ -181,12 +175,15 @@ impl Eraser {
         };
         let durable = Arc::clone(&self.unit.durable).lock_owned().await;
         let applied = scsi::erasing::ended(&self.unit.published(), reason.is_some());
-        let ended = self.control.carry_out(&self.unit, durable, applied, None);
+        let ended = self.control.luns.commit(&self.unit, durable, applied, None);
         if ended.await.is_err() {
             // What cannot be written down has not ended; a unit that is stuck has said so.
             return;
         }
-        let (device, how) = (self.unit.name.clone(), words(&self.saved.method));
+        let (device, how) = (
+            self.unit.name.clone(),
+            lun::status::erase_method(&self.saved.method),
+        );
         let news = match reason {
             None => EraseNews::Ended { how },
             Some(reason) => EraseNews::Failed { how, reason },
@@ -287,10 +284,14 @@ impl Eraser {
     async fn wipe_journal(&self) -> Result<(), Stop> {
         let _underway = self.unit.errand.lock().await;
         let disk = self.unit.disk().ok_or(Stop::Later)?;
-        let wiped = blocking(move || disk.wipe_journal()).await;
+        let wiped = blocking(move || {
+            disk.maintenance()
+                .map_or(Ok(()), FileMaintenance::wipe_journal)
+        })
+        .await;
         // Broken off.
         let wiped = wiped.map_err(|_| Stop::Later)?;
-        wiped.map_err(|error| Stop::Failed(devices::chain(&error)))
+        wiped.map_err(|error| Stop::Failed(lun::chain(&error)))
     }
 
     async fn status(&self, offset: u64) -> Result<(bool, u64), Stop> {
@@ -348,7 +349,7 @@ impl Eraser {
 
     /// The old key goes, and the device gets the new one.
     async fn exchange_key(&mut self) -> Result<(), Stop> {
-        let known = self.locked().await?.beside.key_check;
+        let known = self.locked().await?.state.key_check;
         let (name, mut key) = self.key()?;
         if Some(key.check()) == known {
             let renewed = self.control.renewal.renew(name).await;
@@ -364,8 +365,24 @@ impl Eraser {
                 _ => {}
             }
         }
+        // The layer first: if the note then fails, the erase is still at this step and repeats it.
+        let check = key.check();
+        self.install(key).await?;
         (self.saved.pass, self.saved.bytes) = (self.saved.pass + 1, 0);
-        self.note(Some(&key)).await
+        self.note(Some(check)).await
+    }
+
+    /// Replaces the unit's encryption layer.
+    async fn install(&self, key: Key) -> Result<(), Stop> {
+        let layer = Arc::new(Encryption(key));
+        let replace = |units: &mut [Quiesced<'_>]| {
+            for unit in units {
+                unit.set_layer(Arc::clone(&layer) as _);
+            }
+        };
+        let (units, timeout) = ([Arc::clone(&self.unit)], self.control.shared.drain_time);
+        let replaced = self.control.luns.quiesce(&units, timeout, replace).await;
+        replaced.map_err(|_| Stop::Later)
     }
 
     /// The name of the unit's key, and the key that is in force.
@@ -379,27 +396,23 @@ impl Eraser {
     }
 
     async fn locked(&self) -> Result<OwnedMutexGuard<Durable>, Stop> {
-        let locked = self.control.locked(&self.unit).await;
+        let locked = self.control.luns.locked(&self.unit).await;
         locked.map_err(|Overdue| Stop::Later)
     }
 
     /// Writes down how far it is, and whose key the device has from now on.
-    async fn note(&mut self, key: Option<&Key>) -> Result<(), Stop> {
+    async fn note(&mut self, key_check: Option<Hex<16>>) -> Result<(), Stop> {
         let durable = self.locked().await?;
-        let mut beside = durable.beside.clone();
+        let mut beside = durable.state.clone();
         beside.erasing = Some(self.saved.clone());
-        beside.key_check = key.map_or(beside.key_check, |key| Some(key.check()));
+        beside.key_check = key_check.or(beside.key_check);
         let durable = save(durable, beside).await.map_err(|error| {
-            if !matches!(error, SaveError::Closed) {
-                let error = devices::chain(&error);
+            if !matches!(error, StoreError::Closed) {
+                let error = lun::chain(&error);
                 tracing::warn!(device = %self.unit.name, %error, "cannot write beside the device");
             }
             Stop::Later
         })?;
-        if let Some(key) = key {
-            let disk = self.unit.disk().ok_or(Stop::Later)?;
-            self.unit.set_disk(disk.with_key(key));
-        }
         // No barrier: nobody decides by it.
         let mut next = Unit::clone(&self.unit.published());
         if let Some(erasing) = &mut next.erasing {
@@ -421,9 +434,4 @@ fn filled(block: &[u8], len: usize) -> Buffer {
         piece.copy_from_slice(&block[..piece.len()]);
     }
     buffer
-}
-
-/// How far an operation is, in whole percent.
-pub(crate) fn percent(progress: u16) -> u8 {
-    u8::try_from((u32::from(progress) * 100) >> 16).unwrap_or(100)
 }

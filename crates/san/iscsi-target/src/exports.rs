@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lun::LogicalUnit;
 use san_config::access::{Origin, permission};
 use san_config::redirect::{Route, route};
 
@@ -14,7 +15,6 @@ use crate::message::{Login, PortalState, Refusal, SeenUnit};
 use crate::proof::Proof;
 use crate::registry::SessionShared;
 use crate::secrets::Secrets;
-use crate::unit::LogicalUnit;
 
 /// Configuration with what it names opened.
 #[derive(Debug, Default)]

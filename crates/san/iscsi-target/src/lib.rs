@@ -10,7 +10,7 @@
 //! # What it is not
 //!
 //! No protocol: `iscsi` cuts and writes PDUs, `scsi` knows commands and reservations, and both are
-//! free of I/O. No file formats: `disk` knows images, disks and the document beside them. No store
+//! free of I/O. No logical unit: `lun` has its state, gate, commit and barrier. No file formats: `disk` knows images, disks and the document beside them. No store
 //! of settings, no events, no API: it takes typed settings and gives typed notices, and whoever
 //! starts it wires these. Its errors name the thing to do, never a command to type.
 //!
@@ -49,7 +49,7 @@
 //! sessions, ends the commands that have to end and, where reservations changed, waits for those on
 //! the disk that were allowed by the old state. Only then is anybody told. What does not end within
 //! [`limits::DRAIN_TIME_MAX`] is answered as a failure, and the LUN is NOT READY until it has drained.
-//! `tests/barrier_model.rs` explores every interleaving of this protocol.
+//! `tests/barrier_model.rs` of `lun` explores every interleaving of this protocol.
 //!
 //! That is also how a failover cluster moves a disk from one host to another: its call names who writes
 //! from now on ([`Service::advance`]), and the answer says that nothing older can still land.
@@ -102,11 +102,9 @@ mod apply;
 mod control;
 mod devices;
 mod door;
-mod doubt;
 mod epoch;
 mod erasing;
 mod exports;
-mod gate;
 mod isns;
 mod listeners;
 mod load;
@@ -121,7 +119,6 @@ mod service;
 mod shard;
 mod space;
 mod stop;
-mod unit;
 
 pub use apply::Prepared;
 pub use erasing::EraseNews;

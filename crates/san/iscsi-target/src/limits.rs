@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub use lun::limits::*;
 pub use san_config::limits::*;
 
 /// Connections one shard keeps at once, logins in progress included.
@@ -50,13 +51,6 @@ pub const INITIATOR_SHARE: usize = 4;
 /// Longest wait for the next data of a write, whose buffer is held meanwhile; then the connection
 /// ends. An initiator's own patience with a command is shorter.
 pub const DATA_OUT_TIME_MAX: Duration = Duration::from_secs(60);
-/// Commands that wait at one LUN for a slot or a range; one more gets TASK SET FULL.
-pub const GATE_QUEUE_MAX: usize = 4096;
-/// Those of one initiator among them, over all its sessions.
-pub const GATE_QUEUE_PER_INITIATOR_MAX: usize = GATE_QUEUE_MAX / 4;
-/// Commands with HEAD OF QUEUE that go before those that wait at a LUN; then one of these has its turn, and further ones
-/// wait as all do.
-pub const GATE_OVERTAKEN_MAX: u32 = 64;
 /// Sessions that one initiator has with one target; one more is refused.
 pub const SESSIONS_PER_INITIATOR_MAX: usize = 32;
 /// How long the tasks of a lost connection wait for another one, in seconds, after the time that an initiator has to wait
@@ -73,9 +67,6 @@ pub const SHARD_INBOX: usize = 1024;
 /// Requests from shards on their way to the control plane, which takes them at once; a command that
 /// finds it full gets BUSY.
 pub const CONTROL_INBOX: usize = 4096;
-/// Requests of one LUN that the control plane works on or that wait for their turn; one more gets
-/// BUSY, or a failure where it is a reset.
-pub const UNIT_REQUESTS_MAX: usize = 64;
 /// Logins that the control plane decides about at once; one more is refused.
 pub const ADMISSIONS_MAX: usize = 1024;
 /// How long a change waits for commands that it must outlive (PREEMPT, resets, reinstatement);
@@ -139,13 +130,8 @@ pub const OPERATORS_PATIENCE: Duration = Duration::from_secs(1);
 pub const SPACE_LOOK: Duration = Duration::from_secs(10);
 /// Connections of one portal that the kernel keeps until they are accepted.
 pub const LISTEN_BACKLOG: i32 = 1024;
-/// Copies of a device's counters, so that shards seldom share cache lines.
-pub const COUNTER_COPIES: usize = 8;
 /// Notices waiting for the admin floor; further ones are counted and dropped.
 pub const NOTICES: usize = 1024;
-/// Nexuses of one device remembered as told that their writes are in doubt.
-pub const TOLD_MAX: usize = 1024;
-
 const _: () = assert!(DATA_OUT_BYTES_MAX as usize <= POOL_BYTES_PER_SHARD / INITIATOR_SHARE);
 const _: () = assert!(OPERATORS_PATIENCE.as_millis() < disk::limits::CLAIM_TIME_MAX.as_millis());
 const _: () = assert!(LOGOUT_TIME_SHORT.as_millis() < FAREWELL_TIME_MAX.as_millis());

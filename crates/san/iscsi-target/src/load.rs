@@ -1,28 +1,26 @@
 //! What an operator asks of one device: load, eject, clear its reservations.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use disk::{Beside, BesideStore, DeviceError, Disk, Geometry};
-use scsi::change::{Applied, Selector};
-use scsi::{Attention, Medium, Unit};
+use disk::{DeviceError, Disk, Geometry, Kind};
+use lun::settings::unchanged;
+use lun::store::Durable;
+use lun::{BarrierRequest, Failure, LogicalUnit, Overdue, Reopened};
+use scsi::{Medium, Unit};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
-use crate::apply::{Ready, blocking, device_error, device_failed, nothing, to_the_end};
-use crate::config::{Backing, Config, Device};
-use crate::control::{Failure, Overdue};
-use crate::devices::{self, DeviceKey};
+use crate::apply::{Ready, blocking, device_error, device_failed, to_the_end};
+use crate::config::{Config, Device};
+use crate::devices;
 use crate::exports::Exports;
 use crate::limits;
 use crate::listeners::Listeners;
-use crate::message::UnitWork;
 use crate::notice::Notice;
 use crate::opening::{Patience, within};
 use crate::provision::Fault;
 use crate::service::{self, Service, ServiceError, failed, not_switched};
-use crate::unit::{Durable, LogicalUnit};
 
 /// What became of a device that is loaded by itself.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -125,7 +123,7 @@ impl Service {
         let mut was_open = false;
         match unit.disk() {
             Some(disk) if disk.broken().is_none() => {
-                if matches!(device.backing, Backing::Block { .. }) {
+                if Kind::of(&device.backing).external {
                     self.take_size(unit, device, disk).await?;
                 }
             }
@@ -230,7 +228,11 @@ impl Service {
     async fn let_go(&self, unit: &Arc<LogicalUnit>) -> Result<(), ServiceError> {
         let overdue = || not_switched(&unit.name);
         let control = &self.inner.control;
-        let mut durable = control.locked(unit).await.map_err(|Overdue| overdue())?;
+        let mut durable = control
+            .luns
+            .locked(unit)
+            .await
+            .map_err(|Overdue| overdue())?;
         if unit.is_stuck() {
             return Err(overdue());
         }
@@ -242,30 +244,30 @@ impl Service {
         let mut next = Unit::clone(&unit.published());
         next.medium = Medium::Stuck;
         unit.publish(next);
-        let drained = control.barrier(UnitWork {
+        let drained = control.luns.barrier(BarrierRequest {
             drain: true,
-            ..UnitWork::new(unit)
+            ..BarrierRequest::new(unit)
         });
         if drained.await.is_err() {
-            control.declare_stuck(unit, &durable);
+            control.luns.declare_stuck(unit, &durable);
             return Err(ServiceError::LoadFailed {
                 device: unit.name.clone(),
                 reason: "commands on the disk do not end".to_owned(),
             });
         }
-        if !has_lost && is_loss(unit) {
+        if !has_lost && unit.has_lost_writes() {
             // Since then.
             durable = self.note_lost(unit, durable).await?;
         }
         durable.store = None;
-        unit.set_disk(None);
+        unit.set_stack(None);
         Ok(())
     }
 
     /// Whether writes that were acknowledged are in doubt: where only an atomic one lies there in part, those in the cache are
     /// made stable, and none is.
     async fn has_lost(&self, unit: &LogicalUnit) -> bool {
-        let disk = unit.disk().filter(|_| !is_loss(unit));
+        let disk = unit.disk().filter(|_| !unit.has_lost_writes());
         let Some(disk) = disk else { return true };
         let flushed = blocking(move || disk.flush_blocking());
         let flushed = timeout(self.shared().drain_time, flushed).await;
@@ -278,11 +280,11 @@ impl Service {
         unit: &LogicalUnit,
         durable: OwnedMutexGuard<Durable>,
     ) -> Result<OwnedMutexGuard<Durable>, ServiceError> {
-        let noting = crate::control::note_lost(durable);
+        let noting = lun::persist::record_lost_cache(durable);
         let noted = timeout(self.shared().drain_time, noting).await;
         let noted = noted.map_err(|_| not_switched(&unit.name))?;
         noted.map_err(|error| {
-            let reason = Failure::NotSaved(devices::chain(&error));
+            let reason = Failure::NotSaved(lun::chain(&error));
             failed(&unit.name, reason)
         })
     }
@@ -303,13 +305,13 @@ impl Service {
             }
         };
         fits(&unit.published(), disk.geometry(), device)?;
-        let durable = self.inner.control.locked(unit).await;
+        let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&device.name))?;
         let (backed, data_dir) = (device.clone(), self.inner.options.data_dir.clone());
         let key = devices::key_of(device, &self.shared().exports.load().secrets);
         let (claim, counters) = (Arc::clone(&disk), Arc::clone(&unit.counters));
         let taking = blocking(move || {
-            let taken = take_document(&backed, &data_dir, &durable, (disk, key));
+            let taken = Reopened::load(&backed, &data_dir, &durable, (disk, key));
             counters.measure(claim.as_ref());
             drop(claim);
             (durable, taken)
@@ -318,44 +320,21 @@ impl Service {
         let taken = taken.map_err(|_| not_switched(&device.name))?;
         let failed = |reason| device_error(device, reason);
         let (mut durable, taken) = taken.map_err(failed)?;
-        let Taken {
-            store,
-            beside,
-            disk,
-            is_as_known,
-            is_empty,
-        } = taken.map_err(failed)?;
-        let now = Arc::clone(&unit.published());
-        let geometry = disk.geometry();
-        let blocks = devices::blocks(geometry, device);
-        let mut applied = if (now.blocks, now.block_size) == (blocks, geometry.block_size) {
-            nothing(&now)
-        } else {
-            scsi::change::resize(&now, blocks)
-        };
-        applied.unit.block_size = geometry.block_size;
-        devices::adopt_features(&mut applied.unit, disk.as_ref(), device);
-        if !is_as_known {
-            devices::restore(&mut applied.unit, &beside);
-            tell_restored(&now, &mut applied);
-        }
-        if is_empty {
-            applied.unit.medium = Medium::Absent;
-        }
-        unit.set_doubt(beside.clone());
+        let taken = taken.map_err(failed)?;
+        let applied = taken.change(&unit.published(), device);
+        unit.set_doubt(taken.durable.state.clone());
         // While nobody reaches the disk: no flush may succeed before who wrote is told, and nobody
         // write whom this document does not name.
-        let work = UnitWork {
+        let work = BarrierRequest {
             doubt: true,
-            ..UnitWork::new(unit)
+            ..BarrierRequest::new(unit)
         };
-        let told = self.inner.control.barrier(work).await;
+        let told = self.inner.control.luns.barrier(work).await;
         told.map_err(|Overdue| not_switched(&device.name))?;
-        durable.beside = beside;
-        durable.store = Some(store);
+        *durable = taken.durable;
         let published = self.carry_out(unit, durable, applied).await;
         // Not before every shard goes by the reservations that hold.
-        unit.set_disk(Some(disk));
+        unit.set_stack(Some(taken.stack));
         self.tell_doubt(unit);
         published.map_err(|failure| service::failed(&device.name, failure))
     }
@@ -375,7 +354,7 @@ impl Service {
             }
             Err(error) => return Err(device_failed(device, &error)),
         };
-        let blocks = devices::blocks(geometry, device);
+        let blocks = lun::settings::blocks(geometry, device);
         if unit.published().blocks == blocks {
             return Ok(());
         }
@@ -399,10 +378,10 @@ impl Service {
             return Ok(());
         }
         let failed = |reason| device_error(device, reason);
-        let durable = self.inner.control.locked(unit).await;
+        let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&device.name))?;
-        let mut beside = durable.beside.clone();
-        beside.loaded(devices::process().map_err(failed)?);
+        let mut beside = durable.state.clone();
+        beside.loaded(lun::process().map_err(failed)?);
         self.save(durable, beside).await.map_err(failed)
     }
 
@@ -443,7 +422,7 @@ impl Service {
         let flushed = within(self.inner.options.flush_time, move || disk.flush_blocking());
         let reason = match flushed.await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => devices::chain(&error),
+            Ok(Err(error)) => lun::chain(&error),
             Err(reason) => reason,
         };
         Err(ServiceError::Unflushed {
@@ -474,14 +453,14 @@ impl Service {
         unit: &Arc<LogicalUnit>,
         medium: Medium,
     ) -> Result<(), ServiceError> {
-        let durable = self.inner.control.locked(unit).await;
+        let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&unit.name))?;
         if unit.is_stuck() {
             return Err(not_switched(&unit.name));
         }
         let now = Arc::clone(&unit.published());
         let applied = if now.medium == medium {
-            nothing(&now)
+            unchanged(&now)
         } else {
             scsi::change::medium(&now, medium)
         };
@@ -495,88 +474,12 @@ impl Service {
         unit: &Arc<LogicalUnit>,
         change: impl FnOnce(&Unit) -> scsi::change::Applied + Send,
     ) -> Result<(), ServiceError> {
-        let durable = self.inner.control.locked(unit).await;
+        let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&unit.name))?;
         let applied = change(&unit.published());
         let published = self.carry_out(unit, durable, applied).await;
         published.map_err(|failure| failed(&unit.name, failure))
     }
-}
-
-fn is_loss(unit: &LogicalUnit) -> bool {
-    let disk = unit.disk();
-    disk.is_some_and(|disk| crate::doubt::is_loss(disk.as_ref()))
-}
-
-/// What lies beside a device that was opened.
-struct Taken {
-    store: BesideStore,
-    beside: Beside,
-    /// The device, with its key.
-    disk: Arc<dyn Disk>,
-    /// Nobody has changed it since this unit read or wrote it last: what the unit knows beyond it,
-    /// reservations that end with the power, holds on.
-    is_as_known: bool,
-    /// It is a RAM disk whose contents ended with another process.
-    is_empty: bool,
-}
-
-/// Reads the document beside a device that is open, and makes it that of this process. Blocks.
-fn take_document(
-    device: &Device,
-    data_dir: &Path,
-    known: &Durable,
-    (disk, key): (Arc<dyn Disk>, DeviceKey),
-) -> Result<Taken, String> {
-    let chain = |error: DeviceError| devices::chain(&error);
-    let store = BesideStore::for_device(&device.backing, &device.name, data_dir).map_err(chain)?;
-    let found = store.load().map_err(chain)?;
-    let is_same = |found: &Beside| found.naa == known.beside.naa;
-    if store.path() != known.path || !found.as_ref().is_none_or(is_same) {
-        return Err(
-            "it is another disk than the one that initiators know; put the right one back, \
-                    or remove the device and add it anew"
-                .to_owned(),
-        );
-    }
-    let Some(mut beside) = found else {
-        return Err(format!(
-            "its document {} is gone, and with it its identity and reservations; put it back, or \
-             remove the device and add it anew",
-            known.path.display()
-        ));
-    };
-    let is_as_known = beside == known.beside;
-    let (disk, is_new) = devices::unlocked(disk, key, &mut beside)?;
-    if devices::take_over(device, &mut beside)? || is_new {
-        store.save(&beside).map_err(chain)?;
-    }
-    devices::write_out_for_initiators(disk.as_ref(), &beside);
-    Ok(Taken {
-        is_empty: devices::is_empty(device, &beside)?,
-        store,
-        beside,
-        disk,
-        is_as_known,
-    })
-}
-
-/// Who is not registered any more is told so, and everybody of other mode pages and other paths.
-fn tell_restored(before: &Unit, applied: &mut Applied) {
-    let now = &applied.unit;
-    let registrations = before.reservations.registrations();
-    let gone = registrations.filter(|(nexus, _)| !now.reservations.is_registered(nexus));
-    let gone = gone.map(|(nexus, _)| Selector::Nexus(nexus.clone()));
-    let mut news: Vec<_> = gone
-        .map(|one| (one, Attention::RegistrationsPreempted))
-        .collect();
-    if now.mode != before.mode {
-        news.push((Selector::All, Attention::ModeChanged));
-    }
-    if now.paths != before.paths {
-        news.push((Selector::All, Attention::AccessChanged));
-    }
-    applied.attentions.extend(news);
 }
 
 /// Whether what was found in place of a device can be the disk that initiators know. Before it was
@@ -595,7 +498,7 @@ fn fits(known: &Unit, found: Geometry, device: &Device) -> Result<(), ServiceErr
     }
     let (had, has) = (
         known.blocks * u64::from(known.block_size),
-        devices::blocks(found, device) * u64::from(found.block_size),
+        lun::settings::blocks(found, device) * u64::from(found.block_size),
     );
     if has < had {
         return Err(device_error(device, shrunk(had, has)));

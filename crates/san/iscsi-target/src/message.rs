@@ -2,22 +2,22 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use iscsi::target::Negotiated;
+use lun::gate::{Gate, Grant, Waiter};
+use lun::{BarrierRequest, LogicalUnit, Participant, Place};
 use parking_lot::Mutex;
-use scsi::change::Selector;
-use scsi::{Attention, Change, Nexus};
+use scsi::{Change, Nexus};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::door::Visit;
-use crate::gate::{Gate, Grant};
 use crate::proof::Proof;
 use crate::registry::SessionShared;
 use crate::shard::Arrival;
-use crate::unit::{LogicalUnit, Place};
 
 /// Names a connection of a shard; an old name never means a new connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -78,9 +78,9 @@ pub(crate) enum ShardMessage {
         key: u64,
         result: Result<(), scsi::Response>,
     },
-    /// A barrier: the unit was published anew. See [`UnitWork`].
+    /// A barrier: the unit was published anew. See [`BarrierRequest`].
     Work {
-        work: Arc<UnitWork>,
+        work: Arc<BarrierRequest>,
         done: oneshot::Sender<()>,
     },
     /// Answer to [`ControlRequest::Reset`].
@@ -132,49 +132,6 @@ pub(crate) struct SeenUnit {
     pub(crate) number: u16,
     pub(crate) read_only: bool,
     pub(crate) unit: Arc<LogicalUnit>,
-}
-
-/// What a shard does at a barrier, besides looking at the new value from now on.
-#[derive(Debug)]
-pub(crate) struct UnitWork {
-    pub(crate) unit: Arc<LogicalUnit>,
-    pub(crate) attentions: Vec<(Selector, Attention)>,
-    pub(crate) abort: Abort,
-    /// Answer only when commands that run on the disk now have ended: they may have been checked
-    /// against the old value.
-    pub(crate) drain: bool,
-    /// Others than this one whose commands end are told so by a unit attention. Its own were aborted when it asked: they
-    /// are waited for, and later ones go on.
-    pub(crate) cleared_by: Option<Nexus>,
-    /// The command that asked does not end by its own change.
-    pub(crate) asked_by: Option<Reply>,
-    /// Nexuses whose writes are in doubt are told so from now on: the device was opened.
-    pub(crate) doubt: bool,
-}
-
-impl UnitWork {
-    /// Nothing but to look at the new value.
-    pub(crate) fn new(unit: &Arc<LogicalUnit>) -> Self {
-        Self {
-            unit: Arc::clone(unit),
-            attentions: Vec::new(),
-            abort: Abort::None,
-            drain: false,
-            cleared_by: None,
-            asked_by: None,
-            doubt: false,
-        }
-    }
-}
-
-/// Commands that end at a barrier.
-#[derive(Clone, Debug)]
-pub(crate) enum Abort {
-    None,
-    /// Of these nexuses (PREEMPT AND ABORT).
-    Nexuses(Vec<Nexus>),
-    /// All of the unit (CLEAR TASK SET, resets, the unit goes away).
-    All,
 }
 
 /// Why a login is not admitted.
@@ -318,11 +275,7 @@ pub(crate) enum ControlRequest {
 }
 
 /// Where an answer goes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reply {
-    pub(crate) shard: usize,
-    pub(crate) key: u64,
-}
+pub(crate) type Reply = Waiter;
 
 /// How far a reset goes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -489,8 +442,19 @@ impl ShardHandle {
             ) => Err(message),
         }
     }
+}
 
-    /// Gives a pass to a command that waited; one of a shard that is gone comes back.
+impl Participant for ShardHandle {
+    fn submit(
+        &self,
+        work: Arc<BarrierRequest>,
+        done: oneshot::Sender<()>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async move {
+            self.send(ShardMessage::Work { work, done }).await;
+        })
+    }
+
     fn grant(&self, grant: Grant) -> Result<(), Grant> {
         let mut grants = self.board.grants.lock();
         if grants.closed {
@@ -506,14 +470,8 @@ impl ShardHandle {
 /// Gives passes to those that waited for them. What was meant for a shard that is gone goes to the
 /// next in turn.
 pub(crate) fn deliver(shards: &[ShardHandle], gate: &Gate, grants: Vec<Grant>) {
-    let mut grants = VecDeque::from(grants);
-    while let Some(grant) = grants.pop_front() {
-        let given = match shards.get(grant.waiter.shard) {
-            Some(shard) => shard.grant(grant),
-            None => Err(grant),
-        };
-        if let Err(grant) = given {
-            grants.extend(gate.release(grant.pass));
-        }
-    }
+    gate.deliver(grants, |grant| match shards.get(grant.waiter.shard) {
+        Some(shard) => shard.grant(grant),
+        None => Err(grant),
+    });
 }

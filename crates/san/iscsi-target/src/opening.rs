@@ -11,22 +11,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use disk::{BesideStore, DeviceError, Disk};
+use disk::{BesideStore, DeviceError, Disk, Kind};
+use lun::{DeviceKey, Exposure, Exposures, LogicalUnit};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::apply::{Ready, blocking, device_error};
-use crate::config::{Backing, Config, Device};
-use crate::devices::{self, DeviceKey, Exposure, Exposures};
+use crate::config::{Config, Device};
+use crate::devices;
 use crate::limits;
 use crate::load::Waiting;
 use crate::notice::Notice;
 use crate::provision::Fault;
 use crate::secrets::Secrets;
 use crate::service::{Inner, Opener, Service, ServiceError, not_switched};
-use crate::unit::LogicalUnit;
 
 type Opened = Result<LogicalUnit, String>;
 
@@ -58,7 +58,7 @@ pub(crate) enum NotOpened {
     Unanswered(Duration),
     #[error("an earlier try to open it has not ended; look at the disk or file system under it")]
     Earlier,
-    #[error("{}", devices::chain(.0))]
+    #[error("{}", lun::chain(.0))]
     Refused(DeviceError),
     #[error("opening it was broken off: {0}")]
     Broken(#[from] tokio::task::JoinError),
@@ -105,10 +105,12 @@ impl Patience {
             Self::Some => opener.open(backing, mode),
             Self::None => opener.open_now(backing, mode),
         }?;
-        disk.set_cache_limit(device.cache_limit);
+        lun::settings::tune(disk.as_ref(), device);
         // Before any command: an atomic write that was cut off is taken back.
         let beside = BesideStore::for_device(backing, &device.name, data_dir)?;
-        disk.use_journal(&beside.journal())?;
+        if let Some(file) = disk.maintenance() {
+            file.use_journal(&beside.journal())?;
+        }
         Ok(disk)
     }
 }
@@ -176,16 +178,15 @@ impl Service {
     async fn documents(&self, config: &Config) -> Vec<Option<PathBuf>> {
         let mut asking = JoinSet::new();
         for (place, device) in config.devices.iter().enumerate() {
-            if !matches!(device.backing, Backing::Block { .. }) {
+            if !Kind::of(&device.backing).external {
                 continue;
             }
             let (service, device) = (self.clone(), device.clone());
             asking.spawn(async move {
                 let data_dir = service.inner.options.data_dir.clone();
-                let store =
-                    move || BesideStore::for_device(&device.backing, &device.name, &data_dir).ok();
+                let store = move || lun::store::for_device(&device, &data_dir).ok();
                 let store = service.opening(store).await.ok().flatten();
-                (place, store.map(|store| store.path().to_path_buf()))
+                (place, store.map(|store| store.location().to_path_buf()))
             });
         }
         let mut documents = vec![None; config.devices.len()];
@@ -206,7 +207,7 @@ impl Service {
         let (backed, data_dir) = (device.clone(), self.inner.options.data_dir.clone());
         let shown = Arc::clone(&exposure);
         let unopened = |reason: String| {
-            move || devices::assemble(&backed, Err(reason), Ok(None), &shown, &data_dir)
+            move || lun::assemble(&backed, Err(reason), Ok(None), &shown, &data_dir)
         };
         // Nobody is served before all are opened or given up, so there is one bound for both: what
         // is late is looked at while it is still being opened.
@@ -274,7 +275,7 @@ impl Service {
     ) -> Result<Arc<LogicalUnit>, ServiceError> {
         let (backed, exposure) = (device.clone(), Exposure::of(config, &device.name));
         let data_dir = self.inner.options.data_dir.clone();
-        let assemble = move || devices::assemble(&backed, Ok(disk), key, &exposure, &data_dir);
+        let assemble = move || lun::assemble(&backed, Ok(disk), key, &exposure, &data_dir);
         let unit = self.opening(assemble).await;
         let unit = unit.map_err(|_| not_switched(&device.name))?;
         let unit = unit.map_err(|reason| device_error(device, reason))?;
@@ -312,8 +313,8 @@ impl Service {
             let opened = if given_up.load(Ordering::Acquire) {
                 Err("nobody waits for it any more".to_owned())
             } else {
-                let opened = opened.map_err(|error| devices::chain(&error));
-                devices::assemble(&backed, opened, key, &exposure, &options.data_dir)
+                let opened = opened.map_err(|error| lun::chain(&error));
+                lun::assemble(&backed, opened, key, &exposure, &options.data_dir)
             };
             Outcome { opened, in_use }
         })
@@ -409,7 +410,7 @@ fn alone<'a>(
         return Ok(());
     };
     let other = &other.name;
-    if matches!(device.backing, Backing::Block { .. }) {
+    if Kind::of(&device.backing).external {
         return Err(same_disk(other));
     }
     let copy = own.map_or_else(String::new, |path| format!(" {}", path.display()));

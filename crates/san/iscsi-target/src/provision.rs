@@ -19,10 +19,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub use disk::FileId;
-use disk::{BesideStore, DeviceError, Key};
+use disk::{BesideStore, DeviceError, Key, Kind};
 use zeroize::Zeroizing;
 
-use crate::config::{Backing, Device, Provisioning};
+use crate::config::{Device, Provisioning};
 use crate::secrets::Secrets;
 
 /// Why something was not made, looked at or removed. The text names the file and what to do.
@@ -177,13 +177,10 @@ pub fn is_image(path: &Path, image: FileId) -> Result<(), ProvisionError> {
 /// # Errors
 /// [`ProvisionError::Remove`].
 pub fn forget(device: &Device, data_dir: &Path) -> Result<(), ProvisionError> {
-    match device.backing {
-        Backing::Image { .. } | Backing::Block { .. } => Ok(()),
-        Backing::Ram { .. } | Backing::Iso { .. } => {
-            let beside = BesideStore::for_device(&device.backing, &device.name, data_dir)?;
-            remove(beside.path())
-        }
+    if !Kind::of(&device.backing).state_by_name {
+        return Ok(());
     }
+    remove(BesideStore::for_device(&device.backing, &device.name, data_dir)?.path())
 }
 
 /// A key for an encrypted device, as the secrets store keeps it.
@@ -254,6 +251,7 @@ fn remove(path: &Path) -> Result<(), ProvisionError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Backing;
 
     fn names(directory: &Path) -> Vec<String> {
         let entries = directory.read_dir().unwrap();

@@ -7,26 +7,22 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use scsi::Attention;
-use scsi::alua::Paths;
-use scsi::change::{Applied, Selector};
+use lun::settings::{self, reconfigure};
+use lun::{Abort, BarrierRequest, Exposure, Exposures, LogicalUnit, Overdue};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use crate::apply::{Ready, nothing};
+use crate::apply::Ready;
 use crate::config::{Config, Device, Portal};
-use crate::control::Overdue;
-use crate::devices::{self, Exposure, Exposures};
 use crate::exports::Exports;
 use crate::limits;
 use crate::listeners::{self, Listeners, Place};
-use crate::message::{self, Abort, Farewell, PortalState, Refusal, ShardMessage, UnitWork};
+use crate::message::{Farewell, PortalState, Refusal, ShardMessage};
 use crate::notice::Notice;
 use crate::registry::SessionShared;
 use crate::secrets::Secrets;
 use crate::service::{Inner, Service, ServiceError, failed, not_switched};
 use crate::stop::Unstable;
-use crate::unit::LogicalUnit;
 
 impl Service {
     /// Serves what is found at the start, as far as it can be served.
@@ -250,19 +246,19 @@ impl Service {
         unit: &Arc<LogicalUnit>,
         device: &Device,
     ) -> Result<(), ServiceError> {
-        let grants = unit.gate.set_depth(devices::depth(device));
-        message::deliver(&self.inner.control.shards, &unit.gate, grants);
+        let grants = unit.gate.set_depth(settings::depth(device));
+        self.inner.control.luns.deliver(unit, grants);
         if let Some(disk) = unit.disk() {
-            disk.set_cache_limit(device.cache_limit);
+            settings::tune(disk.as_ref(), device);
         }
         // Whoever has the lock may wait for a disk that never answers: it is taken only where there
         // is something to change. What is looked at here, operators alone change.
-        if news(exposure, unit, device).is_none() {
+        if reconfigure(exposure, unit, device).is_none() {
             return Ok(());
         }
-        let durable = self.inner.control.locked(unit).await;
+        let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&unit.name))?;
-        let Some(mut applied) = news(exposure, unit, device) else {
+        let Some(mut applied) = reconfigure(exposure, unit, device) else {
             return Ok(());
         };
         // While the device is not open, its document is not ours. What is void of it is so when it is read, too.
@@ -303,11 +299,11 @@ impl Service {
 
     /// A device is not served any more: end what runs on it, make it stable, close it.
     async fn retire(&self, unit: &Arc<LogicalUnit>) -> Result<(), Unstable> {
-        let work = UnitWork {
+        let work = BarrierRequest {
             abort: Abort::All,
-            ..UnitWork::new(unit)
+            ..BarrierRequest::new(unit)
         };
-        let ended = self.inner.control.barrier(work).await;
+        let ended = self.inner.control.luns.barrier(work).await;
         let stable = match ended {
             Ok(()) => self.make_stable(unit).await,
             Err(Overdue) => {
@@ -319,7 +315,7 @@ impl Service {
         };
         self.note_contents_lost(unit).await;
         // It goes on when it takes longer: once it is its turn, nobody writes the document after it.
-        let closing = tokio::spawn(crate::control::close(Arc::clone(unit)));
+        let closing = tokio::spawn(lun::persist::close(Arc::clone(unit)));
         let closed = tokio::time::timeout(self.shared().drain_time, closing).await;
         match (stable, closed) {
             (Err(failed @ Unstable::Failed(_)), _) => Err(failed),
@@ -331,11 +327,11 @@ impl Service {
     /// A RAM disk's contents end with its being served: should it come back under its name, it is
     /// empty and says so.
     async fn note_contents_lost(&self, unit: &Arc<LogicalUnit>) {
-        let Ok(durable) = self.inner.control.locked(unit).await else {
+        let Ok(durable) = self.inner.control.luns.locked(unit).await else {
             tracing::warn!(device = %unit.name, "an earlier write beside the device does not end");
             return;
         };
-        let mut beside = durable.beside.clone();
+        let mut beside = durable.state.clone();
         let Some(contents) = &mut beside.contents else {
             return;
         };
@@ -347,66 +343,6 @@ impl Service {
             tracing::warn!(device = %unit.name, %error, "cannot write beside the device");
         }
     }
-}
-
-/// The unit with what the configuration says of it; `None` where it is like that already.
-fn news(exposure: &Exposure, unit: &LogicalUnit, device: &Device) -> Option<Applied> {
-    let now = unit.published();
-    let known = &now.identity;
-    let lasting = (known.serial.as_str(), known.naa);
-    let identity = devices::identity(device, now.kind, lasting, exposure);
-    let (blocks, physical) = unit
-        .disk()
-        .map_or((now.blocks, now.physical_block_size), |disk| {
-            (
-                devices::blocks(disk.geometry(), device),
-                devices::physical(disk.geometry(), device),
-            )
-        });
-    let removable = device.removable || now.kind == scsi::Kind::Optical;
-    let chosen = now.paths.as_ref().map_or(&[][..], |paths| paths.chosen());
-    // What initiators have chosen, they have chosen of one target.
-    let paths = match known.target == identity.target {
-        true => exposure.paths(chosen),
-        false => exposure.paths(&[]),
-    };
-    let explicit = |paths: &Option<Arc<Paths>>| paths.as_ref().is_some_and(|it| it.is_explicit());
-    let same_size = now.blocks == blocks && now.physical_block_size == physical;
-    let same_paths = now.paths == paths;
-    let same_inquiry = **known == identity
-        && now.removable == removable
-        && explicit(&now.paths) == explicit(&paths);
-    let same_mode = now.space_threshold == device.space_threshold;
-    let by_initiator = devices::by_initiator(device);
-    let same_owners = now.by_initiator == by_initiator;
-    if same_size && same_inquiry && same_paths && same_mode && same_owners {
-        return None;
-    }
-    let mut applied = if same_size {
-        nothing(&now)
-    } else {
-        scsi::change::resize(&now, blocks)
-    };
-    let told = [
-        (same_inquiry, Attention::InquiryChanged),
-        (same_paths, Attention::AccessChanged),
-        (same_mode, Attention::ModeChanged),
-    ];
-    let told = told.into_iter().filter(|(same, _)| !same);
-    let told = told.map(|(_, attention)| (Selector::All, attention));
-    applied.attentions.extend(told);
-    applied.persist |= paths.as_ref().map_or(&[][..], |paths| paths.chosen()) != chosen;
-    applied.unit.physical_block_size = physical;
-    applied.unit.identity = Arc::new(identity);
-    applied.unit.removable = removable;
-    if !same_owners {
-        applied.unit.know_by_initiator(by_initiator);
-        let reservations = &applied.unit.reservations;
-        applied.persist |= reservations.aptpl() && *reservations != now.reservations;
-    }
-    applied.unit.paths = paths;
-    applied.unit.space_threshold = device.space_threshold;
-    Some(applied)
 }
 
 const fn stuck(what: String) -> ServiceError {
@@ -465,7 +401,7 @@ mod tests {
     use std::time::Duration;
 
     use scsi::Unit;
-    use scsi::alua::{Chosen, State};
+    use scsi::alua::{Chosen, Paths, State};
 
     use super::*;
     use crate::Options;
@@ -525,7 +461,7 @@ mod tests {
         unit.publish(next);
         config.targets[0].name = "iqn.2026-11.test:another".to_owned();
         config.devices[0].reservations_by = ReservationsBy::Initiator;
-        let applied = news(&Exposure::of(&config, "a"), &unit, &config.devices[0]).unwrap();
+        let applied = reconfigure(&Exposure::of(&config, "a"), &unit, &config.devices[0]).unwrap();
         assert!(applied.unit.paths.unwrap().chosen().is_empty());
         assert!(applied.persist);
         service.shutdown().await.unwrap();
@@ -556,7 +492,7 @@ mod tests {
         let mut device = ram("a");
         for by in [ReservationsBy::Port, ReservationsBy::Initiator] {
             device.reservations_by = by;
-            let applied = news(&Exposure::default(), &unit, &device).unwrap();
+            let applied = reconfigure(&Exposure::default(), &unit, &device).unwrap();
             assert!(applied.persist, "{by:?}");
         }
         service.shutdown().await.unwrap();

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use disk::{Backing, CacheMode, DeviceError, Disk};
+use disk::{Backing, CacheMode, DeviceError, Disk, FileMaintenance};
+use lun::{Failure, LogicalUnit, QuiesceError, Quiesced};
 use parking_lot::Mutex;
 use san_config::ConfigError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Config;
-use crate::control::{Control, Failure, Shared};
-use crate::devices;
+use crate::control::{Control, Shared};
 use crate::exports::Exports;
 use crate::info::{DeviceInfo, PortalInfo, SessionInfo, Status};
 use crate::isns::Registrar;
@@ -26,7 +26,6 @@ use crate::opening::Opens;
 use crate::provision::{Fault, FileId};
 use crate::secrets::{Renewal, Secrets};
 use crate::shard;
-use crate::unit::LogicalUnit;
 
 /// How to run.
 #[derive(Clone, Debug)]
@@ -137,7 +136,10 @@ impl Opener {
 }
 
 fn judge(backing: &Backing, disk: &dyn Disk, may_serve: &MayServe) -> Result<(), DeviceError> {
-    let (Some(path), Some(file)) = (backing.path(), disk.file()) else {
+    let (Some(path), Some(file)) = (
+        backing.path(),
+        disk.maintenance().and_then(FileMaintenance::file),
+    ) else {
         return Ok(());
     };
     let refused = |reason| DeviceError::Refused {
@@ -283,6 +285,9 @@ pub enum ServiceError {
         /// Why, and what to do.
         reason: String,
     },
+    /// A device could not be quiesced.
+    #[error(transparent)]
+    Quiesce(#[from] QuiesceError),
     /// The shards could not be started.
     #[error("the data path cannot start: {reason}")]
     Start {
@@ -363,11 +368,7 @@ impl Service {
             threads.push(shard.thread);
         }
         drop(control_in);
-        let control = Control {
-            shared,
-            renewal: options.renewal.clone(),
-            shards,
-        };
+        let control = Control::new(shared, options.renewal.clone(), shards);
         tokio::spawn(control.clone().run(control_out));
         let service = Self {
             inner: Arc::new(Inner {
@@ -417,10 +418,10 @@ impl Service {
     pub fn devices(&self) -> Vec<DeviceInfo> {
         let exports = self.shared().exports.load();
         let line = |device: &crate::config::Device| match exports.units.get(&device.name) {
-            Some(unit) => devices::info(device, unit),
+            Some(unit) => lun::status::info(device, unit),
             None => {
                 let reason = exports.failed.get(&device.name);
-                devices::failed_info(device, reason.map_or("unknown", String::as_str))
+                lun::status::failed_info(device, reason.map_or("unknown", String::as_str))
             }
         };
         exports.config.devices.iter().map(line).collect()
@@ -502,6 +503,23 @@ impl Service {
             .map_err(|_| ServiceError::Stuck {
                 what: format!("session {tsih}"),
             })
+    }
+
+    /// Runs a short action, such as adding a layer, while no I/O runs on the named devices; see
+    /// [`lun::Coordinator::quiesce`].
+    ///
+    /// # Errors
+    /// [`ServiceError::NotFound`], [`ServiceError::Device`], [`ServiceError::Quiesce`].
+    pub async fn quiesce<T>(
+        &self,
+        devices: &[&str],
+        timeout: Duration,
+        action: impl FnOnce(&mut [Quiesced<'_>]) -> T,
+    ) -> Result<T, ServiceError> {
+        let units = devices.iter().map(|device| self.unit(device));
+        let units = units.collect::<Result<Vec<_>, _>>()?;
+        let luns = &self.inner.control.luns;
+        Ok(luns.quiesce(&units, timeout, action).await?)
     }
 
     pub(crate) fn unit(&self, device: &str) -> Result<Arc<LogicalUnit>, ServiceError> {

@@ -6,16 +6,15 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use lun::{BarrierRequest, LogicalUnit};
 use parking_lot::Mutex;
 use scsi::change::Selector;
 use scsi::{Attention, Figures};
 
 use crate::apply::blocking;
 use crate::limits;
-use crate::message::UnitWork;
 use crate::notice::Notice;
 use crate::service::{Inner, Service};
-use crate::unit::LogicalUnit;
 
 /// A file system, as a device number.
 type FileSystem = (u32, u32);
@@ -86,11 +85,11 @@ impl Service {
             device: unit.name.clone(),
             available: space.available,
         });
-        let work = UnitWork {
+        let work = BarrierRequest {
             attentions: vec![(Selector::All, Attention::ThinThreshold)],
-            ..UnitWork::new(unit)
+            ..BarrierRequest::new(unit)
         };
         // It asks nobody to end anything: a shard that is late tells its initiators later.
-        let _ = self.inner.control.barrier(work).await;
+        let _ = self.inner.control.luns.barrier(work).await;
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use lun::LogicalUnit;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -12,7 +13,6 @@ use crate::exports::Exports;
 use crate::limits;
 use crate::message::{Farewell, ShardMessage};
 use crate::service::Service;
-use crate::unit::LogicalUnit;
 
 /// What had not ended when the service stopped.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -180,21 +180,21 @@ async fn flush(unit: &Arc<LogicalUnit>) -> Result<(), Unstable> {
     let durable = Arc::clone(&unit.durable).lock_owned().await;
     let failed = match blocking(move || disk.flush_blocking()).await {
         Ok(Ok(())) => None,
-        Ok(Err(error)) => Some(crate::devices::chain(&error)),
+        Ok(Err(error)) => Some(lun::chain(&error)),
         Err(error) => Some(error),
     };
     if let Some(reason) = failed {
-        if let Err(error) = crate::control::note_lost(durable).await {
-            let error = crate::devices::chain(&error);
+        if let Err(error) = lun::persist::record_lost_cache(durable).await {
+            let error = lun::chain(&error);
             tracing::error!(device = %unit.name, %error, "cannot write beside the device");
         }
         return Err(Unstable::Failed(reason));
     }
-    let mut beside = durable.beside.clone();
+    let mut beside = durable.state.clone();
     if beside.stopped_cleanly()
-        && let Err(error) = crate::control::save(durable, beside).await
+        && let Err(error) = lun::persist::save(durable, beside).await
     {
-        let error = crate::devices::chain(&error);
+        let error = lun::chain(&error);
         // Initiators will be told of a doubt that is none, which does no harm.
         tracing::warn!(device = %unit.name, %error, "cannot write beside the device");
     }

@@ -1,24 +1,24 @@
-//! Who may run on a LUN now: the queue depth, and the ranges that commands change.
+//! Admission of commands to a LUN: queue depth, range locks, task order and the hold of a quiesce.
 //!
-//! Plain writes share; COMPARE AND WRITE excludes every write that overlaps it, over all sessions
-//! and shards, from its read to its write. The lock guards only this table, never I/O: what cannot
-//! run at once is queued here, and whoever releases is told whom to wake.
+//! Plain writes share their ranges. COMPARE AND WRITE excludes every overlapping write, over all
+//! sessions and shards, from its read to its write. The mutex guards only this table, never I/O: a
+//! command that cannot run is queued, and each call returns the grants that its caller must deliver.
 //!
-//! An ORDERED task runs alone: after all that came before it, and before all that come after it. One
-//! with HEAD OF QUEUE goes before those that wait, but not for ever: after [`GATE_OVERTAKEN_MAX`] such ones
-//! those that wait have their turn.
+//! An ORDERED task runs alone, after all older tasks and before all newer ones. A HEAD OF QUEUE task
+//! overtakes queued tasks, but at most [`GATE_OVERTAKEN_MAX`] in a row do.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use slab::Slab;
+use tokio::sync::oneshot;
 
 use crate::limits::{GATE_OVERTAKEN_MAX, GATE_QUEUE_MAX, GATE_QUEUE_PER_INITIATOR_MAX};
 
 /// Blocks that a command will change.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Claim {
+pub enum Claim {
     /// Changes nothing.
     None,
     /// Changes these ranges (LBA, blocks), beside others that do: nearly always the first alone, for which
@@ -56,19 +56,21 @@ const fn overlap(a: (u64, u64), b: (u64, u64)) -> bool {
 
 /// Who waits: a command of a shard.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Waiter {
-    pub(crate) shard: usize,
-    pub(crate) key: u64,
+pub struct Waiter {
+    /// Index of the barrier participant that runs the command.
+    pub shard: usize,
+    /// Identifies the command within that participant.
+    pub key: u64,
 }
 
 /// The right to run; given back with [`Gate::release`].
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct Pass(usize);
+pub struct Pass(usize);
 
 /// Answer to a request to run.
 #[derive(Debug)]
-pub(crate) enum Entry {
+pub enum Entry {
     /// Run now.
     Granted(Pass),
     /// Wait; the pass comes by way of [`Grant`].
@@ -79,15 +81,17 @@ pub(crate) enum Entry {
 
 /// A pass for one that waited.
 #[derive(Debug)]
-pub(crate) struct Grant {
-    pub(crate) waiter: Waiter,
-    pub(crate) pass: Pass,
+pub struct Grant {
+    /// The command that waited.
+    pub waiter: Waiter,
+    /// Its pass.
+    pub pass: Pass,
 }
 
 /// One per LUN. Every command of every shard writes here, so nothing that is only read shares its cache lines.
 #[derive(Debug)]
 #[repr(align(128))]
-pub(crate) struct Gate(Mutex<Inside>);
+pub struct Gate(Mutex<Inside>);
 
 #[derive(Debug)]
 struct Inside {
@@ -100,6 +104,12 @@ struct Inside {
     shares: HashMap<Arc<str>, usize>,
     /// How many have gone before those that wait since one of these had its turn.
     overtaken: u32,
+    /// Quiesces in progress. Nothing is admitted while there is one.
+    holds: usize,
+    /// Quiesces that wait for the running commands to end.
+    draining: Vec<oneshot::Sender<()>>,
+    /// The pass of an ORDERED task that does no more I/O; see [`Gate::park`].
+    parked: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -112,7 +122,8 @@ struct Queued {
 }
 
 impl Gate {
-    pub(crate) fn new(depth: usize) -> Self {
+    /// A gate that admits `depth` commands at a time.
+    pub fn new(depth: usize) -> Self {
         Self(Mutex::new(Inside {
             depth: depth.max(1),
             active: Slab::new(),
@@ -120,11 +131,14 @@ impl Gate {
             queue: VecDeque::new(),
             shares: HashMap::new(),
             overtaken: 0,
+            holds: 0,
+            draining: Vec::new(),
+            parked: None,
         }))
     }
 
     /// Asks to run, for an initiator; `is_first`: before all that wait.
-    pub(crate) fn enter(
+    pub fn enter(
         &self,
         claim: Claim,
         waiter: Waiter,
@@ -172,10 +186,12 @@ impl Gate {
         clippy::needless_pass_by_value,
         reason = "a pass is used up by giving it back"
     )]
-    pub(crate) fn release(&self, pass: Pass) -> Vec<Grant> {
+    pub fn release(&self, pass: Pass) -> Vec<Grant> {
         let mut inside = self.0.lock();
         let claim = inside.active.remove(pass.0);
         inside.forget(&claim);
+        inside.parked.take_if(|parked| *parked == pass.0);
+        inside.notify_drained();
         if inside.queue.is_empty() {
             return Vec::new();
         }
@@ -183,7 +199,7 @@ impl Gate {
     }
 
     /// Takes a waiting command out of the queue; `false` when its grant is already on the way.
-    pub(crate) fn leave(&self, waiter: Waiter) -> (bool, Vec<Grant>) {
+    pub fn leave(&self, waiter: Waiter) -> (bool, Vec<Grant>) {
         let mut inside = self.0.lock();
         let place = inside.queue.iter().position(|it| it.waiter == waiter);
         let Some((_, claim)) = place.and_then(|place| inside.take(place)) else {
@@ -195,25 +211,75 @@ impl Gate {
 
     /// Changes the queue depth.
     #[must_use]
-    pub(crate) fn set_depth(&self, depth: usize) -> Vec<Grant> {
+    pub fn set_depth(&self, depth: usize) -> Vec<Grant> {
         let mut inside = self.0.lock();
         inside.depth = depth.max(1);
         inside.grants()
     }
 
+    /// Declares that the holder of a pass does no more I/O, so that a quiesce does not wait for it.
+    /// An ORDERED SANITIZE keeps its pass until the erase ends, and the erase needs a quiesce.
+    pub fn park(&self, pass: &Pass) {
+        let mut inside = self.0.lock();
+        inside.parked = Some(pass.0);
+        inside.notify_drained();
+    }
+
+    /// Stops admitting commands until [`Gate::resume`]. The receiver resolves when none runs.
+    pub(crate) fn hold(&self) -> oneshot::Receiver<()> {
+        let (sender, drained) = oneshot::channel();
+        let mut inside = self.0.lock();
+        inside.holds += 1;
+        inside.draining.retain(|sender| !sender.is_closed());
+        inside.draining.push(sender);
+        inside.notify_drained();
+        drained
+    }
+
+    /// Ends one [`Gate::hold`].
+    #[must_use]
+    pub(crate) fn resume(&self) -> Vec<Grant> {
+        let mut inside = self.0.lock();
+        inside.holds -= 1;
+        inside.grants()
+    }
+
+    /// Hands each grant to `give`. A grant that comes back, because its shard has ended, is released
+    /// and goes to the next command in the queue.
+    pub fn deliver(&self, grants: Vec<Grant>, give: impl Fn(Grant) -> Result<(), Grant>) {
+        let mut grants = VecDeque::from(grants);
+        while let Some(grant) = grants.pop_front() {
+            if let Err(grant) = give(grant) {
+                grants.extend(self.release(grant.pass));
+            }
+        }
+    }
+
     /// Commands that wait.
-    #[cfg(test)]
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.0.lock().queue.len()
     }
 
     /// Commands running now.
-    pub(crate) fn running(&self) -> usize {
+    pub fn running(&self) -> usize {
         self.0.lock().active.len()
     }
 }
 
 impl Inside {
+    fn has_room(&self) -> bool {
+        self.holds == 0 && self.active.len() < self.depth
+    }
+
+    fn notify_drained(&mut self) {
+        if self.holds > 0 && self.active.len() == usize::from(self.parked.is_some()) {
+            for sender in self.draining.drain(..) {
+                // The quiesce may have timed out.
+                let _ = sender.send(());
+            }
+        }
+    }
+
     fn forget(&mut self, claim: &Claim) {
         if claim.excludes() {
             self.exclusives -= 1;
@@ -250,7 +316,7 @@ impl Inside {
 
     /// Whether `claim` may run beside what runs and what waits in the first `ahead` places.
     fn admits(&self, claim: &Claim, ahead: usize) -> bool {
-        if self.active.len() >= self.depth {
+        if !self.has_room() {
             return false;
         }
         if self.exclusives == 0 {
@@ -267,7 +333,7 @@ impl Inside {
     fn grants(&mut self) -> Vec<Grant> {
         let mut grants = Vec::new();
         let mut place = 0;
-        while place < self.queue.len() && self.active.len() < self.depth {
+        while place < self.queue.len() && self.has_room() {
             let Some(Queued { claim, .. }) = self.queue.get(place) else {
                 break;
             };
@@ -386,6 +452,39 @@ mod tests {
         }
         assert!(gate.release(write).is_empty());
         assert!(!gate.leave(waiter(9)).0);
+    }
+
+    #[test]
+    fn a_hold_drains_and_admits_nothing_until_the_last_resume() {
+        let gate = Gate::new(8);
+        let running = granted(enter(&gate, Claim::None, waiter(1)));
+        let (mut first, mut second) = (gate.hold(), gate.hold());
+        assert!(matches!(
+            enter(&gate, Claim::None, waiter(2)),
+            Entry::Queued
+        ));
+        let head = gate.enter(Claim::None, waiter(3), &"iqn.2026-11.test:b".into(), true);
+        assert!(matches!(head, Entry::Queued));
+        assert!(gate.set_depth(16).is_empty());
+        assert!(first.try_recv().is_err());
+        assert!(gate.release(running).is_empty());
+        assert!(first.try_recv().is_ok() && second.try_recv().is_ok());
+        assert!(gate.resume().is_empty());
+        assert_eq!(keys(&gate.resume()), [3, 2]);
+    }
+
+    #[test]
+    fn a_hold_does_not_wait_for_a_parked_pass() {
+        let gate = Gate::new(8);
+        let ordered = granted(enter(&gate, Claim::All, waiter(1)));
+        let mut drained = gate.hold();
+        assert!(drained.try_recv().is_err());
+        gate.park(&ordered);
+        assert!(drained.try_recv().is_ok());
+        assert!(gate.resume().is_empty() && gate.release(ordered).is_empty());
+        // The next pass has the same slot, and is not parked.
+        let _running = granted(enter(&gate, Claim::None, waiter(2)));
+        assert!(gate.hold().try_recv().is_err());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The barrier for shared LUN state, model-checked.
 //!
-//! The model has what `iscsi_target::message`, `iscsi_target::control` and the shards do for one change that
+//! The model has what `lun::Coordinator` and the shards of `iscsi-target` do for one change that
 //! takes the right to write away (say, PREEMPT): the control plane publishes the new state, sends a
 //! barrier message to every shard, and answers when all shards have answered. Commands of the
 //! fenced nexus arrive at any time on any shard, wait for data, wait at the gate, run on the disk.

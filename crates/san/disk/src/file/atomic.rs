@@ -23,7 +23,7 @@
 //!   fenced until the device is opened anew, and by then the record has been acted upon;
 //! - where nobody waits for the write any more (its shard was given up), likewise;
 //! - after a kill or a power cut, because the device serves nobody before its journal was read
-//!   ([`crate::Disk::use_journal`]).
+//!   ([`crate::FileMaintenance::use_journal`]).
 //!
 //! What a process left in the page cache need not be on the disk: a sync may have failed, and the next one, of whoever
 //! opens the device anew, says nothing of that. So when the journal is read, all that is to be stable is written once more.
@@ -280,7 +280,7 @@ impl Core {
         }
     }
 
-    /// See [`crate::Disk::use_journal`].
+    /// See [`crate::FileMaintenance::use_journal`].
     pub(super) fn use_journal(self: &Arc<Self>, path: &Path) -> Result<(), DeviceError> {
         let (drive, read_only) = (self.witnesses.drive(), self.traits.read_only);
         if self.traits.kind == Kind::Iso {
@@ -332,7 +332,7 @@ impl Core {
         Ok(())
     }
 
-    /// See [`crate::Disk::wipe_journal`].
+    /// See [`crate::FileMaintenance::wipe_journal`].
     pub(super) fn wipe_journal(&self) -> Result<(), DeviceError> {
         let Some((path, records)) = self.journal.opened() else {
             return Ok(());

@@ -78,9 +78,9 @@ pub(crate) use zero::Method;
 use crate::error::DeviceError;
 use crate::file_id::FileId;
 use crate::gate::RangeLock;
+use crate::maintenance::{CacheFigures, FileMaintenance, Space};
 use crate::request::{
-    CacheFigures, CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, Reply,
-    Request, Space,
+    CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, Reply, Request,
 };
 use crate::wanted::Wanted;
 
@@ -396,6 +396,37 @@ impl Disk for FileDisk {
         }
     }
 
+    fn maintenance(&self) -> Option<&dyn FileMaintenance> {
+        Some(self)
+    }
+
+    fn set_cache_mode(&self, mode: CacheMode, wanted: &Wanted) -> Result<(), DeviceError> {
+        self.core.set_cache_mode(mode, wanted)
+    }
+
+    fn grow(&self, bytes: Option<u64>) -> Result<Geometry, DeviceError> {
+        match self.core.traits.kind {
+            Kind::Image { preallocated } => self.core.grow_image(bytes, preallocated),
+            Kind::Block { .. } => self.core.grow_block(bytes),
+            // A medium is what it was when it was loaded.
+            Kind::Iso if bytes.is_none() => Ok(self.geometry()),
+            Kind::Iso => Err(DeviceError::Unsupported {
+                what: format!("the ISO image {}", self.core.traits.path.display()),
+                verb: "grow",
+            }),
+        }
+    }
+
+    fn is_blank(&self) -> Result<bool, DeviceError> {
+        self.core.is_blank()
+    }
+
+    fn flush_blocking(&self) -> Result<(), DeviceError> {
+        self.core.flush_blocking()
+    }
+}
+
+impl FileMaintenance for FileDisk {
     fn file(&self) -> Option<FileId> {
         self.core.traits.id
     }
@@ -428,30 +459,5 @@ impl Disk for FileDisk {
 
     fn sync_ahead(&self, mode: CacheMode) -> Result<(), DeviceError> {
         self.core.sync_ahead(mode)
-    }
-
-    fn set_cache_mode(&self, mode: CacheMode, wanted: &Wanted) -> Result<(), DeviceError> {
-        self.core.set_cache_mode(mode, wanted)
-    }
-
-    fn grow(&self, bytes: Option<u64>) -> Result<Geometry, DeviceError> {
-        match self.core.traits.kind {
-            Kind::Image { preallocated } => self.core.grow_image(bytes, preallocated),
-            Kind::Block { .. } => self.core.grow_block(bytes),
-            // A medium is what it was when it was loaded.
-            Kind::Iso if bytes.is_none() => Ok(self.geometry()),
-            Kind::Iso => Err(DeviceError::Unsupported {
-                what: format!("the ISO image {}", self.core.traits.path.display()),
-                verb: "grow",
-            }),
-        }
-    }
-
-    fn is_blank(&self) -> Result<bool, DeviceError> {
-        self.core.is_blank()
-    }
-
-    fn flush_blocking(&self) -> Result<(), DeviceError> {
-        self.core.flush_blocking()
     }
 }

@@ -1,7 +1,7 @@
 //! How much space there still is beneath a file that has not all of its own.
 
 use super::Core;
-use crate::request::Space;
+use crate::maintenance::Space;
 
 impl Core {
     /// Asks the file system. Of a file that has all its space, nothing is to be told.
@@ -37,8 +37,18 @@ mod tests {
             };
             crate::open(&backing, CacheMode::None).unwrap()
         };
-        let thin = open("thin.img", Provisioning::Thin).space().unwrap();
+        let thin = open("thin.img", Provisioning::Thin)
+            .maintenance()
+            .unwrap()
+            .space()
+            .unwrap();
         assert!(thin.used < size && thin.available > 0, "{thin:?}");
-        assert_eq!(open("full.img", Provisioning::Preallocated).space(), None);
+        assert_eq!(
+            open("full.img", Provisioning::Preallocated)
+                .maintenance()
+                .unwrap()
+                .space(),
+            None
+        );
     }
 }

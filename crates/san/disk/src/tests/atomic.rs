@@ -56,7 +56,7 @@ impl Machine {
 
     fn try_open(&self, mode: CacheMode) -> Result<Arc<dyn Disk>, DeviceError> {
         let disk = self.open_without(mode);
-        disk.use_journal(&self.journal())?;
+        disk.maintenance().unwrap().use_journal(&self.journal())?;
         Ok(disk)
     }
 
@@ -419,7 +419,10 @@ fn many_at_once_in_every_mode() {
                 0,
                 "nobody has said where its journal lies"
             );
-            disk.use_journal(&journal(&path)).unwrap();
+            disk.maintenance()
+                .unwrap()
+                .use_journal(&journal(&path))
+                .unwrap();
             assert!(
                 !journal(&path).exists(),
                 "it costs nothing before it is needed"
@@ -446,7 +449,10 @@ fn many_at_once_in_every_mode() {
             shard.until_free(&journal(&path));
             // What follows without an atomic write finds nothing to take back.
             let disk = shape.open(&path, mode);
-            disk.use_journal(&journal(&path)).unwrap();
+            disk.maintenance()
+                .unwrap()
+                .use_journal(&journal(&path))
+                .unwrap();
             assert_eq!(shard.bytes(&disk, 4 << 20, most), fill(9, most));
         }
     }
@@ -464,8 +470,11 @@ fn the_journal_keeps_nothing_that_was_to_be_forgotten_and_goes_with_its_image() 
     shape.create(&path);
     let mut shard = Shard::any();
     let disk = shape.open(&path, CacheMode::None);
-    disk.use_journal(&journal(&path)).unwrap();
-    disk.wipe_journal().unwrap();
+    disk.maintenance()
+        .unwrap()
+        .use_journal(&journal(&path))
+        .unwrap();
+    disk.maintenance().unwrap().wipe_journal().unwrap();
     for seed in 1..3 {
         shard
             .run(&disk, write_atomic(0, &fill(seed, 4096)))
@@ -476,10 +485,10 @@ fn the_journal_keeps_nothing_that_was_to_be_forgotten_and_goes_with_its_image() 
         bytes.chunks(512).any(|sector| sector == &fill(1, 512)[..])
     };
     assert!(has_old());
-    disk.wipe_journal().unwrap();
+    disk.maintenance().unwrap().wipe_journal().unwrap();
     assert!(!has_old());
     shard.run(&disk, write_atomic(0, &fill(4, 4096))).unwrap();
-    let image = disk.file().unwrap();
+    let image = disk.maintenance().unwrap().file().unwrap();
     drop(disk);
     remove_image(&path, image).unwrap();
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -497,7 +506,10 @@ fn a_full_or_read_only_file_system_says_what_it_is() {
     shape.create(&path);
     let mut shard = Shard::any();
     let disk = shape.open(&path, CacheMode::None);
-    disk.use_journal(&place.path().join("journal")).unwrap();
+    disk.maintenance()
+        .unwrap()
+        .use_journal(&place.path().join("journal"))
+        .unwrap();
     shard.run(&disk, write(0, &fill(1, 4096), false)).unwrap();
     let mut failed = |wanted| {
         let failed = shard.run(&disk, write_atomic(0, &fill(2, 4096)));

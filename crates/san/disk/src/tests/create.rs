@@ -90,7 +90,7 @@ fn an_image_is_removed_before_its_document_and_never_while_it_is_used() {
     fs::write(&document, "identity").unwrap();
     fs::write(directory.path().join("a.img.sanctum.new"), "half").unwrap();
     let disk = shape.open(&path, CacheMode::None);
-    let image = disk.file().unwrap();
+    let image = disk.maintenance().unwrap().file().unwrap();
     assert_eq!(image, FileId::at(&link).unwrap());
     let used = remove_image(&path, image).unwrap_err();
     assert!(matches!(used, DeviceError::Locked { .. }), "{used}");

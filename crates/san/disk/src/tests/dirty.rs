@@ -29,7 +29,7 @@ fn limited(directory: &std::path::Path) -> FileDisk {
     let shape = Shape::thin(WRITES * PIECE);
     shape.create(&path);
     let disk = shape.open(&path, CacheMode::WriteBack);
-    disk.set_cache_limit(LIMIT);
+    disk.maintenance().unwrap().set_cache_limit(LIMIT);
     disk
 }
 
@@ -59,7 +59,7 @@ fn what_waits_stays_below_the_limit_and_everybody_gets_through() {
         write_all_at_once(&mut shard, &disk);
         let mut most = 0;
         shard.until(|shard| {
-            most = most.max(disk.cached().dirty);
+            most = most.max(disk.maintenance().unwrap().cached().dirty);
             have_ended(shard)
         });
         assert!(most > LIMIT / 2 && most <= LIMIT, "{most}");
@@ -70,13 +70,13 @@ fn what_waits_stays_below_the_limit_and_everybody_gets_through() {
         shard.run(&disk, Request::Flush).unwrap();
         // A thread may still answer for a part; this waits for it.
         disk.flush_blocking().unwrap();
-        assert_eq!(disk.cached().dirty, 0);
+        assert_eq!(disk.maintenance().unwrap().cached().dirty, 0);
         // One that is larger than the limit comes alone.
-        disk.set_cache_limit(PIECE / 2);
+        disk.maintenance().unwrap().set_cache_limit(PIECE / 2);
         for key in 0..3 {
             let again = write(key * PIECE, &data(key), false);
             shard.run(&disk, again).unwrap();
-            assert_eq!(disk.cached().dirty, PIECE);
+            assert_eq!(disk.maintenance().unwrap().cached().dirty, PIECE);
         }
     }
 }
@@ -89,10 +89,10 @@ fn a_disk_that_takes_nothing_stops_its_own_writers_alone() {
         let (slow, other) = (limited(directory.path()), limited(elsewhere.path()));
         let held = slow.core().hold_blocking_syncs();
         write_all_at_once(&mut shard, &slow);
-        shard.until(|_| slow.cached().dirty == LIMIT);
+        shard.until(|_| slow.maintenance().unwrap().cached().dirty == LIMIT);
         shard.run(&other, write(0, &data(1), true)).unwrap();
         assert!(!have_ended(&shard), "nobody waits for the disk");
-        assert_eq!(slow.cached().dirty, LIMIT);
+        assert_eq!(slow.maintenance().unwrap().cached().dirty, LIMIT);
         drop(held);
         for key in 0..WRITES {
             arrives(&mut shard, &slow, key);
@@ -117,7 +117,7 @@ fn a_write_that_finds_no_room_is_told_to_come_again() {
         rest.iter().all(|end| *end == Some(DiskError::Busy)),
         "{rest:?}"
     );
-    assert_eq!(disk.cached().dirty, LIMIT);
+    assert_eq!(disk.maintenance().unwrap().cached().dirty, LIMIT);
     drop(held);
     disk.flush_blocking().unwrap();
     shard.run(&disk, write(0, &data(1), false)).unwrap();
@@ -144,7 +144,7 @@ fn a_slow_drive_lets_nobody_wait_for_long() {
         read_only: false,
     };
     let disk = drive.open(&backing, CacheMode::WriteBack).unwrap();
-    disk.set_cache_limit(CACHE_LIMIT_MIN);
+    disk.maintenance().unwrap().set_cache_limit(CACHE_LIMIT_MIN);
     let mut shard = Shard::any();
     let start = shard.io().now();
     let (mut begun, mut longest) = ([None; WRITERS], Duration::ZERO);
@@ -179,10 +179,12 @@ fn a_higher_limit_lets_those_go_that_wait() {
     let disk = limited(directory.path());
     let held = disk.core().hold_blocking_syncs();
     write_all_at_once(&mut shard, &disk);
-    shard.until(|_| disk.cached().dirty == LIMIT);
-    disk.set_cache_limit(2 * WRITES * PIECE);
+    shard.until(|_| disk.maintenance().unwrap().cached().dirty == LIMIT);
+    disk.maintenance()
+        .unwrap()
+        .set_cache_limit(2 * WRITES * PIECE);
     shard.until(have_ended);
-    assert_eq!(disk.cached().dirty, WRITES * PIECE);
+    assert_eq!(disk.maintenance().unwrap().cached().dirty, WRITES * PIECE);
     drop(held);
 }
 
@@ -192,16 +194,16 @@ fn nothing_waits_after_a_flush_nor_in_other_modes() {
     let disk = limited(directory.path());
     let mut dirty = |disk: &FileDisk, fua| {
         shard.run(disk, write(0, &data(1), fua)).unwrap();
-        disk.cached().dirty
+        disk.maintenance().unwrap().cached().dirty
     };
     assert_eq!(dirty(&disk, false), PIECE);
     disk.flush_blocking().unwrap();
-    assert_eq!(disk.cached().dirty, 0);
+    assert_eq!(disk.maintenance().unwrap().cached().dirty, 0);
     assert_eq!(dirty(&disk, true), 0);
     assert_eq!(dirty(&disk, false), PIECE);
     disk.set_cache_mode(CacheMode::WriteThrough, &Wanted::default())
         .unwrap();
-    assert_eq!(disk.cached().dirty, 0);
+    assert_eq!(disk.maintenance().unwrap().cached().dirty, 0);
     assert_eq!(dirty(&disk, false), 0);
 }
 
@@ -227,7 +229,10 @@ fn reads_from_memory_are_told_from_those_of_the_disk() {
                 panic!("{found:?}");
             };
             assert!(found[..] == data(7));
-            (disk.cached().hits, disk.cached().misses)
+            (
+                disk.maintenance().unwrap().cached().hits,
+                disk.maintenance().unwrap().cached().misses,
+            )
         };
         assert_eq!(look(&mut shard, &disk), (1, 0));
         // The disk may have read it before the look is over.

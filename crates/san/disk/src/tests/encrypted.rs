@@ -11,7 +11,7 @@ use ring::{Pool, PoolLimits};
 use super::model::{SIZE, check, scaled, steps};
 use super::{MODES, Shape};
 use crate::beside::Beside;
-use crate::encrypted::{Encrypted, Key, unlock};
+use crate::encrypted::{Encrypted, Key, verify_key};
 use crate::limits::{BLANK_LOOK, BLANK_LOOKS};
 use crate::open::open;
 use crate::ram::RamDisk;
@@ -143,20 +143,22 @@ fn only_the_right_key_opens_a_device() {
     Shape::thin(4 << 20).create(&path);
     let (right, wrong) = (key(), key());
     let mut beside = Beside::generate().unwrap();
-    let (disk, is_new) = unlock(image(&path, 4 << 20), Some(&right), &mut beside).unwrap();
+    let plain = image(&path, 4 << 20);
+    let is_new = verify_key(&*plain, Some(&right), &mut beside).unwrap();
+    let disk = Encrypted::new(plain, &right);
     assert!(is_new && beside.key_check == Some(right.check()));
     let data = fill(1, 4096);
-    shard.run(&*disk, write(0, &data, true)).unwrap();
+    shard.run(&disk, write(0, &data, true)).unwrap();
     drop(disk);
     shard.until(|shard| shard.in_flight() == 0);
-    let mut open = |key: Option<&Key>| unlock(image(&path, 4 << 20), key, &mut beside);
+    let mut open = |key: Option<&Key>| verify_key(&*image(&path, 4 << 20), key, &mut beside);
     for (key, reason) in [(None, "name no key"), (Some(&wrong), "not the one")] {
         let error = open(key).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
-    let (disk, is_new) = open(Some(&right)).unwrap();
-    assert!(!is_new);
-    assert_eq!(shard.bytes(&*disk, 0, 4096), data);
+    assert!(!open(Some(&right)).unwrap());
+    let disk = Encrypted::new(image(&path, 4 << 20), &right);
+    assert_eq!(shard.bytes(&disk, 0, 4096), data);
 }
 
 #[test]
@@ -173,7 +175,7 @@ fn what_holds_data_is_not_encrypted() {
             .unwrap();
         assert!(!disk.is_blank().unwrap());
         let mut beside = Beside::generate().unwrap();
-        let error = unlock(disk, Some(&key()), &mut beside).unwrap_err();
+        let error = verify_key(&*disk, Some(&key()), &mut beside).unwrap_err();
         assert!(error.to_string().contains("empty device"), "{error}");
         assert_eq!(beside.key_check, None);
     }
@@ -209,7 +211,7 @@ fn a_new_key_is_taken_where_one_is_awaited() {
     let saved = |text: &str| Some(serde_json::from_str(text).unwrap());
     beside.erasing = saved(r#"{"method":"cryptographic"}"#);
     for key in [&old, &new] {
-        let (_, changed) = unlock(ram(1 << 20), Some(key), &mut beside).unwrap();
+        let changed = verify_key(&*ram(1 << 20), Some(key), &mut beside).unwrap();
         assert!(!changed);
     }
     assert_eq!(beside.key_check, Some(old.check()));
@@ -219,18 +221,18 @@ fn a_new_key_is_taken_where_one_is_awaited() {
         r#"{"method":"block"}"#,
     ] {
         beside.erasing = saved(later);
-        assert!(unlock(ram(1 << 20), Some(&new), &mut beside).is_err());
+        assert!(verify_key(&*ram(1 << 20), Some(&new), &mut beside).is_err());
     }
 }
 
 #[test]
 fn with_another_key_nothing_is_readable() {
     let mut shard = Shard::any();
-    let disk = Encrypted::new(ram(1 << 20), &key());
+    let plain = ram(1 << 20);
+    let disk = Encrypted::new(Arc::clone(&plain), &key());
     let data = fill(1, 512);
     shard.run(&disk, write(0, &data, false)).unwrap();
-    let other = disk.with_key(&key()).unwrap();
-    assert_ne!(shard.bytes(&*other, 0, 512), data);
-    assert_eq!(shard.bytes(&*other, 512, 512), vec![0; 512]);
-    assert!(ram(512).with_key(&key()).is_none());
+    let other = Encrypted::new(plain, &key());
+    assert_ne!(shard.bytes(&other, 0, 512), data);
+    assert_eq!(shard.bytes(&other, 512, 512), vec![0; 512]);
 }

@@ -230,7 +230,9 @@ fn a_write_out_that_fails_is_kept_as_a_flush_is() {
     for mut shard in shards() {
         let liar = Liar::new();
         let disk = open(&liar.backing(), CacheMode::WriteBack).unwrap();
-        disk.set_cache_limit(16 * PIECE as u64);
+        disk.maintenance()
+            .unwrap()
+            .set_cache_limit(16 * PIECE as u64);
         let (pieces, error) = fill_up(&mut shard, &*disk);
         assert!(matches!(error, DiskError::Io { .. }), "{error:?}");
         assert!(pieces < 64, "{pieces} pieces were taken after the loss");

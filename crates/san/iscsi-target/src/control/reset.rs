@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lun::{Abort, BarrierRequest, LogicalUnit, Overdue};
 use scsi::Nexus;
 
-use super::{Control, Overdue};
-use crate::message::{Abort, Farewell, Reset, ResetKind, ShardMessage, UnitWork};
+use super::Control;
+use crate::message::{Farewell, Reset, ResetKind, ShardMessage};
 use crate::notice::Notice;
 use crate::opening::within;
 use crate::registry::SessionShared;
-use crate::unit::LogicalUnit;
 
 impl Control {
     /// Resets units beside each other, and answers whether all of them are done.
@@ -49,7 +49,7 @@ impl Control {
         by: &Nexus,
         kind: ResetKind,
     ) -> Result<(), Overdue> {
-        let durable = self.locked(unit).await?;
+        let durable = self.luns.locked(unit).await?;
         if unit.is_stuck() {
             return Err(Overdue);
         }
@@ -74,15 +74,15 @@ impl Control {
             ResetKind::Nexus => Abort::Nexuses(vec![by.clone()]),
             _ => Abort::All,
         };
-        let work = UnitWork {
+        let work = BarrierRequest {
             attentions,
             abort,
             cleared_by: (kind == ResetKind::ClearTaskSet).then(|| by.clone()),
-            ..UnitWork::new(unit)
+            ..BarrierRequest::new(unit)
         };
-        let passed = self.barrier(work).await;
+        let passed = self.luns.barrier(work).await;
         if passed.is_err() {
-            self.declare_stuck(unit, &durable);
+            self.luns.declare_stuck(unit, &durable);
         } else if !wrote_through && unit.published().writes_through() {
             // Whoever is told now that the cache is off flushes nothing: what is in it becomes stable first.
             self.write_out(unit).await;
@@ -109,7 +109,7 @@ impl Control {
         let Some(disk) = unit.disk() else { return };
         let flushed = within(self.shared.drain_time, move || disk.flush_blocking()).await;
         if let Ok(Err(error)) = flushed {
-            let error = crate::devices::chain(&error);
+            let error = lun::chain(&error);
             tracing::error!(device = %unit.name, %error, "what was in its cache cannot be made stable");
         }
     }

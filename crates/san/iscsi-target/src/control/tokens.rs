@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use lun::LogicalUnit;
 use scsi::copy::token::Rod;
 use scsi::{Fault, Response};
 
 use super::Control;
-use crate::unit::LogicalUnit;
 
 /// Makes a token that nobody can guess.
 pub(super) fn seal(unit: &LogicalUnit, rod: &Rod) -> Result<(), Response> {

@@ -8,9 +8,10 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
+use lun::gate::Waiter;
+
 use super::Shard;
 use super::command::{Phase, key_of, parts_of};
-use crate::gate::Waiter;
 use crate::message::ShardMessage;
 use crate::notice::Notice;
 
@@ -115,8 +116,8 @@ mod tests {
 
     use super::*;
     use crate::config::{AccessRule, Action, Backing, Config, Device, Lun, Portal, Target};
-    use crate::gate::{Claim, Entry};
     use crate::{Opener, Options, Secrets, Service};
+    use lun::gate::{Claim, Entry};
 
     const TARGET: &str = "iqn.2026-11.test:target";
     const HANG: Duration = Duration::from_secs(20);

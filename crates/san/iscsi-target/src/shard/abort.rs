@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use iscsi::target::{LogoutStatus, Tmf, TmfFunction, TmfResponse};
+use lun::gate::Waiter;
+use lun::{Abort, BarrierRequest, LogicalUnit};
 use scsi::Attention;
 use tokio::sync::oneshot;
 
 use super::Shard;
 use super::command::{Phase, key_of};
-use crate::gate::Waiter;
-use crate::message::{Abort, ConnectionId, ControlRequest, Reply, Reset, ResetKind, UnitWork};
-use crate::unit::LogicalUnit;
+use crate::message::{ConnectionId, ControlRequest, Reply, Reset, ResetKind};
 
 /// Somebody waits for commands to end.
 pub(super) struct Wait {
@@ -156,7 +156,7 @@ impl Shard {
     }
 
     /// A barrier of the control plane: from here on this shard decides by what is published now.
-    pub(super) fn work(&mut self, work: &UnitWork, done: oneshot::Sender<()>) {
+    pub(super) fn work(&mut self, work: &BarrierRequest, done: oneshot::Sender<()>) {
         self.note_writes(&work.unit);
         for (_, session) in &mut self.sessions {
             session.attend(&work.unit, &work.attentions);

@@ -9,6 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use iscsi::target::{ScsiStatus, TaskAttribute, TaskId};
+use lun::gate::{Grant, Pass};
+use lun::{LogicalUnit, count};
 use ring::{Buffer, SharedBuffer};
 use scsi::{DataIn, DiskOp, Response, Resume, Status, Step, Task, Unit};
 
@@ -20,11 +22,9 @@ use super::disk::OnDisk;
 use super::memory::Charge;
 use super::order::{self, Held};
 use super::session::{Recorded, SessionLun};
-use crate::gate::{Grant, Pass};
 use crate::limits;
 use crate::message::{self, ControlRequest, Reply, Ticket};
 use crate::registry::SessionShared;
-use crate::unit::{LogicalUnit, count};
 
 /// Where a command is.
 #[derive(Debug)]
@@ -246,7 +246,13 @@ impl Shard {
                 self.finish(index, &Response::error(scsi::sense::Key::DataProtect, code));
             }
             Step::Change(change) => self.start_change(index, change),
-            Step::Wait => self.running[index].phase = Phase::Waiting,
+            Step::Wait => {
+                let running = &mut self.running[index];
+                running.phase = Phase::Waiting;
+                if let Some(pass) = &running.pass {
+                    running.unit.gate.park(pass);
+                }
+            }
             Step::Copy(ask) if self.running[index].is_in_line => {
                 self.go_on_in_turn(index, Held::Copy(Box::new(ask)));
             }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use iscsi::target::Fatal;
+use lun::LogicalUnit;
 use ring::{Buffer, Fd, Op, SendList, SharedBuffer};
 use scsi::Nexus;
 use slab::Slab;
@@ -22,7 +23,6 @@ use crate::door::{TurnedAway, Visit};
 use crate::limits;
 use crate::message::{ConnectionId, ControlRequest, PortalState};
 use crate::proof::Proof;
-use crate::unit::LogicalUnit;
 
 /// What a token of the ring stands for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use lun::LogicalUnit;
 use ring::Buffer;
 use scsi::copy::{Answer, Ask, Device, Errand};
 use scsi::sense::Code;
@@ -18,7 +19,6 @@ use super::command::{Phase, Running, key_of, parts_of};
 use super::memory::Charge;
 use super::session::Session;
 use crate::limits;
-use crate::unit::LogicalUnit;
 
 /// What a command has to do with copies.
 #[derive(Default)]

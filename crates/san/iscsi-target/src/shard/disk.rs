@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use disk::{DiskError, Extent, Reply as DiskReply, Request};
 use iscsi::target::TaskAttribute;
+use lun::gate::{Claim, Entry, Grant, Waiter};
+use lun::{LogicalUnit, Stack, count};
 use ring::Buffer;
 use scsi::{DiskOp, DiskResult, Fault, Footprint, Nexus, Response, Resume, Status, Step};
 
@@ -13,10 +15,8 @@ use super::command::{Phase, Running, key_of, parts_of};
 use super::order::Held;
 use super::session::Recorded;
 use super::{Finished, Shard};
-use crate::gate::{Claim, Entry, Grant, Waiter};
 use crate::message::ControlRequest;
 use crate::notice::Notice;
-use crate::unit::{LogicalUnit, Opened, count};
 
 /// What is on the disk.
 #[derive(Clone, Copy, Debug)]
@@ -116,8 +116,8 @@ impl Shard {
             drop(unit);
             return self.record(index, op);
         }
-        let opened = running.unit.opened();
-        let Some(Opened(disk)) = opened.as_deref() else {
+        let opened = running.unit.stack();
+        let Some(disk) = opened.as_deref().map(Stack::top) else {
             return self.finish(index, &Response::fault(Fault::NotReady, op.writes()));
         };
         let block = unit.block_size;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use ::disk::{Reply, Request};
+use lun::LogicalUnit;
 use tokio::sync::oneshot;
 
 use super::{Finished, Shard};
-use crate::unit::LogicalUnit;
 
 /// The key of them all in the ring: what comes of them is told by themselves.
 pub(super) const ERRAND: u64 = u64::MAX;

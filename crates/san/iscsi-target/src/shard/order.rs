@@ -6,7 +6,7 @@
 //! | ORDERED | when all older ones have ended | when it has ended |
 //! | HEAD OF QUEUE | at once | when it has ended |
 //!
-//! Over all sessions the unit's gate ([`crate::gate`]) sees to that: an ORDERED task has it for itself, whatever it does. But
+//! Over all sessions the unit's gate ([`lun::gate`]) sees to that: an ORDERED task has it for itself, whatever it does. But
 //! a task comes to the gate only when its data is there and if it goes to the disk. What a session has begun beside
 //! the gate is known here, in a [`Line`], and an ORDERED task goes to the gate after it. So nobody waits for data that
 //! another initiator has announced and does not send.
@@ -17,12 +17,12 @@
 use std::sync::Arc;
 
 use iscsi::target::{Command, TaskAttribute};
+use lun::LogicalUnit;
+use lun::gate::{Claim, Entry};
 use scsi::{Change, DiskOp, Response, Status, Task};
 
 use super::Shard;
 use super::command::{Phase, Running, described, key_of, parts_of};
-use crate::gate::{Claim, Entry};
-use crate::unit::LogicalUnit;
 
 /// Tasks of a session on one unit in the order in which they came, while one of them asks for one.
 #[derive(Debug)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use iscsi::target::{
     AbortReason, Event, LogoutReason, LogoutStatus, Membership, TargetRecord, TaskId, Which,
 };
+use lun::LogicalUnit;
 use san_config::access::{self, Origin};
 use scsi::change::Selector;
 use scsi::sense::{Code, Key};
@@ -21,7 +22,6 @@ use super::order::Line;
 use crate::message::{ConnectionId, ControlRequest, Refusal, SeenUnit};
 use crate::notice::Notice;
 use crate::registry::SessionShared;
-use crate::unit::LogicalUnit;
 
 /// A session; it outlives its connection until its last command has ended.
 pub(super) struct Session {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use disk::fault::{Action, Rule};
 use disk::{BesideStore, CacheMode, DiskError, Fault, OpKind, RamDisk};
+use iscsi::target::TaskAttribute;
 use iscsi_target::config::{Backing, Config};
 use iscsi_target::info::{DeviceInfo, DeviceState};
 use iscsi_target::{NotRenewed, Options, Renewal, Secrets, Service, ServiceError, provision};
@@ -252,6 +253,22 @@ fn a_device_gives_its_data_to_its_key_alone_and_to_none_after_a_cryptographic_er
     let changed = world.service.apply(plain, with(&new));
     let refused = world.runtime.block_on(changed).unwrap_err().to_string();
     assert!(refused.contains("encryption cannot change"), "{refused}");
+}
+
+/// An ORDERED command holds the gate until the erase ends, and the key change quiesces the LUN.
+#[test]
+fn an_ordered_cryptographic_erase_completes() {
+    let directory = tempfile::tempdir().unwrap();
+    let keeper = Arc::<Keeper>::default();
+    let world = start(&encrypted(directory.path()), &keeper);
+    give(&world, &provision::new_key().unwrap());
+    wait_until_ready(&world);
+    let mut a = world.initiator("a");
+    assert_eq!(a.run(write10(8, 1), Some(block(7)), 0).status, 0);
+    let erase = a.submit_as(TaskAttribute::Ordered, sanitize(CRYPTOGRAPHIC, 0), None, 0);
+    assert_eq!(a.end_of(erase).0.status, 0);
+    assert_eq!(read(&mut a, 8), block(0));
+    *keeper.service.lock() = None;
 }
 
 #[test]

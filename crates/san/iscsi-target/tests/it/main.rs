@@ -16,6 +16,7 @@ mod order;
 mod physical;
 mod planted;
 mod power;
+mod quiesce;
 mod site;
 mod stuck;
 mod support;

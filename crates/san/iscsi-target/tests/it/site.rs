@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use disk::{
-    CacheMode, DeviceError, Disk, DiskError, Execution, Features, Geometry, Reply, Request, Wanted,
+    CacheFigures, CacheMode, DeviceError, Disk, DiskError, Execution, Features, FileId,
+    FileMaintenance, Geometry, Reply, Request, Space, Wanted,
 };
 use iscsi_target::config::{Backing, Config, Lun};
 use iscsi_target::info::DeviceState;
@@ -143,9 +144,8 @@ impl Disk for Moody {
         vec!["it has moods".to_owned()]
     }
 
-    fn sync_ahead(&self, mode: CacheMode) -> Result<(), DeviceError> {
-        self.mood.syncing.pass();
-        self.inner.sync_ahead(mode)
+    fn maintenance(&self) -> Option<&dyn FileMaintenance> {
+        Some(self)
     }
 
     fn set_cache_mode(&self, mode: CacheMode, wanted: &Wanted) -> Result<(), DeviceError> {
@@ -180,6 +180,37 @@ impl Disk for Moody {
             });
         }
         self.inner.flush_blocking()
+    }
+}
+
+/// Only the sync before a change of the cache mode reaches the inner disk.
+impl FileMaintenance for Moody {
+    fn file(&self) -> Option<FileId> {
+        None
+    }
+
+    fn cached(&self) -> CacheFigures {
+        CacheFigures::default()
+    }
+
+    fn set_cache_limit(&self, _bytes: u64) {}
+
+    fn space(&self) -> Option<Space> {
+        None
+    }
+
+    fn use_journal(&self, _path: &Path) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
+    fn wipe_journal(&self) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
+    fn sync_ahead(&self, mode: CacheMode) -> Result<(), DeviceError> {
+        self.mood.syncing.pass();
+        let inner = self.inner.maintenance();
+        inner.map_or(Ok(()), |inner| inner.sync_ahead(mode))
     }
 }
 

@@ -382,7 +382,11 @@ impl Run<'_> {
         for _ in 0..POWER_OPENINGS_MAX {
             let opened = self.drive.open(&self.backing, mode);
             let disk = opened.map_err(|error| failed("opening", &error))?;
-            match disk.use_journal(&self.journal) {
+            match disk
+                .maintenance()
+                .expect("an image")
+                .use_journal(&self.journal)
+            {
                 Ok(()) if disk.broken().is_none() => return Ok(disk),
                 Ok(()) | Err(DeviceError::Journal { .. }) if self.may_break() => {}
                 result => {
@@ -479,7 +483,7 @@ impl Run<'_> {
         let mode = MODES[self.rng.usize(0..MODES.len())];
         let disk = Arc::clone(&service.disk);
         let before = disk.cache_mode();
-        let ahead = disk.sync_ahead(mode);
+        let ahead = disk.maintenance().expect("an image").sync_ahead(mode);
         let (changed, drained) = thread::scope(|scope| {
             let change = scope.spawn(|| disk.set_cache_mode(mode, &Wanted::default()));
             let drained = self.drain(service);

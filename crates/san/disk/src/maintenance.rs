@@ -1,0 +1,75 @@
+//! Maintenance of disks that are local files or block devices: page cache, free space and the
+//! journal of atomic writes. Other back ends have none of these.
+
+use std::path::Path;
+
+use san_config::CacheMode;
+
+use crate::error::DeviceError;
+use crate::file_id::FileId;
+
+/// What the page cache in front of a device does for it.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct CacheFigures {
+    /// Bytes written under write-back that are not known to be stable: no less than a power cut can
+    /// take, for what is written twice counts twice.
+    pub dirty: u64,
+    /// As many may be ([`crate::FileMaintenance::set_cache_limit`]); 0 for a device without a page cache.
+    pub limit: u64,
+    /// Reads that it had whole, since the device was opened.
+    pub hits: u64,
+    /// Those that had to wait for the disk.
+    pub misses: u64,
+}
+
+/// Space beneath a thin device, in bytes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Space {
+    /// That its file system gives to whoever writes first.
+    pub available: u64,
+    /// That the device has.
+    pub used: u64,
+}
+
+/// File-only operations of a disk; see [`Disk::maintenance`](crate::Disk::maintenance).
+pub trait FileMaintenance {
+    /// The open image or ISO file; `None` for a block device.
+    fn file(&self) -> Option<FileId>;
+
+    /// Page cache statistics.
+    fn cached(&self) -> CacheFigures;
+
+    /// Limits the unflushed bytes in write-back mode, from [`crate::limits::CACHE_LIMIT_MIN`] to
+    /// [`crate::limits::CACHE_LIMIT_MAX`]. Applies at once: writes wait while more is unflushed. The
+    /// default is [`crate::limits::CACHE_LIMIT_DEFAULT`]. On a slow disk the limit is lower, see
+    /// [`crate::limits::STABLE_SECONDS`].
+    fn set_cache_limit(&self, bytes: u64);
+
+    /// Used and available space of an image that is not fully allocated. Blocks.
+    fn space(&self) -> Option<Space>;
+
+    /// Sets the path of the atomic-write journal and rolls back writes that a crash interrupted.
+    /// Call it once, before the first operation; without it the disk offers no atomic writes. The
+    /// first atomic write creates the file. Blocks.
+    ///
+    /// A range that cannot be rolled back fails all I/O until the disk is reopened successfully;
+    /// [`Disk::broken`](crate::Disk::broken) reports it.
+    ///
+    /// # Errors
+    /// [`DeviceError::Journal`]; [`DeviceError::Locked`] while an earlier process still writes to it.
+    fn use_journal(&self, path: &Path) -> Result<(), DeviceError>;
+
+    /// Overwrites the old data that the journal still holds, as part of an erase. Waits for running
+    /// atomic writes. Blocks.
+    ///
+    /// # Errors
+    /// [`DeviceError::Journal`].
+    fn wipe_journal(&self) -> Result<(), DeviceError>;
+
+    /// Flushes most of the cache while I/O continues, so that the following switch to `mode` holds
+    /// I/O only briefly. Blocks for at most [`crate::limits::MODE_SYNC_SECONDS`].
+    ///
+    /// # Errors
+    /// [`DeviceError::Stuck`] and [`DeviceError::Sync`].
+    fn sync_ahead(&self, mode: CacheMode) -> Result<(), DeviceError>;
+}

@@ -1,0 +1,192 @@
+//! The state store: where the persistent state of a logical unit is kept.
+//!
+//! The state has two parts. [`SharedState`] is the same for every host that serves the LUN, and is
+//! replaced only by compare-and-save. [`LocalState`] describes one host's cache and memory. In
+//! memory, a unit holds both in one [`Beside`].
+
+mod sidecar;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use disk::beside::{Contents, Writers};
+use disk::{Beside, DeviceError};
+use san_config::Device;
+
+use sidecar::Sidecar;
+
+/// Version of the shared state in a store. Every save of the shared state changes it.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Generation(pub u64);
+
+/// State that all hosts serving a LUN must agree on.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SharedState {
+    /// Unit serial number.
+    pub serial: String,
+    /// NAA identifier.
+    pub naa: [u8; 16],
+    /// Persistent reservations with APTPL.
+    pub reservations: Option<scsi::reservation::Saved>,
+    /// Saved mode pages.
+    pub mode: Option<scsi::mode::Saved>,
+    /// The epoch gate of a failover cluster.
+    pub gate: Option<scsi::epoch::Gate>,
+    /// ALUA states that initiators have set.
+    pub paths: Vec<scsi::alua::Chosen>,
+    /// Identifies the encryption key.
+    pub key_check: Option<scsi::epoch::Hex<16>>,
+    /// Progress of a SANITIZE or FORMAT UNIT.
+    pub erasing: Option<scsi::erasing::Saved>,
+}
+
+/// State of a LUN that concerns only this host.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct LocalState {
+    /// Nexuses with unflushed writes, and the boot in which they wrote.
+    pub writers: Option<Writers>,
+    /// The process whose memory holds the data of a RAM disk.
+    pub contents: Option<Contents>,
+}
+
+/// Why state was not loaded or saved.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The shared state has changed since it was loaded. Nothing was saved.
+    #[error("the device's state was changed by another writer")]
+    Conflict,
+    /// The device is closed or retired, so another unit or process may own its state.
+    #[error("the device is not open, or not served any more")]
+    Closed,
+    /// The storage failed.
+    #[error(transparent)]
+    Device(#[from] DeviceError),
+    /// The thread that did the write panicked or was cancelled.
+    #[error("the write was broken off")]
+    Interrupted(#[from] tokio::task::JoinError),
+}
+
+/// Persistent storage for the state of one LUN. All methods block. A save is atomic, and durable
+/// when it returns.
+pub trait StateStore: Send + Sync + fmt::Debug {
+    /// Identifies the state, in messages too. Stores with the same location belong to the same LUN.
+    fn location(&self) -> &Path;
+
+    /// The current generation, and the state unless the LUN is new.
+    ///
+    /// # Errors
+    /// [`StoreError::Device`] if the state is unreadable or damaged.
+    fn load(&self) -> Result<(Generation, Option<(SharedState, LocalState)>), StoreError>;
+
+    /// Saves both parts if the generation is still `expected`, and returns the new generation.
+    ///
+    /// # Errors
+    /// [`StoreError::Conflict`], [`StoreError::Device`].
+    fn compare_and_save(
+        &self,
+        expected: Generation,
+        shared: SharedState,
+        local: LocalState,
+    ) -> Result<Generation, StoreError>;
+
+    /// Saves the local part of an existing LUN. The shared part and the generation stay.
+    ///
+    /// # Errors
+    /// [`StoreError::Closed`] if no state was loaded or saved before; [`StoreError::Device`].
+    fn save_local(&self, local: LocalState) -> Result<(), StoreError>;
+}
+
+/// The state store of a device. Blocks.
+///
+/// # Errors
+/// A block device is missing or has no stable identity.
+pub fn for_device(device: &Device, data_dir: &Path) -> Result<Arc<dyn StateStore>, DeviceError> {
+    Ok(Arc::new(Sidecar::for_device(device, data_dir)?))
+}
+
+/// The persistent state of a unit, guarded by the unit's change lock.
+#[derive(Debug)]
+pub struct Durable {
+    /// The store's [location](StateStore::location); known also while the device is closed.
+    pub path: PathBuf,
+    /// Present only while the device is open, and so locked against other users.
+    pub store: Option<Arc<dyn StateStore>>,
+    /// The state as it was last loaded or saved.
+    pub state: Beside,
+    pub(crate) generation: Generation,
+}
+
+impl Durable {
+    /// Saves `state` and makes it the current one. After an error the current one stays. Blocks.
+    pub(crate) fn save(&mut self, state: Beside) -> Result<(), StoreError> {
+        let store = self.store.as_ref().ok_or(StoreError::Closed)?;
+        let (shared, local) = split(state.clone());
+        let (old_shared, old_local) = split(self.state.clone());
+        if shared == old_shared && local != old_local {
+            store.save_local(local)?;
+        } else {
+            self.generation = store.compare_and_save(self.generation, shared, local)?;
+        }
+        self.state = state;
+        Ok(())
+    }
+}
+
+/// Loads both parts of the state as one value. Blocks.
+pub(crate) fn load(store: &dyn StateStore) -> Result<(Generation, Option<Beside>), StoreError> {
+    let (generation, state) = store.load()?;
+    Ok((generation, state.map(|(shared, local)| join(shared, local))))
+}
+
+fn split(state: Beside) -> (SharedState, LocalState) {
+    let Beside {
+        serial,
+        naa,
+        reservations,
+        mode,
+        gate,
+        paths,
+        writers,
+        contents,
+        key_check,
+        erasing,
+    } = state;
+    let shared = SharedState {
+        serial,
+        naa,
+        reservations,
+        mode,
+        gate,
+        paths,
+        key_check,
+        erasing,
+    };
+    (shared, LocalState { writers, contents })
+}
+
+fn join(shared: SharedState, local: LocalState) -> Beside {
+    let SharedState {
+        serial,
+        naa,
+        reservations,
+        mode,
+        gate,
+        paths,
+        key_check,
+        erasing,
+    } = shared;
+    let LocalState { writers, contents } = local;
+    Beside {
+        serial,
+        naa,
+        reservations,
+        mode,
+        gate,
+        paths,
+        writers,
+        contents,
+        key_check,
+        erasing,
+    }
+}
