@@ -28,6 +28,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use atomic_file::Step;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -386,7 +387,7 @@ pub(crate) fn journal_of(document: &Path) -> PathBuf {
     with_suffix(document, ".atomic")
 }
 
-/// Where a document is written before it takes its name.
+/// The temporary file that `atomic_file` writes before a document takes its name.
 pub(crate) fn temporary_of(document: &Path) -> PathBuf {
     with_suffix(document, ".new")
 }
@@ -477,37 +478,15 @@ impl BesideStore {
             *known = true;
         }
         let bytes = self.encode(beside)?;
-        let failed = |step| {
-            move |source| BesideError::Save {
-                path: self.path.clone(),
-                step,
-                source,
-            }
+        let failed = |step, source| BesideError::Save {
+            path: self.path.clone(),
+            step,
+            source,
         };
-        let directory = self.directory();
-        self.storage
-            .make_directory(directory)
-            .map_err(failed("making its directory"))?;
-        let temporary = temporary_of(&self.path);
-        self.storage
-            .remove(&temporary)
-            .map_err(failed("removing an old temporary file"))?;
-        let mut file = self
-            .storage
-            .create(&temporary)
-            .map_err(failed("making a temporary file"))?;
-        file.write_all(&bytes)
-            .map_err(failed("writing the temporary file"))?;
-        file.sync()
-            .map_err(failed("making the temporary file stable"))?;
-        drop(file);
-        self.storage
-            .rename(&temporary, &self.path)
-            .map_err(failed("renaming the new over the old"))?;
-        self.storage
-            .sync_directory(directory)
-            .map_err(failed("making its directory stable"))?;
-        Ok(())
+        let made = self.storage.make_directory(self.directory());
+        made.map_err(|source| failed("making its directory", source))?;
+        let replaced = self.storage.replace(&self.path, &bytes);
+        Ok(replaced.map_err(|error| failed(describe(error.step), error.source))?)
     }
 
     fn directory(&self) -> &Path {
@@ -552,6 +531,17 @@ impl BesideStore {
         bytes
             .map(|bytes| Beside::decode(&self.path, &bytes))
             .transpose()
+    }
+}
+
+const fn describe(step: Step) -> &'static str {
+    match step {
+        Step::RemoveStale => "removing an old temporary file",
+        Step::Create => "making a temporary file",
+        Step::Write => "writing the temporary file",
+        Step::Sync => "making the temporary file stable",
+        Step::Rename => "renaming the new over the old",
+        Step::SyncDirectory => "making its directory stable",
     }
 }
 

@@ -1,18 +1,12 @@
 //! The few file operations that saving needs, as a trait so that tests can stop between any two.
 
 use std::fmt;
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use crate::limits::BESIDE_BYTES_MAX;
-
-/// A file being written.
-pub(super) trait Temporary {
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()>;
-    fn sync(&mut self) -> io::Result<()>;
-}
 
 /// Where documents are kept.
 pub(super) trait Storage: Send + Sync + fmt::Debug {
@@ -20,27 +14,13 @@ pub(super) trait Storage: Send + Sync + fmt::Debug {
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>>;
     /// Makes the directory durably where it is missing; its parent must exist.
     fn make_directory(&self, path: &Path) -> io::Result<()>;
-    /// Makes a new file, 0600.
-    fn create(&self, path: &Path) -> io::Result<Box<dyn Temporary>>;
-    /// Removes a file; none is no error.
-    fn remove(&self, path: &Path) -> io::Result<()>;
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    fn sync_directory(&self, path: &Path) -> io::Result<()>;
+    /// Replaces a file atomically and durably; its mode is 0600.
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<(), atomic_file::Error>;
 }
 
 /// The real ones.
 #[derive(Debug)]
 pub(super) struct Files;
-
-impl Temporary for File {
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        Write::write_all(self, bytes)
-    }
-
-    fn sync(&mut self) -> io::Result<()> {
-        self.sync_all()
-    }
-}
 
 impl Storage for Files {
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -63,32 +43,12 @@ impl Storage for Files {
             _ => {}
         }
         match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => self.sync_directory(parent),
+            Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
             _ => Ok(()),
         }
     }
 
-    fn create(&self, path: &Path) -> io::Result<Box<dyn Temporary>> {
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
-        Ok(Box::new(file))
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        match std::fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
-    }
-
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<(), atomic_file::Error> {
+        atomic_file::write(path, bytes)
     }
 }

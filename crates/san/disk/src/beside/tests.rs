@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use atomic_file::{AtomicFile, FileSystem};
 use proptest::prelude::*;
 
 use super::*;
@@ -24,6 +25,8 @@ struct Disk {
     changes: Vec<(PathBuf, Option<usize>)>,
     steps: usize,
     stop_at: Option<usize>,
+    /// Syncing a file does nothing.
+    ignores_syncs: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -72,37 +75,6 @@ impl Disk {
     }
 }
 
-#[derive(Debug)]
-struct Open {
-    disk: Arc<Mutex<Disk>>,
-    file: usize,
-}
-
-impl storage::Temporary for Open {
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut disk = self.disk.lock();
-        let stopped = disk.step();
-        // The step that fails may have done half of its work.
-        let done = if stopped.is_ok() {
-            bytes.len()
-        } else {
-            bytes.len() / 2
-        };
-        disk.files[self.file]
-            .written
-            .extend_from_slice(&bytes[..done]);
-        stopped
-    }
-
-    fn sync(&mut self) -> io::Result<()> {
-        let mut disk = self.disk.lock();
-        disk.step()?;
-        let file = &mut disk.files[self.file];
-        file.stable = file.written.clone();
-        Ok(())
-    }
-}
-
 impl Storage for Fragile {
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let disk = self.0.lock();
@@ -116,7 +88,38 @@ impl Storage for Fragile {
         self.0.lock().step()
     }
 
-    fn create(&self, path: &Path) -> io::Result<Box<dyn storage::Temporary>> {
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<(), atomic_file::Error> {
+        AtomicFile::new(path).write_on(self, bytes)
+    }
+}
+
+impl FileSystem for Fragile {
+    type File = usize;
+
+    fn write(&self, file: &mut usize, bytes: &[u8]) -> io::Result<()> {
+        let mut disk = self.0.lock();
+        let stopped = disk.step();
+        // The step that fails may have done half of its work.
+        let done = if stopped.is_ok() {
+            bytes.len()
+        } else {
+            bytes.len() / 2
+        };
+        disk.files[*file].written.extend_from_slice(&bytes[..done]);
+        stopped
+    }
+
+    fn sync(&self, file: &mut usize) -> io::Result<()> {
+        let mut disk = self.0.lock();
+        disk.step()?;
+        if !disk.ignores_syncs {
+            let file = &mut disk.files[*file];
+            file.stable = file.written.clone();
+        }
+        Ok(())
+    }
+
+    fn create(&self, path: &Path, _mode: u32) -> io::Result<usize> {
         let mut disk = self.0.lock();
         disk.step()?;
         assert!(!disk.names.contains_key(path), "made over an existing file");
@@ -124,10 +127,7 @@ impl Storage for Fragile {
         disk.files.push(File::default());
         disk.names.insert(path.into(), file);
         disk.changes.push((path.into(), Some(file)));
-        Ok(Box::new(Open {
-            disk: Arc::clone(&self.0),
-            file,
-        }))
+        Ok(file)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -256,42 +256,11 @@ fn a_crash_at_the_first_save_leaves_nothing_or_all() {
 /// The crash test finds what it is there to find: without the sync of the file, it fails.
 #[test]
 fn the_crash_test_would_see_a_missing_sync() {
-    #[derive(Debug)]
-    struct Lazy(Fragile);
-    struct LazyFile(Box<dyn storage::Temporary>);
-    impl storage::Temporary for LazyFile {
-        fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-            self.0.write_all(bytes)
-        }
-        fn sync(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    impl Storage for Lazy {
-        fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
-            self.0.read(path)
-        }
-        fn make_directory(&self, path: &Path) -> io::Result<()> {
-            self.0.make_directory(path)
-        }
-        fn create(&self, path: &Path) -> io::Result<Box<dyn storage::Temporary>> {
-            Ok(Box::new(LazyFile(self.0.create(path)?)))
-        }
-        fn remove(&self, path: &Path) -> io::Result<()> {
-            self.0.remove(path)
-        }
-        fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-            self.0.rename(from, to)
-        }
-        fn sync_directory(&self, path: &Path) -> io::Result<()> {
-            self.0.sync_directory(path)
-        }
-    }
-    let disk = Arc::new(Mutex::new(Disk::default()));
-    let lazy = Arc::new(Lazy(Fragile(Arc::clone(&disk))));
-    BesideStore::at("/d/a.sanctum".into(), lazy)
-        .save(&document(1))
-        .unwrap();
+    let (lazy, disk) = store(Disk {
+        ignores_syncs: true,
+        ..Disk::default()
+    });
+    lazy.save(&document(1)).unwrap();
     let lost = disk
         .lock()
         .after_crash()

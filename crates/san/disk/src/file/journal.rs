@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use atomic_file::AtomicFile;
 use parking_lot::Mutex;
 use ring::{Buffer, Fd, Io};
 use rustix::fs::{FallocateFlags, FileType, FlockOperation, Mode, OFlags};
@@ -220,24 +221,10 @@ fn hollow(path: &Path, layout: Layout) -> io::Result<OwnedFd> {
 
 /// Makes the file, stable and locked, or nothing.
 fn make(path: &Path, layout: Layout) -> io::Result<OwnedFd> {
-    let temporary = crate::beside::temporary_of(path);
-    match std::fs::remove_file(&temporary) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let file = rustix::fs::open(&temporary, flags, Mode::from_raw_mode(0o600))?;
-    let made = fill(file, layout).and_then(|file| {
-        std::fs::rename(&temporary, path)?;
-        let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
-        File::open(directory.unwrap_or_else(|| Path::new(".")))?.sync_all()?;
-        Ok(file)
-    });
-    if made.is_err() {
-        // What fills a disk must not stay there.
-        std::fs::remove_file(&temporary).ok();
-    }
-    made
+    let (pending, file) = AtomicFile::new(path).begin()?;
+    let file = fill(file.into(), layout)?;
+    pending.commit()?;
+    Ok(file)
 }
 
 fn fill(file: OwnedFd, layout: Layout) -> io::Result<OwnedFd> {
