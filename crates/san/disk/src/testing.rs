@@ -25,7 +25,7 @@ pub(crate) fn shards() -> Vec<Shard> {
     let mut shards = vec![Shard::over(DriverKind::Epoll)];
     match ring::probe().uring {
         Ok(()) => shards.push(Shard::over(DriverKind::Uring)),
-        Err(reason) => eprintln!("SKIPPED over io_uring: {reason}"),
+        Err(reason) => eprintln!("skipped: the io_uring driver: {reason}"),
     }
     shards
 }

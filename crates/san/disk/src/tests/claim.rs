@@ -195,7 +195,7 @@ fn a_killed_writer_keeps_the_claim_until_its_write_has_landed() {
     }
     if let Err(reason) = ring::probe().uring {
         eprintln!(
-            "SKIPPED: a process is reaped before its I/O has ended with io_uring only: {reason}"
+            "skipped: a process is reaped before its I/O has ended with io_uring only: {reason}"
         );
         return;
     }
@@ -204,7 +204,7 @@ fn a_killed_writer_keeps_the_claim_until_its_write_has_landed() {
     std::fs::File::create(&file).unwrap().set_len(SIZE).unwrap();
     let device = Loop::over(&file, 512);
     let Some(slow) = Slow::writes_to(device.node()) else {
-        eprintln!("SKIPPED: no control group here can slow writes down");
+        eprintln!("skipped: no control group here can slow writes down");
         return;
     };
     let mut other = Other(
@@ -223,7 +223,7 @@ fn a_killed_writer_keeps_the_claim_until_its_write_has_landed() {
         .find(|line| line.contains(UNDER_WAY) || line.contains(ENDED))
         .expect("the other process has failed");
     if told.contains(ENDED) {
-        eprintln!("SKIPPED: the control group does not slow writes down here");
+        eprintln!("skipped: the control group does not slow writes down here");
         return;
     }
     other.kill();

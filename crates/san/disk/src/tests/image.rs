@@ -577,7 +577,7 @@ fn who_gives_a_mode_change_up_and_who_makes_it_agree() {
 #[test]
 fn a_mode_change_waits_for_a_dropped_operation() {
     if let Err(reason) = ring::probe().uring {
-        eprintln!("SKIPPED: over threads it ends by itself; no io_uring: {reason}");
+        eprintln!("skipped: over threads it ends by itself; no io_uring: {reason}");
         return;
     }
     let directory = tempfile::tempdir().unwrap();

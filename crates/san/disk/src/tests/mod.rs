@@ -48,7 +48,7 @@ pub(crate) fn root(what: &str) -> bool {
         allowed,
         "{what} needs root; set SANCTUM_TEST_WITHOUT_ROOT=1 to leave it out"
     );
-    eprintln!("SKIPPED: {what} needs root");
+    eprintln!("skipped: {what} needs root");
     false
 }
 

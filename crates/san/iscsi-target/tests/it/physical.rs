@@ -30,7 +30,7 @@ impl Loop {
     /// `None`, with a word, where this machine has none.
     fn new(bytes: u64, sector: u32) -> Option<Self> {
         if !rustix::process::geteuid().is_root() || !Path::new("/dev/loop-control").exists() {
-            eprintln!("SKIPPED: needs root and loop devices");
+            eprintln!("skipped: needs root and loop devices");
             return None;
         }
         let directory = tempfile::tempdir().unwrap();
