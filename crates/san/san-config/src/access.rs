@@ -6,8 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wildmatch::WildMatch;
 
-use crate::config::{AccessRule, Action, Authentication, Portal, Target};
+use crate::chap::Authentication;
+use crate::portal::Portal;
 use crate::redirect::{RedirectLoop, Route, route};
+use crate::target::{AccessRule, Action, Target};
 
 /// Where a login comes from.
 #[derive(Clone, Copy, Debug)]
@@ -218,7 +220,7 @@ pub fn advertised_address(portal: &Portal, local: IpAddr) -> Option<SocketAddr> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Drain, Lun, LunMapping, Redirect};
+    use crate::{Drain, Lun, LunMapping, Redirect};
 
     fn rule(initiator: &str, action: Action) -> AccessRule {
         AccessRule {

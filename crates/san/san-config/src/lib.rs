@@ -1,7 +1,8 @@
 //! Configuration and status types of the SAN, and their checks.
 //!
 //! The settings document, the API and the command line use these types without linking the data
-//! path. The crate does no I/O.
+//! path. The crate does no I/O. Settings hold the names of secrets, never their values. The doc
+//! comments of the types are the descriptions in the OpenAPI document.
 //!
 //! | Module | Content |
 //! |---|---|
@@ -19,10 +20,21 @@ pub mod limits;
 pub mod redirect;
 
 mod backing;
+mod chap;
 mod check;
 mod config;
+mod defaults;
+mod device;
+mod portal;
+mod target;
+mod validate;
 
 pub use access::{Decision, SeenLun, decide};
 pub use backing::{Backing, CacheMode, Provisioning};
-pub use check::{ConfigError, check};
-pub use config::*;
+pub use chap::{Authentication, ChapAccount, ChapAlgorithm};
+pub use check::check;
+pub use config::Config;
+pub use device::{Device, ReservationsBy};
+pub use portal::{Drain, Isns, Portal};
+pub use target::{AccessRule, AccessState, Action, Lun, LunMapping, PortalGroup, Redirect, Target};
+pub use validate::ConfigError;

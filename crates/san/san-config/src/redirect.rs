@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use crate::config::{Portal, Target};
+use crate::portal::Portal;
+use crate::target::Target;
 
 /// What becomes of an initiator that may use a target.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -111,7 +112,7 @@ pub(crate) fn check<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Drain, Redirect};
+    use crate::{Drain, Redirect};
 
     fn at(text: &str) -> SocketAddr {
         text.parse().unwrap()

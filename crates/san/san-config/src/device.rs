@@ -1,0 +1,224 @@
+//! Settings of a device, their defaults and their checks.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::path::Path;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::backing::{Backing, CacheMode};
+use crate::defaults::{is_default, is_yes, yes};
+use crate::limits;
+use crate::validate::{ConfigError, fail, no_longer};
+
+/// A device: what backs a LUN.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct Device {
+    /// Name used by LUNs.
+    pub name: String,
+    /// What it is and where.
+    #[serde(flatten)]
+    pub backing: Backing,
+    /// Cache mode; changeable at run time.
+    #[serde(default)]
+    pub cache: CacheMode,
+    /// In write-back: bytes written that may wait in memory to be made stable, 32 MiB to 64 GiB. An
+    /// initiator that writes faster than the disk is slowed from half of that on.
+    #[serde(
+        default = "Device::default_cache_limit",
+        skip_serializing_if = "Device::is_default_cache_limit"
+    )]
+    pub cache_limit: u64,
+    /// Told to initiators as RMB; the medium can be ejected and loaded.
+    #[serde(default)]
+    pub removable: bool,
+    /// Several operations at once (the default), or one at a time.
+    #[serde(default = "yes")]
+    pub asynchronous: bool,
+    /// Operations at once in the asynchronous mode, 1 to 1024; past it commands wait, then TASK SET FULL.
+    #[serde(default = "Device::default_depth")]
+    pub queue_depth: u16,
+    /// Tell initiators of physical blocks larger than the logical ones (the default). Some
+    /// hypervisors refuse disks with such blocks.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub physical_blocks: bool,
+    /// What is stored is encrypted: name of the secret that holds the key. Each device has a key of its own, and keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<String>,
+    /// Whom persistent reservations belong to: an initiator's port, or the initiator.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reservations_by: ReservationsBy,
+    /// Claim SPC-3 in place of SPC-4, for old hosts that refuse what is newer.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub spc3: bool,
+    /// Of an image that gets its space as it is written: initiators and the operator are warned when its file system
+    /// has less than so many bytes to give. 0: never.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub space_threshold: u64,
+}
+
+/// Whom persistent reservations belong to.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReservationsBy {
+    /// Initiator name and ISID, as SCSI has it.
+    #[default]
+    Port,
+    /// The name alone, for hosts that log in with another ISID each time.
+    Initiator,
+}
+
+impl fmt::Display for ReservationsBy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Port => "port",
+            Self::Initiator => "initiator",
+        })
+    }
+}
+
+impl Device {
+    const fn default_depth() -> u16 {
+        limits::QUEUE_DEPTH_DEFAULT
+    }
+
+    const fn default_cache_limit() -> u64 {
+        limits::CACHE_LIMIT_DEFAULT
+    }
+
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde hands over a reference"
+    )]
+    const fn is_default_cache_limit(bytes: &u64) -> bool {
+        *bytes == limits::CACHE_LIMIT_DEFAULT
+    }
+
+    /// A device with everything else at its default.
+    pub fn new(name: impl Into<String>, backing: Backing) -> Self {
+        Self {
+            name: name.into(),
+            backing,
+            cache: CacheMode::None,
+            cache_limit: Self::default_cache_limit(),
+            removable: false,
+            asynchronous: true,
+            queue_depth: Self::default_depth(),
+            physical_blocks: true,
+            encryption: None,
+            reservations_by: ReservationsBy::Port,
+            spc3: false,
+            space_threshold: 0,
+        }
+    }
+}
+
+/// `paths`: of the devices `before` it, with their names.
+pub(crate) fn check_device<'a>(
+    n: usize,
+    device: &'a Device,
+    before: &[Device],
+    paths: &mut HashMap<&'a Path, &'a str>,
+) -> Result<(), ConfigError> {
+    let at = |field: &str| format!("device[{n}].{field}");
+    no_longer(&at("name"), &device.name, limits::NAME_BYTES_MAX)?;
+    if device.name.contains('/') || device.name.starts_with('.') {
+        return fail(at("name"), "must be without `/` and not start with `.`");
+    }
+    let deepest = limits::QUEUE_DEPTH_MAX;
+    if !(1..=deepest).contains(&device.queue_depth) {
+        return fail(at("queue_depth"), format!("must be 1 to {deepest}"));
+    }
+    let (least, most) = (limits::CACHE_LIMIT_MIN, limits::CACHE_LIMIT_MAX);
+    if !(least..=most).contains(&device.cache_limit) {
+        let (least, most) = (least >> 20, most >> 30);
+        let reason = format!(
+            "{} bytes: must be {least} MiB to {most} GiB",
+            device.cache_limit
+        );
+        return fail(at("cache_limit"), reason);
+    }
+    check_encryption(&at("encryption"), device, before)?;
+    if device.space_threshold > 0 && !matches!(device.backing, Backing::Image { .. }) {
+        let reason = "only an image gets its space from a file system";
+        return fail(at("space_threshold"), reason);
+    }
+    match &device.backing {
+        Backing::Image {
+            size, block_size, ..
+        }
+        | Backing::Ram { size, block_size } => {
+            check_block_size(&at("block_size"), *block_size)?;
+            if *size == 0 || size % u64::from(*block_size) != 0 {
+                return fail(
+                    at("size"),
+                    format!(
+                        "{size} bytes: must be a multiple of the block size, {block_size}, and not zero"
+                    ),
+                );
+            }
+            if *size > limits::DEVICE_BYTES_MAX {
+                let most = limits::DEVICE_BYTES_MAX >> 60;
+                return fail(at("size"), format!("{size} bytes; at most {most} EiB"));
+            }
+        }
+        Backing::Block {
+            block_size: Some(block_size),
+            ..
+        } => {
+            check_block_size(&at("block_size"), *block_size)?;
+        }
+        Backing::Block { .. } | Backing::Iso { .. } => {}
+    }
+    check_path(&at("path"), device, paths)
+}
+
+fn check_path<'a>(
+    at: &str,
+    device: &'a Device,
+    paths: &mut HashMap<&'a Path, &'a str>,
+) -> Result<(), ConfigError> {
+    let Some(path) = device.backing.path() else {
+        return Ok(());
+    };
+    let shown = path.display();
+    if !path.is_absolute() {
+        return fail(at, format!("{shown} is not an absolute path"));
+    }
+    match paths.insert(path, &device.name) {
+        Some(twin) => fail(at, format!("{shown} is device `{twin}` already")),
+        None => Ok(()),
+    }
+}
+
+/// Whether the key is there is seen when the device is opened: without it, it alone is not served.
+fn check_encryption(at: &str, device: &Device, before: &[Device]) -> Result<(), ConfigError> {
+    let Some(key) = &device.encryption else {
+        return Ok(());
+    };
+    if matches!(device.backing, Backing::Iso { .. }) {
+        return fail(at, "an ISO image is read as it is; leave this out");
+    }
+    // Names that may be secrets by mistake are not repeated.
+    match before
+        .iter()
+        .find(|other| other.encryption.as_ref() == Some(key))
+    {
+        Some(twin) => fail(
+            at,
+            format!(
+                "the key is that of device `{}`; each has its own, so that one can be erased without the other",
+                twin.name
+            ),
+        ),
+        None => Ok(()),
+    }
+}
+
+fn check_block_size(path: &str, block_size: u32) -> Result<(), ConfigError> {
+    if matches!(block_size, 512 | 4096) {
+        return Ok(());
+    }
+    fail(path, format!("{block_size}: must be 512 or 4096"))
+}

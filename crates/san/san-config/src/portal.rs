@@ -1,0 +1,177 @@
+//! Settings of portals and of the iSNS server, and their checks.
+
+use std::net::{IpAddr, SocketAddr};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::defaults::yes;
+use crate::limits;
+use crate::validate::{ConfigError, check_peer, fail, no_longer};
+
+/// An address and port that accepts iSCSI connections.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Portal {
+    /// Name used by targets and rules.
+    pub name: String,
+    /// Address listened on; IPv4 or IPv6. With `interface`, the interface must hold it.
+    pub address: IpAddr,
+    /// TCP port; 3260 unless told otherwise.
+    #[serde(default = "Portal::default_port")]
+    pub port: u16,
+    /// Binds to one network interface (SO_BINDTODEVICE) when given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
+    /// Target portal group tag, 1 to 65535; portals of one group form one target port.
+    #[serde(default = "Portal::default_group")]
+    pub group: u16,
+    /// Listening or not.
+    #[serde(default = "yes")]
+    pub enabled: bool,
+    /// Takes no new sessions; those that are there are asked to log out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
+}
+
+/// How a portal is emptied.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Drain {
+    /// Address and port where initiators are sent meanwhile. They are refused for now where it is absent, and go on over
+    /// their other paths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub to: Option<SocketAddr>,
+    /// Time that initiators have to log out, in seconds, 1 to 3600; then they are dropped.
+    #[serde(skip_serializing_if = "Drain::is_usual")]
+    pub seconds: u16,
+}
+
+impl Drain {
+    const USUAL: u16 = 10;
+
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde hands over a reference"
+    )]
+    const fn is_usual(seconds: &u16) -> bool {
+        *seconds == Self::USUAL
+    }
+}
+
+impl Default for Drain {
+    fn default() -> Self {
+        Self {
+            to: None,
+            seconds: Self::USUAL,
+        }
+    }
+}
+
+/// An iSNS server (RFC 4171).
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Isns {
+    /// Address and port; 3205 is the protocol's own.
+    #[schemars(with = "String")]
+    pub server: SocketAddr,
+    /// What this host is called there, 1 to 255 bytes; its host name unless given. No other host may have the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entity: Option<String>,
+}
+
+impl Portal {
+    /// One that listens, with everything else at its default.
+    pub fn new(name: impl Into<String>, address: SocketAddr) -> Self {
+        Self {
+            name: name.into(),
+            address: address.ip(),
+            port: address.port(),
+            interface: None,
+            group: Self::default_group(),
+            enabled: true,
+            drain: None,
+        }
+    }
+
+    const fn default_port() -> u16 {
+        3260
+    }
+
+    const fn default_group() -> u16 {
+        1
+    }
+
+    /// Address and port together.
+    pub const fn socket_address(&self) -> SocketAddr {
+        SocketAddr::new(self.address, self.port)
+    }
+}
+
+pub(crate) fn check_portal(
+    n: usize,
+    portal: &Portal,
+    before: &[Portal],
+) -> Result<(), ConfigError> {
+    let most = limits::NAME_BYTES_MAX;
+    no_longer(&format!("portal[{n}].name"), &portal.name, most)?;
+    if portal.port == 0 {
+        return fail(format!("portal[{n}].port"), "must be 1 to 65535");
+    }
+    if portal.group == 0 {
+        return fail(format!("portal[{n}].group"), "must be 1 to 65535");
+    }
+    if portal.address.is_multicast() {
+        return fail(format!("portal[{n}].address"), "is a multicast address");
+    }
+    if let Some(drain) = &portal.drain {
+        let most = limits::LOGOUT_TIME_MAX.as_secs();
+        if !(1..=most).contains(&drain.seconds.into()) {
+            let path = format!("portal[{n}].drain.seconds");
+            return fail(path, format!("must be 1 to {most}"));
+        }
+        drain.to.map_or(Ok(()), |to| {
+            check_peer(&format!("portal[{n}].drain.to"), to)
+        })?;
+    }
+    if let Some(twin) = before.iter().find(|other| {
+        other.socket_address() == portal.socket_address() && other.interface == portal.interface
+    }) {
+        return fail(
+            format!("portal[{n}].address"),
+            format!(
+                "{} is portal `{}` already",
+                portal.socket_address(),
+                twin.name
+            ),
+        );
+    }
+    Ok(())
+}
+
+pub(crate) fn check_isns(isns: &Isns) -> Result<(), ConfigError> {
+    check_peer("isns.server", isns.server)?;
+    let Some(entity) = &isns.entity else {
+        return Ok(());
+    };
+    if entity.is_empty() || entity.chars().any(char::is_control) {
+        return fail(
+            "isns.entity",
+            "must have a character, and no control characters",
+        );
+    }
+    no_longer("isns.entity", entity, limits::ENTITY_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn portals_have_port_3260() {
+        let told = serde_json::json!({ "name": "a", "address": "10.0.0.1" });
+        let portal: Portal = serde_json::from_value(told).unwrap();
+        assert_eq!(portal.socket_address().port(), 3260);
+    }
+}
