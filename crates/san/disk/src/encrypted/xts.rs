@@ -1,27 +1,22 @@
 //! AES-256 in XTS mode (IEEE 1619), over data units of 512 bytes that are numbered from 0.
 //!
-//! That is what dm-crypt calls `aes-xts-plain64`, so an image can be read without us. The cipher is a library's, and the mode
-//! is here because the libraries that have it encrypt one block after the other: many at once are several times faster.
+//! dm-crypt calls this `aes-xts-plain64`, so it can open an encrypted image. The cipher and the mode
+//! come from the `aes` and `xts-mode` crates.
 
 use std::fmt;
 
-use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
-use aes::{Aes256, Block};
+use aes::Aes256;
+use aes::cipher::KeyInit;
+use xts_mode::{Xts128, get_tweak_default};
 
 use super::key::Key;
 
 /// Bytes of a data unit: no larger than what a disk writes whole, so that a torn write leaves old and new units and none that is
 /// neither.
 pub(super) const UNIT: usize = 512;
-/// Bytes of a cipher's block.
-const BLOCK: usize = 16;
-const BLOCKS: usize = UNIT / BLOCK;
 
 /// Both halves of a key, ready for use; wiped when dropped.
-pub(super) struct Xts {
-    data: Aes256,
-    tweak: Aes256,
-}
+pub(super) struct Xts(Xts128<Aes256>);
 
 impl fmt::Debug for Xts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -32,20 +27,17 @@ impl fmt::Debug for Xts {
 impl Xts {
     pub(super) fn new(key: &Key) -> Self {
         let (data, tweak) = key.halves();
-        Self {
-            data: Aes256::new(data.into()),
-            tweak: Aes256::new(tweak.into()),
-        }
+        Self(Xts128::new(
+            Aes256::new(data.into()),
+            Aes256::new(tweak.into()),
+        ))
     }
 
     /// Encrypts whole units; the first has this number.
     pub(super) fn encrypt(&self, first: u64, bytes: &mut [u8]) {
         for (unit, number) in bytes.as_chunks_mut::<UNIT>().0.iter_mut().zip(first..) {
-            let (tweaks, blocks) = (self.tweaks(number), unit.as_chunks_mut::<BLOCK>().0);
-            mask(blocks, &tweaks);
-            self.data
-                .encrypt_blocks(Array::cast_slice_from_core_mut(blocks));
-            mask(blocks, &tweaks);
+            self.0
+                .encrypt_sector(unit, get_tweak_default(number.into()));
         }
     }
 
@@ -53,34 +45,11 @@ impl Xts {
     /// some data are encrypted to zeros is one chance in 2^4096.
     pub(super) fn decrypt(&self, first: u64, bytes: &mut [u8]) {
         for (unit, number) in bytes.as_chunks_mut::<UNIT>().0.iter_mut().zip(first..) {
-            let blocks = unit.as_chunks_mut::<BLOCK>().0;
-            if blocks.iter().all(|block| u128::from_le_bytes(*block) == 0) {
-                continue;
+            if *unit != [0; UNIT] {
+                self.0
+                    .decrypt_sector(unit, get_tweak_default(number.into()));
             }
-            let tweaks = self.tweaks(number);
-            mask(blocks, &tweaks);
-            self.data
-                .decrypt_blocks(Array::cast_slice_from_core_mut(blocks));
-            mask(blocks, &tweaks);
         }
-    }
-
-    /// One for each block of a unit: the encrypted number, multiplied by x in GF(2^128) from block to block.
-    fn tweaks(&self, number: u64) -> [u128; BLOCKS] {
-        let mut first = Block::from(u128::from(number).to_le_bytes());
-        self.tweak.encrypt_block(&mut first);
-        let mut next = u128::from_le_bytes(first.into());
-        std::array::from_fn(|_| {
-            let tweak = next;
-            next = (tweak << 1) ^ ((tweak >> 127) * 0x87);
-            tweak
-        })
-    }
-}
-
-fn mask(blocks: &mut [[u8; BLOCK]], tweaks: &[u128; BLOCKS]) {
-    for (block, tweak) in blocks.iter_mut().zip(tweaks) {
-        *block = (u128::from_le_bytes(*block) ^ tweak).to_le_bytes();
     }
 }
 
@@ -130,6 +99,21 @@ mod tests {
             xts().decrypt(number, &mut unit);
             assert_eq!(unit, plain);
         }
+    }
+
+    /// `released.hex` and the key check are output of the XTS code of commit f598dde: two units on
+    /// either side of unit 2^32.
+    #[test]
+    fn data_and_key_checks_of_the_released_version_are_unchanged() {
+        let text = format!("aes-256-xts:{}", hex(&Vec::from_iter(0..64)));
+        let key = Key::from_text(text.as_bytes()).unwrap();
+        assert_eq!(hex(&key.check().0), "1eadefc8b3144a18c47693ffe4ae363c");
+        let plain: Vec<u8> = (0..251).cycle().take(2 * UNIT).collect();
+        let mut units = plain.clone();
+        Xts::new(&key).encrypt(0xffff_ffff, &mut units);
+        assert_eq!(hex(&units), include_str!("released.hex").replace('\n', ""));
+        Xts::new(&key).decrypt(0xffff_ffff, &mut units);
+        assert_eq!(units, plain);
     }
 
     #[test]
