@@ -6,8 +6,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::routing::get;
 
-const ABSENT: &str = "This service was built without its web console. The command line does the same: sanctum status\n";
-
 /// Files alone; they are the same for everybody.
 pub(crate) fn router() -> Router {
     Router::new().fallback(get(answer))
@@ -32,7 +30,7 @@ async fn answer(request: Request) -> Response {
         let text = if console_assets::is_there() {
             "There is no such page.\n"
         } else {
-            ABSENT
+            console_assets::NOT_BUILT
         };
         return (StatusCode::NOT_FOUND, headers, text).into_response();
     };
