@@ -66,6 +66,9 @@ impl Console {
         let secret = secret()?;
         println!("The console is at http://{at}/{secret}/{first}/");
         println!("Whoever knows this address acts as you: it ends with this command (ctrl-C).");
+        if !console_assets::is_there() {
+            eprint!("{}", console_assets::NOT_BUILT);
+        }
         let own = Own {
             secret,
             socket: socket.unwrap_or_else(api::default_socket),
@@ -207,6 +210,9 @@ fn hosts() -> Json<Vec<Choice>> {
 }
 
 fn files(path: &str) -> Response {
+    if path.is_empty() && !console_assets::is_there() {
+        return (StatusCode::NOT_FOUND, console_assets::NOT_BUILT).into_response();
+    }
     let Some(file) = console_assets::file(path) else {
         return StatusCode::NOT_FOUND.into_response();
     };
@@ -309,6 +315,15 @@ fn unreachable(error: ClientError) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_first_page_is_the_console_or_explains_its_absence() {
+        let page = files("");
+        let built = console_assets::is_there();
+        assert_eq!(page.status().is_success(), built);
+        let body = axum::body::to_bytes(page.into_body(), usize::MAX).await;
+        assert_eq!(body.unwrap() == console_assets::NOT_BUILT, !built);
+    }
 
     #[test]
     fn only_the_consoles_own_pages_open_sockets() {
