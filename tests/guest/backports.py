@@ -16,6 +16,7 @@ from pathlib import Path
 
 from guest import kernel
 from guest.kernel import Kernel
+from harness import isolation
 
 #: What a kernel's configuration must say for ublk devices.
 UBLK = "CONFIG_BLK_DEV_UBLK=m"
@@ -101,11 +102,12 @@ def _download(place: Path, names: Callable[[], list[str]]) -> None:
 def _once(cache: Path, names: Callable[[], list[str]]) -> None:
     """Has packages in `cache`, where they are not yet."""
     ready = cache / "complete"
-    if not ready.exists():
-        shutil.rmtree(cache, ignore_errors=True)
-        cache.mkdir(parents=True)
-        _download(cache, names)
-        ready.touch()
+    with isolation.downloading(cache):
+        if not ready.exists():
+            shutil.rmtree(cache, ignore_errors=True)
+            cache.mkdir(parents=True)
+            _download(cache, names)
+            ready.touch()
 
 
 def qemu(cache: Path) -> Path:

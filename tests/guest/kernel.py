@@ -9,6 +9,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from harness import isolation
+
 META_PACKAGE = "linux-image-cloud-amd64"
 
 
@@ -70,17 +72,18 @@ def _package() -> str:
 def unpack(cache: Path, name: Callable[[], str]) -> Path:
     """The files of one of Debian's packages in `cache`, downloaded first when they are not there."""
     ready = cache / "complete"
-    if not ready.exists():
-        shutil.rmtree(cache, ignore_errors=True)
-        cache.mkdir(parents=True)
-        subprocess.run(
-            ["apt-get", "-o", "APT::Sandbox::User=root", "download", name()],
-            cwd=cache, capture_output=True, timeout=300, check=True,
-        )  # fmt: skip
-        package = next(cache.glob("*.deb"))
-        subprocess.run(["dpkg-deb", "-x", str(package), str(cache)], timeout=120, check=True)
-        package.unlink()
-        ready.touch()
+    with isolation.downloading(cache):
+        if not ready.exists():
+            shutil.rmtree(cache, ignore_errors=True)
+            cache.mkdir(parents=True)
+            subprocess.run(
+                ["apt-get", "-o", "APT::Sandbox::User=root", "download", name()],
+                cwd=cache, capture_output=True, timeout=300, check=True,
+            )  # fmt: skip
+            package = next(cache.glob("*.deb"))
+            subprocess.run(["dpkg-deb", "-x", str(package), str(cache)], timeout=120, check=True)
+            package.unlink()
+            ready.touch()
     return cache
 
 

@@ -1,4 +1,4 @@
-"""Where the programs under test are: one place for all suites, `--bin-dir` of tests/run.py."""
+"""Where the programs under test are: one place for all suites, the option `--bin-dir`."""
 
 from __future__ import annotations
 

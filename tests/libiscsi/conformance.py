@@ -14,16 +14,15 @@ from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 from harness import ports
 from harness.model import Authentication, Lun, Target
-from harness.runner import Context, Skip, Tally
+from harness.runner import Context, Skip
 from harness.sanctum import SanctumServer
 from harness.server import Server
-from libiscsi import program, table
-from libiscsi.configurations import CONFIGURATIONS, IMPOSSIBLE, Configuration, planned
-from libiscsi.program import PROGRAM, Outcome
+from libiscsi import program
+from libiscsi.configurations import IMPOSSIBLE, Configuration
+from libiscsi.program import Outcome
 from wire.storage import FaultyFile, Loop
 
 #: Programs that run at once. They wait more than they work.
@@ -36,10 +35,6 @@ class Run:
 
     configuration: Configuration
     outcomes: list[Outcome]
-
-    def count(self, verdict: str) -> int:
-        """How many tests ended so."""
-        return sum(outcome.verdict == verdict for outcome in self.outcomes)
 
 
 def judged(outcome: Outcome) -> Outcome:
@@ -125,51 +120,3 @@ def run(bench: Bench, plan: dict[str, list[str]], configurations: tuple[Configur
         for entry, lane in lanes:
             entry.outcomes += lane.result()
     return runs
-
-
-def merged(runs: list[Run], tests: list[str]) -> dict[str, str]:
-    """One verdict for each test over all configurations."""
-    order = ("failed", "skipped", "impossible", "passed")
-    verdicts = {}
-    for test in tests:
-        seen = {outcome.verdict for entry in runs for outcome in entry.outcomes if outcome.test == test}
-        verdicts[test] = next(verdict for verdict in order if verdict in seen)
-    return verdicts
-
-
-def report(runs: list[Run]) -> None:
-    """Figures by configuration, then what did not pass."""
-    print(f"{'configuration':<16}{'passed':>8}{'failed':>8}{'skipped':>9}{'asserts':>9}{'seconds':>9}")
-    for entry in runs:
-        asserts = sum(outcome.asserts for outcome in entry.outcomes)
-        seconds = sum(outcome.seconds for outcome in entry.outcomes)
-        figures = f"{entry.count('passed'):>8}{entry.count('failed'):>8}{entry.count('skipped'):>9}"
-        print(f"{entry.configuration.name:<16}{figures}{asserts:>9}{seconds:>9.1f}")
-    for entry in runs:
-        for outcome in entry.outcomes:
-            if outcome.verdict != "passed":
-                print(f"{outcome.verdict:<11}{entry.configuration.name} {outcome.test}  {outcome.reason}")
-
-
-def conform(server: Server, directory: Path, update: bool = False, only: str | None = None) -> Tally:
-    """The whole program against one server. Of a foreign one the first configuration is asked for, for scale."""
-    tests = program.all_tests()
-    configurations = CONFIGURATIONS if server.kind == "sanctum" else CONFIGURATIONS[:1]
-    chosen = [test for test in tests if only is None or only in test]
-    place = directory / "conformance"
-    place.mkdir()
-    context = Context(server, place, contextlib.ExitStack())
-    with context.cleanup:
-        plan = planned(chosen) if server.kind == "sanctum" else {configurations[0].name: chosen}
-        runs = run(Bench(server, context), plan, configurations)
-    report(runs)
-    verdicts = list(merged(runs, chosen).values())
-    # What no target passes is told in the table, with its proof, and counts for nothing here.
-    tally = Tally(verdicts.count("passed"), verdicts.count("failed"), verdicts.count("skipped"))
-    if server.kind == "sanctum" and only is None:
-        where = {
-            entry.configuration.name: [it.test for it in entry.outcomes if it.verdict == "passed"] for entry in runs
-        }
-        tally.failed += table.keep(tests, where, update)
-    print(f"\n{PROGRAM} against {server.kind}: {tally.line()}", flush=True)
-    return tally

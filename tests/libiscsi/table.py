@@ -7,7 +7,7 @@ from pathlib import Path
 from libiscsi.configurations import CONFIGURATIONS, IMPOSSIBLE
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "conformance.md"
-_BEGIN, _END = "<!-- iscsi-test-cu: `tests/run.py libiscsi --update` writes this part -->\n", "<!-- end -->\n"
+_BEGIN, _END = "<!-- iscsi-test-cu: `pytest tests/libiscsi --update` writes this part -->\n", "<!-- end -->\n"
 
 
 def render(tests: list[str], where: dict[str, list[str]]) -> str:
