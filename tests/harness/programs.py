@@ -27,6 +27,12 @@ def use(path: Path) -> None:
     _directory = path.resolve()
 
 
+def xtask() -> list[str]:
+    """The command that runs xtask: the program that started this run, or else through Cargo."""
+    running = os.environ.get("SANCTUM_XTASK")
+    return [running] if running else ["cargo", "xtask"]
+
+
 def example(name: str, package: str) -> Path:
     """An example program of a crate; it must have been built."""
     path = _directory / "examples" / name

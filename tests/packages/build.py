@@ -16,7 +16,7 @@ def build(context: Context, version: str) -> list[Path]:
     place = context.directory / f"packages-{version}"
     words = ["--bin-dir", str(programs.directory()), "--package-version", version, "--to", str(place)]
     done = subprocess.run(
-        ["cargo", "xtask", "package", *words],
+        [*programs.xtask(), "package", *words],
         cwd=_ROOT, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=400, check=False,
     )  # fmt: skip
     assert done.returncode == 0, f"cargo xtask package: exit {done.returncode}:\n{done.stdout}{done.stderr}"

@@ -16,6 +16,8 @@ from harness.runner import Context, case, expect, expect_equal
 from qemu_tools.test_programs import run
 
 _ROOT = Path(__file__).resolve().parents[2]
+#: Without `--bin-dir`, `up` would make an optimized build.
+_UP = ("up", "--bin-dir", programs.directory())
 
 
 @dataclass(frozen=True)
@@ -31,7 +33,7 @@ class Printed:
 
 
 def _xtask(*words: str | Path, seconds: float = 600.0) -> str:
-    command = ["cargo", "xtask", *map(str, words)]
+    command = [*programs.xtask(), *map(str, words)]
     done = subprocess.run(
         command, cwd=_ROOT, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, check=False
     )
@@ -40,7 +42,7 @@ def _xtask(*words: str | Path, seconds: float = 600.0) -> str:
 
 
 def _up(directory: Path, port: int) -> Printed:
-    text = _xtask("up", "--data-dir", directory, "--portal", f"127.0.0.1:{port}", "--size", str(64 * MIB))
+    text = _xtask(*_UP, "--data-dir", directory, "--portal", f"127.0.0.1:{port}", "--size", str(64 * MIB))
     fields = dict(re.findall(r"^  (portal|target|user|secrets|socket)\s+(\S+)", text, re.MULTILINE))
     commands = re.findall(r"^  (?!portal|target|user|secrets|socket|data|note|console)(\S.*)$", text, re.MULTILINE)
     return Printed(
@@ -105,7 +107,7 @@ def test_up_serves_a_lun_and_keeps_it(context: Context) -> None:
     source.write_bytes(os.urandom(64 * MIB))
     run("qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", source, url)
     identity = _identity(url)
-    cli = Cli(programs.target_dir() / "debug", printed.socket)
+    cli = Cli(programs.directory(), printed.socket)
     settings = cli.settings()
     _xtask("down", "--data-dir", directory)
     again = _up(directory, port)
@@ -115,4 +117,4 @@ def test_up_serves_a_lun_and_keeps_it(context: Context) -> None:
     expect_equal(_identity(url), identity, "identity")
     expect_equal(cli.settings(), settings, "settings")
     expect("identical" in run("qemu-img", "compare", "-f", "raw", "-F", "raw", source, url), "contents")
-    expect("runs already" in _xtask("up", "--data-dir", directory), "a third up finds it running")
+    expect("runs already" in _xtask(*_UP, "--data-dir", directory), "a third up finds it running")

@@ -1,7 +1,7 @@
 //! `cargo xtask`: the one build driver. Builds, runs, tests and proves Sanctum.
 //!
-//! Everything a person or CI does with the project goes through here: `up` starts it, `test` climbs
-//! the ladder of rungs, `verify` reads only, `fix` repairs, `fuzz`, `bench` and `prove` take
+//! Everything a person or CI does with the project goes through here: `up` starts it, `test` runs
+//! the test stages, `verify` reads only, `fix` repairs, `fuzz`, `bench` and `prove` take
 //! longer.
 
 #![forbid(unsafe_code)]
@@ -9,9 +9,7 @@
 mod bench;
 mod clock;
 mod console;
-mod count;
 mod demo;
-mod failures;
 mod found;
 mod fuzz;
 mod package;
@@ -20,8 +18,9 @@ mod previous;
 mod process;
 mod prove;
 mod requirements;
-mod rungs;
 mod service;
+mod suite;
+mod test;
 mod tidy;
 mod workspace;
 
@@ -48,18 +47,8 @@ enum Task {
     /// Shows on this machine what Sanctum does
     #[command(subcommand)]
     Demo(demo::Demo),
-    /// Climbs the test ladder; ends with a table and `N passed, N failed, N skipped`
-    Test {
-        /// Only these rungs
-        #[arg(long, value_name = "RUNG")]
-        only: Vec<String>,
-        /// Lists the rungs and ends
-        #[arg(long)]
-        list: bool,
-        /// Does not install missing Debian packages
-        #[arg(long)]
-        no_packages: bool,
-    },
+    /// Runs the tests; ends with a table and `N passed, N failed, N skipped`
+    Test(test::Test),
     /// Proves the long promises and writes dated figures under docs/proofs
     Prove(prove::Prove),
     /// Measures Sanctum beside other programs and writes the page with the figures
@@ -100,18 +89,12 @@ fn run(task: Task) -> Result<bool> {
         Task::Up(up) => up.run(&root),
         Task::Down(down) => down.run(&root),
         Task::Demo(demo) => demo.run(&root),
-        Task::Test { list: true, .. } => {
-            rungs::list();
-            Ok(true)
-        }
-        Task::Test {
-            only, no_packages, ..
-        } => rungs::test(&root, &only, no_packages),
+        Task::Test(test) => test.run(&root),
         Task::Prove(prove) => prove.run(&root),
         Task::Bench(bench) => bench.run(&root),
         Task::Package(package) => package.run(&root),
         Task::Fuzz(fuzz) => fuzz.run(&root),
-        Task::Verify => rungs::verify(&root),
+        Task::Verify => test::Test::verify().run(&root),
         Task::Fix => workspace::fix(&root),
         Task::Tidy => tidy::run(&root),
         Task::Requirements => requirements::run(&root),

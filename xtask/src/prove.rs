@@ -1,4 +1,4 @@
-//! `prove`: the long rungs, with dated figures.
+//! `prove`: the long test runs, with dated figures.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -14,12 +14,12 @@ use clap::Args;
 use crate::bench;
 use crate::clock;
 use crate::console;
-use crate::count::{Counter, Style};
 use crate::fuzz;
 use crate::packages;
 use crate::previous;
-use crate::process::{self, Ended};
-use crate::rungs;
+use crate::process;
+use crate::suite::{Run, build_binaries, cases, counts, suite};
+use crate::test::{Test, commands};
 use crate::workspace::{cargo, target_dir};
 
 /// Options of `prove`.
@@ -97,9 +97,6 @@ const PARTS: [&str; 15] = [
 /// Services under which the power is cut, four times each.
 const SERVICES_CUT: &str = "500";
 
-/// Case lines of a suite that are told one by one; of more only the number is told.
-const LINES_MAX: usize = 12;
-
 /// One line of the report.
 struct Figure {
     what: String,
@@ -141,41 +138,46 @@ impl Prove {
 
     fn part(&self, root: &Path, part: &str) -> Vec<Figure> {
         match part {
-            "test" => vec![measured("test ladder", || {
-                let results = rungs::climb_all(root, &[], false)?;
-                let table = rungs::table(&results);
-                println!("{table}");
-                Ok((rungs::held(&results), format!("<pre>{table}</pre>")))
+            "test" => vec![measured("all tests", || {
+                let all = Test {
+                    all: true,
+                    ..Test::default()
+                };
+                let summary = all.summary(root)?;
+                println!("{summary}");
+                Ok((summary.passed(), format!("<pre>{summary}</pre>")))
             })],
             "seeds" => seeds(root, self.seeds, self.power),
             "clusters" => vec![measured("simulated clusters", || {
                 simulate(root, self.clusters, &["--clusters"])
             })],
             "failovers" => vec![measured("nodes that lose their power", || {
-                let mut command = rungs::suite(root, &["cluster", "--only", "failover_times"]);
-                command.env("SANCTUM_FAILOVERS", self.failovers.to_string());
-                suite(root, &mut command, u64::from(self.failovers) * 60 + 600)
+                let mut run = Run::suite(root, &["cluster", "-k", "failover_times"]);
+                run.command
+                    .env("SANCTUM_FAILOVERS", self.failovers.to_string());
+                suite(root, run, u64::from(self.failovers) * 60 + 600)
             })],
             "faults" => faults(root),
             "machines" => machines(root, self.hops),
             "fuzz" => fuzzed(root, &self.fuzz_targets, self.fuzz_seconds),
             "soak" => vec![measured("soak", || {
-                let mut command = rungs::suite(root, &["soak"]);
-                command.env("SANCTUM_SOAK_SECONDS", self.soak_seconds.to_string());
-                suite(root, &mut command, self.soak_seconds + 1800)
+                let mut run = Run::suite(root, &["soak"]);
+                run.command
+                    .env("SANCTUM_SOAK_SECONDS", self.soak_seconds.to_string());
+                suite(root, run, self.soak_seconds + 1800)
             })],
             "cuts" => vec![measured("portals cut under load", || {
-                let words = ["multipath", "--only", "portal_is_cut"];
-                let mut command = rungs::suite(root, &words);
-                command.env("SANCTUM_CUTS", self.cuts.to_string());
-                suite(root, &mut command, u64::from(self.cuts) * 30 + 600)
+                let words = ["multipath", "-k", "portal_is_cut"];
+                let mut run = Run::suite(root, &words);
+                run.command.env("SANCTUM_CUTS", self.cuts.to_string());
+                suite(root, run, u64::from(self.cuts) * 30 + 600)
             })],
             "branch" => branch(root, self.branch_clients, self.branch_changes),
             "kernel" => vec![measured("our initiator against Linux's own target", || {
-                suite(root, &mut rungs::suite(root, &["kernel_target"]), 900)
+                suite(root, Run::suite(root, &["kernel_target"]), 900)
             })],
             "units" => vec![measured("the packages under systemd", || {
-                suite(root, &mut rungs::suite(root, &["units"]), 3600)
+                suite(root, Run::suite(root, &["units"]), 3600)
             })],
             "console" => console_at_length(root, self.examples),
             "speed" => vec![
@@ -211,22 +213,22 @@ fn kill(root: &Path, kills: u32, loaded_kills: u32) -> Vec<Figure> {
     vec![
         measured("kill -9 under a guest", || {
             let repeat = kills.to_string();
-            let words = ["guest", "--only", "survive", "--repeat", &repeat];
+            let words = ["guest", "-k", "survive", "--repeat", &repeat];
             let bound = u64::from(kills) * 300 + 600;
-            suite(root, &mut rungs::suite(root, &words), bound)
+            suite(root, Run::suite(root, &words), bound)
         }),
         measured(
             "kill -9 at random moments under a load that knows every acknowledgement",
             || {
-                let mut command = rungs::suite(root, &["soak", "--only", "kill_9"]);
-                command.env("SANCTUM_KILLS", loaded_kills.to_string());
+                let mut run = Run::suite(root, &["soak", "-k", "kill_9"]);
+                run.command.env("SANCTUM_KILLS", loaded_kills.to_string());
                 let bound = u64::from(loaded_kills) * 30 + 900;
-                suite(root, &mut command, bound)
+                suite(root, run, bound)
             },
         ),
         measured("LUNs beside disks that are slow, stuck or fail", || {
-            let words = ["wire", "--only", "test_failing"];
-            suite(root, &mut rungs::suite(root, &words), 900)
+            let words = ["wire", "-k", "test_failing"];
+            suite(root, Run::suite(root, &words), 900)
         }),
     ]
 }
@@ -234,9 +236,9 @@ fn kill(root: &Path, kills: u32, loaded_kills: u32) -> Vec<Figure> {
 /// Many machines behind a slow link, files that change while they read, and benchmarks.
 fn branch(root: &Path, clients: u32, changes: u32) -> Vec<Figure> {
     let of_branch = |only: &str, variable: &str, count: u32| {
-        let mut command = rungs::suite(root, &["branch", "--only", only]);
-        command.env(variable, count.to_string());
-        suite(root, &mut command, 3600)
+        let mut run = Run::suite(root, &["branch", "-k", only]);
+        run.command.env(variable, count.to_string());
+        suite(root, run, 3600)
     };
     vec![
         measured("a branch behind a slow link", || {
@@ -246,8 +248,8 @@ fn branch(root: &Path, clients: u32, changes: u32) -> Vec<Figure> {
             of_branch("test_changes", "SANCTUM_BRANCH_CHANGES", changes)
         }),
         measured("machines of a branch that lie, stall or die", || {
-            let words = ["branch", "--only", "test_trouble"];
-            suite(root, &mut rungs::suite(root, &words), 1800)
+            let words = ["branch", "-k", "test_trouble"];
+            suite(root, Run::suite(root, &words), 1800)
         }),
         measured("the branch cache beside others, optimized", || {
             bench::branch(root)
@@ -259,10 +261,9 @@ fn branch(root: &Path, clients: u32, changes: u32) -> Vec<Figure> {
 fn console_at_length(root: &Path, examples: u32) -> Vec<Figure> {
     let of_console = |only: &str, variable: &str, value: &str| {
         console::install(root)?;
-        console::python(root)?;
-        let mut command = rungs::in_browser(root, &["--only", only]);
-        command.env(variable, value);
-        suite(root, &mut command, 7200)
+        let mut run = Run::suite(root, &["console", "-k", only]);
+        run.command.env(variable, value);
+        suite(root, run, 7200)
     };
     vec![
         measured("much of everything, and ten open consoles", || {
@@ -277,13 +278,13 @@ fn console_at_length(root: &Path, examples: u32) -> Vec<Figure> {
 /// What the ladder has no time for: the rest of what may happen to a cluster.
 fn faults(root: &Path) -> Vec<Figure> {
     let of_cluster = |only: &str, variable: &str| {
-        let mut command = rungs::suite(root, &["cluster", "--only", only]);
-        command.env(variable, "all");
-        suite(root, &mut command, 3600)
+        let mut run = Run::suite(root, &["cluster", "-k", only]);
+        run.command.env(variable, "all");
+        suite(root, run, 3600)
     };
     vec![
         measured("broken configurations", || {
-            of_cluster("::broken_", "SANCTUM_BROKEN")
+            of_cluster("test_broken_", "SANCTUM_BROKEN")
         }),
         measured("faults of a cluster", || {
             of_cluster("test_proofs", "SANCTUM_FAULTS")
@@ -307,38 +308,39 @@ fn faults(root: &Path) -> Vec<Figure> {
 /// Virtual machines that move often, between releases of QEMU and builds of ours, and while anything fails.
 fn machines(root: &Path, hops: u32) -> Vec<Figure> {
     let hopping = |only: &str| {
-        let mut command = rungs::suite(root, &["machines", "--only", only]);
-        command.env("SANCTUM_HOPS", hops.to_string());
-        command
+        let mut run = Run::suite(root, &["machines", "-k", only]);
+        run.command.env("SANCTUM_HOPS", hops.to_string());
+        run
     };
     vec![
         measured(
             "a virtual machine that moves, with TLS, without, and by hand; heard from outside, optimized",
             || {
-                let mut command = hopping("many_hops");
-                command.arg("--bin-dir").arg(optimized(root)?);
+                let mut run = hopping("many_hops");
+                run.command.arg("--bin-dir").arg(optimized(root)?);
                 let bound = u64::from(hops) * 120 + 1200;
-                let (held, text) = cases(root, &mut command, bound)?;
+                let (held, text) = cases(root, run, bound)?;
                 // There are many figures: each in a line of its own.
                 Ok((held, text.replace("; ", "<br>")))
             },
         ),
         measured("the same between two releases of QEMU", || {
-            suite(root, &mut hopping("two_releases"), 1800)
+            suite(root, hopping("two_releases"), 1800)
         }),
         measured("the same between this build and the one before it", || {
-            let mut command = rungs::suite(root, &["machines", "--only", "two_builds"]);
-            command.env("SANCTUM_PREVIOUS", previous::programs(root)?);
-            suite(root, &mut command, 1800)
+            let mut run = Run::suite(root, &["machines", "-k", "two_builds"]);
+            run.command
+                .env("SANCTUM_PREVIOUS", previous::programs(root)?);
+            suite(root, run, 1800)
         }),
         measured("a guest that keeps its own reservation on its disk", || {
-            let words = ["machines", "--only", "keeps_its_reservation"];
-            suite(root, &mut rungs::suite(root, &words), 900)
+            let words = ["machines", "-k", "keeps_its_reservation"];
+            suite(root, Run::suite(root, &words), 900)
         }),
         measured("every fault at every moment of a move", || {
-            let mut command = rungs::suite(root, &["cluster", "--only", "every_fault"]);
-            command.env("SANCTUM_MOVES", "all");
-            suite(root, &mut command, 3900)
+            let mut run = Run::suite(root, &["cluster", "-k", "every_fault"]);
+            run.command.env("SANCTUM_MOVES", "all");
+            suite(root, run, 3900)
         }),
     ]
 }
@@ -350,23 +352,16 @@ fn unit(
     told: &str,
     (variable, value): (&str, &str),
 ) -> Result<(bool, String)> {
-    let mut command = cargo();
-    // All of the workspace: a part of it would be built anew, with other features.
-    command.args(["nextest", "run", "--locked", "--no-capture", "--workspace"]);
-    command.args(["-E", which]).env(variable, value);
-    let mut counter = Counter::new(Style::Nextest);
-    let mut lines = Vec::new();
-    let bound = Duration::from_secs(3600);
-    let ended = process::run(command.current_dir(root), bound, |line| {
-        println!("{line}");
-        counter.line(line);
-        if line.starts_with(told) {
-            lines.push(line.to_owned());
-        }
-    })?;
-    let counts = counter.end(ended.success());
-    lines.insert(0, counts.to_string());
-    Ok((ended.success() && counts.passed > 0, lines.join("<br>")))
+    build_binaries(root)?;
+    let mut run = Run::from(commands::nextest(root, which));
+    run.command.env(variable, value).arg("--test-threads=1");
+    let (held, cases) = run.finish(root, 3600)?;
+    let lines = cases.iter().flat_map(|case| case.output.lines());
+    let lines: Vec<_> = lines.filter(|line| line.starts_with(told)).collect();
+    Ok((
+        held,
+        format!("{}<br>{}", counts(&cases), lines.join("<br>")),
+    ))
 }
 
 /// Fuzzes the targets that are named, or all, as many at once as there are processors, and keeps what reaches further than what is committed.
@@ -413,53 +408,6 @@ fn measured(what: &str, work: impl FnOnce() -> Result<(bool, String)>) -> Figure
         text,
         took: begin.elapsed(),
     }
-}
-
-/// What a case notes beside the figure of a promise that was not kept. The case itself passes: it fails where something
-/// is broken, and a busy machine is only slow.
-const NOT_KEPT: &str = "NOT HELD";
-
-/// Builds the binaries, runs a suite on a copy of them (so that building goes on meanwhile), and
-/// tells its cases with what they noted. A promise that was not kept does not hold here.
-fn suite(root: &Path, command: &mut Command, seconds: u64) -> Result<(bool, String)> {
-    rungs::build_binaries(root)?;
-    let copies = target_dir(root).join(format!("proofs-{}", std::process::id()));
-    copy_programs(&target_dir(root).join("debug"), &copies)?;
-    let found = cases(root, command.arg("--bin-dir").arg(&copies), seconds);
-    fs::remove_dir_all(&copies).with_context(|| format!("cannot remove {}", copies.display()))?;
-    found
-}
-
-/// Runs a suite, and tells its cases.
-fn cases(root: &Path, command: &mut Command, seconds: u64) -> Result<(bool, String)> {
-    let mut counter = Counter::new(Style::Closing);
-    let (mut lines, mut kept) = (Vec::new(), true);
-    let ended = process::run(
-        command.current_dir(root),
-        Duration::from_secs(seconds),
-        |line| {
-            println!("{line}");
-            counter.line(line);
-            kept &= !line.contains(NOT_KEPT);
-            if line.contains("::")
-                && ["passed ", "failed "]
-                    .iter()
-                    .any(|word| line.starts_with(word))
-            {
-                lines.push(line.split_whitespace().collect::<Vec<_>>().join(" "));
-            }
-        },
-    )?;
-    let counts = counter.end(ended.success());
-    let mut text = counts.to_string();
-    if ended == Ended::OverTime {
-        text.push_str("; over its bound");
-    }
-    if lines.len() <= LINES_MAX {
-        lines.insert(0, text);
-        text = lines.join("<br>");
-    }
-    Ok((ended.success() && counts.passed > 0 && kept, text))
 }
 
 /// Simulated runs, of the initiator against the target's engines where no `words` say otherwise; the last
@@ -532,22 +480,6 @@ fn speed(root: &Path, script: &str) -> Result<(bool, String)> {
         },
     )?;
     Ok((ended.success(), lines.join("<br>")))
-}
-
-/// Copies what the suites run: the binaries, and their examples in `examples` as Cargo has them.
-fn copy_programs(built: &Path, copies: &Path) -> Result<()> {
-    let examples = copies.join("examples");
-    fs::create_dir_all(&examples).with_context(|| format!("cannot make {}", examples.display()))?;
-    let binaries = rungs::BINARIES.iter().map(PathBuf::from);
-    let examples = rungs::EXAMPLES
-        .iter()
-        .map(|name| Path::new("examples").join(name));
-    for name in binaries.chain(examples) {
-        let from = built.join(&name);
-        fs::copy(&from, copies.join(&name))
-            .with_context(|| format!("cannot copy {}", from.display()))?;
-    }
-    Ok(())
 }
 
 /// A part of the report: when, where, of which commit, and what came of it.

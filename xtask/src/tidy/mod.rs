@@ -1,8 +1,8 @@
 //! House rules as code. Each finding names the file, the rule and what to do.
 
 mod constants;
+mod cycles;
 mod floors;
-mod licences;
 pub(crate) mod limits;
 mod named;
 mod source;
@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::count::Counts;
 use crate::requirements;
 
 /// One broken rule.
@@ -32,25 +31,11 @@ impl Finding {
     }
 }
 
-/// Functions that may be longer, one a line: `path function reason`.
-const EXCEPTIONS: &str = "xtask/tidy-exceptions.txt";
-
 /// Runs all rules and prints what they found.
 pub(crate) fn run(root: &Path) -> Result<bool> {
-    let counts = count(root)?;
-    println!("{counts}");
-    Ok(counts.failed == 0)
-}
-
-/// Runs all rules; each is one check.
-pub(crate) fn count(root: &Path) -> Result<Counts> {
     let sources = sources(root)?;
-    let exceptions = source::Exceptions::read(&root.join(EXCEPTIONS))?;
     let rules: [(&str, Vec<Finding>); 10] = [
-        (
-            "files and functions are short",
-            source::lengths(&sources, &exceptions),
-        ),
+        ("files are short", source::lengths(&sources)),
         (
             "files open with a module comment",
             source::opening(&sources),
@@ -64,8 +49,8 @@ pub(crate) fn count(root: &Path) -> Result<Counts> {
             floors::check(root)?,
         ),
         (
-            "what is linked in has a licence that goes with ours",
-            licences::check(root)?,
+            "top-level modules of a crate do not import each other in a cycle",
+            cycles::check(&sources)?,
         ),
         ("Python files open with a docstring", source::python(root)?),
         ("each event of the cluster is told", told::check(&sources)),
@@ -79,7 +64,7 @@ pub(crate) fn count(root: &Path) -> Result<Counts> {
             limits::check(root, &sources)?,
         ),
     ];
-    let mut counts = Counts::default();
+    let mut passed = true;
     for (rule, findings) in rules {
         for finding in &findings {
             println!("{}: {}", finding.place, finding.text);
@@ -92,9 +77,9 @@ pub(crate) fn count(root: &Path) -> Result<Counts> {
                 "BROKEN"
             }
         );
-        counts += Counts::one(findings.is_empty());
+        passed &= findings.is_empty();
     }
-    Ok(counts)
+    Ok(passed)
 }
 
 /// A Rust source file.

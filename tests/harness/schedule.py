@@ -1,0 +1,45 @@
+"""The pytest plugin that marks cases as `long` or `alone`, by patterns for their ids."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+
+import pytest
+
+#: Long fault matrices: only `cargo xtask test --all` runs them.
+LONG: tuple[str, ...] = ()
+
+#: Cases that run one at a time, with nothing beside them.
+ALONE = (
+    # They bound a latency by two seconds or less.
+    "attach/test_owned.py::test_dropped_while_the_san_is_frozen",
+    "limits/test_floods.py::test_floods_*",
+    "wire/test_history.py::test_flood_before_login",
+    "wire/test_same.py::test_a_long_write_same_can_be_aborted_and_lets_others_pass",
+    # They sync or drop the page cache of the whole machine, which other cases observe.
+    "cluster/test_hosts.py::test_a_frozen_host_with_a_disk_loses_its_power",
+    "export/test_fuse.py::test_errors_and_pauses_arrive_as_such",
+    "export/test_fuse.py::test_file_systems_keep_what_they_are_given",
+    "export/test_fuse.py::test_killed_under_a_writer",
+)
+
+_MARKS = {"long": LONG, "alone": ALONE}
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    for mark in _MARKS:
+        config.addinivalue_line("markers", f"{mark}: see harness/schedule.py")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        for mark, patterns in _MARKS.items():
+            if any(fnmatchcase(item.nodeid, pattern) for pattern in patterns):
+                item.add_marker(mark)
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """A suite need not have a case with the mark that is asked for."""
+    if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and session.config.option.markexpr:
+        session.exitstatus = pytest.ExitCode.OK

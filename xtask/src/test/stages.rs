@@ -1,0 +1,373 @@
+//! The stages of a test run and their order.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::commands::{self, cargo_with, python_module};
+use super::junit::{Case, Report};
+use super::summary::Outcome;
+use super::tools::Need;
+use crate::clock::now;
+use crate::process::{self, Ended};
+use crate::tidy;
+use crate::workspace::target_dir;
+
+/// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
+pub(super) const SUITES: [&str; 19] = [
+    "branch",
+    "cluster",
+    "packages",
+    "console",
+    "hostile",
+    "machines",
+    "doctor",
+    "guest",
+    "attach",
+    "multipath",
+    "soak",
+    "libiscsi",
+    "limits",
+    "compat",
+    "wire",
+    "qemu_tools",
+    "export",
+    "trace",
+    "recovery",
+];
+
+/// Pytest workers for each processor: most cases wait more than they compute.
+const WORKERS_PER_PROCESSOR: usize = 2;
+const WORKERS_MAX: usize = 8;
+
+/// Stages that run at the same time, in two sequences.
+pub(super) struct Phase {
+    pub(super) foreground: &'static [Stage],
+    /// These use only the processor time that the foreground leaves.
+    pub(super) background: &'static [Stage],
+}
+
+/// One row of the summary.
+pub(super) struct Stage {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    /// The stage is killed after this time; it normally takes a fraction of it.
+    pub(super) minutes: u64,
+    pub(super) needs: &'static [Need],
+    work: Work,
+}
+
+enum Work {
+    /// A program whose exit code is one check.
+    Check(fn(&Plan<'_>) -> Result<Command>),
+    /// A test runner that writes a report.
+    Tests(fn(&Plan<'_>) -> (Command, Report)),
+    /// Pytest on the selected suites, with a marker expression and with or without parallel workers.
+    Suites(&'static str, bool),
+    Tidy,
+}
+
+/// What was asked for.
+pub(super) struct Plan<'a> {
+    pub(super) root: &'a Path,
+    pub(super) all: bool,
+    pub(super) only: &'a [String],
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Priority {
+    Normal,
+    Idle,
+}
+
+/// The whole run. The end-to-end suites mostly wait, so everything that they do not need is compiled beside them.
+pub(super) const SCHEDULE: [Phase; 3] = [
+    Phase {
+        foreground: &[BUILD],
+        background: &[],
+    },
+    Phase {
+        foreground: &[PYTHON],
+        background: &[
+            FMT,
+            TIDY,
+            LICENCES,
+            RUFF,
+            MYPY,
+            TYPESCRIPT,
+            BUILD_TESTS,
+            CLIPPY,
+            PAGES,
+            DOC,
+        ],
+    },
+    Phase {
+        foreground: &[UNIT, FALLBACK, SIMULATION, WIRE_FALLBACK, ALONE],
+        background: &[],
+    },
+];
+
+const BUILD: Stage = Stage {
+    name: "build",
+    about: "binaries and examples",
+    minutes: 30,
+    needs: &[Need::Console],
+    work: Work::Check(|_| Ok(commands::build())),
+};
+
+const PYTHON: Stage = Stage {
+    name: "python",
+    about: "the end-to-end suites in tests/, in parallel",
+    minutes: 60,
+    needs: &[Need::Debian, Need::Python],
+    work: Work::Suites("not alone", true),
+};
+
+const ALONE: Stage = Stage {
+    name: "alone",
+    about: "end-to-end cases that need the machine for themselves",
+    minutes: 20,
+    needs: &[Need::Debian, Need::Python],
+    work: Work::Suites("alone", false),
+};
+
+const FMT: Stage = Stage {
+    name: "fmt",
+    about: "formatting of Rust",
+    minutes: 10,
+    needs: &[],
+    work: Work::Check(|_| Ok(cargo_with("fmt --all --check"))),
+};
+
+const TIDY: Stage = Stage {
+    name: "tidy",
+    about: "layers, file sizes, references from the docs to tests",
+    minutes: 0,
+    needs: &[],
+    work: Work::Tidy,
+};
+
+const LICENCES: Stage = Stage {
+    name: "licences",
+    about: "licences of dependencies (cargo-deny)",
+    minutes: 10,
+    needs: &[Need::CargoDeny],
+    work: Work::Check(|plan| {
+        let mut command = Command::new(super::tools::cargo_deny(plan.root));
+        command.args(["--locked", "check", "licenses"]);
+        Ok(command)
+    }),
+};
+
+const RUFF: Stage = Stage {
+    name: "ruff",
+    about: "lints of the Python files that tests/ruff.toml does not exempt",
+    minutes: 5,
+    needs: &[Need::Python],
+    work: Work::Check(|plan| Ok(python_module(plan.root, "ruff check --no-cache tests"))),
+};
+
+const MYPY: Stage = Stage {
+    name: "mypy",
+    about: "types of the same files, except tests",
+    minutes: 10,
+    needs: &[Need::Python],
+    work: Work::Check(|plan| commands::mypy(plan.root)),
+};
+
+const TYPESCRIPT: Stage = Stage {
+    name: "typescript",
+    about: "the console's types, lints and unit tests",
+    minutes: 15,
+    needs: &[Need::Console],
+    work: Work::Check(|_| {
+        let mut command = Command::new("npm");
+        command.args(["--prefix", "console", "run", "check"]);
+        Ok(command)
+    }),
+};
+
+const BUILD_TESTS: Stage = Stage {
+    name: "build-tests",
+    about: "the Rust test programs",
+    minutes: 45,
+    needs: &[Need::Console],
+    work: Work::Check(|_| Ok(cargo_with("build --locked --workspace --tests"))),
+};
+
+const CLIPPY: Stage = Stage {
+    name: "clippy",
+    about: "lints of Rust; warnings are errors",
+    minutes: 30,
+    needs: &[Need::Console],
+    work: Work::Check(|_| {
+        let words = "clippy --locked --workspace --all-targets -- -D warnings";
+        Ok(cargo_with(words))
+    }),
+};
+
+const PAGES: Stage = Stage {
+    name: "pages",
+    about: "rustdoc; warnings are errors",
+    minutes: 20,
+    needs: &[Need::Console],
+    work: Work::Check(|_| {
+        // With the examples, libraries get the same features as under clippy and are not checked again.
+        let mut command = cargo_with("doc --locked --workspace --no-deps --lib --bins --examples");
+        command.env("RUSTDOCFLAGS", "-D warnings");
+        Ok(command)
+    }),
+};
+
+const DOC: Stage = Stage {
+    name: "doc",
+    about: "examples in the Rust documentation",
+    minutes: 20,
+    needs: &[Need::Console],
+    work: Work::Check(|_| Ok(cargo_with("test --locked --workspace --doc"))),
+};
+
+const UNIT: Stage = Stage {
+    name: "unit",
+    about: "unit, property and model tests; fuzz corpora replayed",
+    minutes: 40,
+    needs: &[Need::Debian, Need::Nextest],
+    work: Work::Tests(|plan| commands::nextest(plan.root, "all()")),
+};
+
+const FALLBACK: Stage = Stage {
+    name: "fallback",
+    about: "the data path's tests again, on epoll instead of io_uring",
+    minutes: 10,
+    needs: &[Need::Debian, Need::Nextest],
+    work: Work::Tests(|plan| {
+        let filter = "package(=ring) | package(=lun) | package(=iscsi-target)";
+        let (mut command, report) = commands::nextest(plan.root, filter);
+        command.env("SANCTUM_RING", "epoll");
+        (command, report)
+    }),
+};
+
+const WIRE_FALLBACK: Stage = Stage {
+    name: "wire-fallback",
+    about: "the smoke cases of suite wire on epoll",
+    minutes: 5,
+    needs: &[Need::Debian, Need::Python],
+    work: Work::Tests(|plan| {
+        let (mut command, report) = commands::pytest(plan.root, &["wire"]);
+        command.args(["--driver", "epoll", "-k", "smoke"]);
+        (command, report)
+    }),
+};
+
+const SIMULATION: Stage = Stage {
+    name: "simulation",
+    about: "whole clusters under seeded faults",
+    minutes: 6,
+    needs: &[],
+    work: Work::Check(|plan| Ok(simulation(plan))),
+};
+
+/// As many runs as fit the time; `SANCTUM_SEEDS=N` for N runs, `SANCTUM_SEED=N` to repeat one.
+fn simulation(plan: &Plan<'_>) -> Command {
+    let mut command = Command::new(target_dir(plan.root).join("debug/simulator"));
+    command.arg("--clusters");
+    let asked = |name| std::env::var(name).ok();
+    let seconds = if plan.all { "90" } else { "20" };
+    match (asked("SANCTUM_SEED"), asked("SANCTUM_SEEDS")) {
+        (Some(seed), _) => command.args(["--trace", "--seed", &seed]),
+        (None, Some(seeds)) => command.args(["--seeds", &format!("0..{seeds}")]),
+        (None, None) => command.args(["--seeds", "0..1000000", "--seconds", seconds]),
+    };
+    command
+}
+
+impl Plan<'_> {
+    fn names(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == name)
+    }
+
+    pub(super) fn includes(&self, stage: &Stage) -> bool {
+        let suites = SUITES.iter().any(|suite| self.names(suite));
+        let runs_programs = [PYTHON, ALONE, UNIT, SIMULATION, WIRE_FALLBACK];
+        let needed = match stage.work {
+            Work::Suites(..) => suites,
+            _ if stage.name == BUILD.name => {
+                suites || runs_programs.iter().any(|it| self.names(it.name))
+            }
+            _ => false,
+        };
+        needed || self.names(stage.name)
+    }
+
+    fn pytest(&self, stage: &str, markers: &str, parallel: bool) -> (Command, Report) {
+        let mut suites = SUITES.to_vec();
+        suites.retain(|suite| self.names(stage) || self.names(suite));
+        let (mut command, report) = commands::pytest(self.root, &suites);
+        let long = if self.all { "" } else { " and not long" };
+        command.args(["-m", &format!("{markers}{long}")]);
+        if parallel {
+            let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            let workers = WORKERS_MAX.min(processors * WORKERS_PER_PROCESSOR);
+            command.args(["-n", &workers.to_string()]);
+        }
+        (command, report)
+    }
+}
+
+impl Stage {
+    /// Runs the stage. Output of a background stage is printed in one piece at its end.
+    pub(super) fn run(&self, plan: &Plan<'_>, priority: Priority) -> Outcome {
+        let mut held_back = String::new();
+        let mut print = |line: &str| match priority {
+            Priority::Normal => println!("{line}"),
+            Priority::Idle => held_back.extend([line, "\n"]),
+        };
+        print(&format!("\n== {}: {}", self.name, self.about));
+        let begin = now();
+        let result = self.work(plan, priority, &mut print);
+        let (success, cases) = result.unwrap_or_else(|error| {
+            print(&format!("{error:#}"));
+            (false, None)
+        });
+        print!("{held_back}");
+        Outcome {
+            stage: self.name,
+            success,
+            cases,
+            took: begin.elapsed(),
+        }
+    }
+
+    fn work(
+        &self,
+        plan: &Plan<'_>,
+        priority: Priority,
+        print: &mut dyn FnMut(&str),
+    ) -> Result<(bool, Option<Vec<Case>>)> {
+        let (mut command, report) = match self.work {
+            Work::Tidy => return Ok((tidy::run(plan.root)?, None)),
+            Work::Check(command) => (command(plan)?, None),
+            Work::Tests(tests) => with_report(tests(plan)),
+            Work::Suites(markers, parallel) => {
+                with_report(plan.pytest(self.name, markers, parallel))
+            }
+        };
+        let bound = Duration::from_mins(self.minutes);
+        if priority == Priority::Idle {
+            command = commands::idle(&command, bound);
+        }
+        let ended = process::run(command.current_dir(plan.root), bound, &mut *print)?;
+        if ended == Ended::OverTime {
+            let (name, minutes) = (self.name, self.minutes);
+            print(&format!("{name} was killed at its limit of {minutes} min"));
+        }
+        Ok((ended.success(), report.map(Report::read).transpose()?))
+    }
+}
+
+fn with_report((command, report): (Command, Report)) -> (Command, Option<Report>) {
+    (command, Some(report))
+}
