@@ -72,12 +72,12 @@ def _fuse_numbers() -> set[str]:
     return found
 
 
-def _end() -> None:
+def _end(inherited: set[str]) -> None:
     """Ends everybody at once, then what the kernel would keep of them."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     with contextlib.suppress(ProcessLookupError):
         os.kill(-1, signal.SIGKILL)
-    ours = _fuse_numbers()
+    ours = _fuse_numbers() - inherited
     # Who waits for an answer of a server that was killed is set free.
     for number in ours:
         with contextlib.suppress(OSError):
@@ -94,12 +94,14 @@ def _end() -> None:
 
 def main() -> None:
     """See the module."""
+    # A new mount namespace starts with copies of the mounts of other programs. Those must not be aborted.
+    inherited = _fuse_numbers()
     _make_places(*sys.argv[1:])
     signal.signal(signal.SIGCHLD, _reap)
     print("up", flush=True)
     while os.read(0, 1):
         pass
-    _end()
+    _end(inherited)
 
 
 if __name__ == "__main__":

@@ -32,8 +32,11 @@ def token(host: Machine, purpose: str) -> str:
     return str(ask(host, "host", "token", "--for", purpose)["token"])
 
 
-def form(place: Site, sensitivity: str = "fast", without: int = 0, *, witness: bool = True) -> None:
-    """Makes a cluster of all nodes but the last ones, with the SAN as its witness, and waits until all take part."""
+def form(place: Site, sensitivity: str = "normal", without: int = 0, *, witness: bool = True) -> None:
+    """Makes a cluster of all nodes but the last ones, with the SAN as its witness, and waits until all take part.
+
+    At "fast" a node is lost after one second of silence. A case that uses it belongs in `harness.schedule.ALONE`.
+    """
     nodes = place.nodes[: len(place.nodes) - without]
     first, *others = nodes
     joins = [f"--node={token(node, 'join')}" for node in others]

@@ -68,9 +68,9 @@ def definition(disk: str = "", *, number: int = 0, memory: int = 64, kind: str =
     return "\n".join([*drives, *machine, ""])
 
 
-def form_for_machines(place: Site) -> None:
+def form_for_machines(place: Site, sensitivity: str = "normal") -> None:
     """A cluster whose machines move over the private network."""
-    form(place)
+    form(place, sensitivity)
     sanctum(place.nodes[0], "cluster", "network", "set", f"{NETS[PRIVATE]}.0/24", "migration")
 
 

@@ -203,7 +203,7 @@ def stage(context: Context) -> Iterator[Stage]:
     with site(context, nodes=3, bridge=BRIDGE) as place, told(context, place):
         place.start_san()
         place.start_nodes()
-        form_for_machines(place)
+        form_for_machines(place, "fast")
         add_disk(place, NAME)
         with Counter(place, NAME) as counter:
             add_machine(place, NAME, definition(NAME))

@@ -94,7 +94,7 @@ def scene(context: Context, *, ours: bool = True) -> Iterator[Scene]:
     with site(context) as place:
         place.start_san()
         place.start_nodes()
-        form(place)
+        form(place, "fast")
         target = add_writer(place, NAME, PORT, ours=ours)
         with (
             ledger.writing(place.client, ROLE, PORT, context.directory / "client") as notes,

@@ -41,7 +41,7 @@ def test_failover_times(context: Context) -> None:
     with site(context) as place:
         place.start_san()
         place.start_nodes()
-        form(place)
+        form(place, "fast")
         _add(place)
         client = ledger.writing(place.client, ROLE, _PORT, context.directory / "client")
         with client as notes, told(context, place):

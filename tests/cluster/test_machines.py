@@ -103,8 +103,13 @@ def test_people_have_its_serial_line(context: Context) -> None:
             add_machine(place, "guest", definition("guest"))
             counter.goes_on()
             for node in place.nodes:
-                said = node.run(_line("--wait", "1"), stdin="7").stdout
-                expect(SAID in said and "7" in said, f"heard from {node.label}: {said}")
+
+                def hears(node: Machine = node) -> bool:
+                    said = node.run(_line("--wait", "1"), stdin="7").stdout
+                    return SAID in said and "7" in said
+
+                # An emulated guest on a busy machine may print less than that in one second.
+                wait.until(f"the guest and its echo are heard from {node.label}", hears, 60)
             first, second = place.nodes
             somebody = first.start(_line("--wait", "300"))
             wait.until("somebody hears it", lambda: SAID in somebody.output())

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import shutil
 import signal
 import tempfile
@@ -27,6 +28,8 @@ _SERVERLESS = ("hostile", "cluster", "console", "packages", "units", "branch", "
 #: Suites that install Debian packages, and so stay in the host's network.
 _ONLINE = ("packages", "units")
 _CLEANUP_SECONDS = 300
+#: The time limit of a case assumes that it has the processors for itself; parallel workers share them.
+_SLOWDOWN = 3 if "PYTEST_XDIST_WORKER" in os.environ else 1
 _directory_numbers = itertools.count(1)
 
 
@@ -68,7 +71,7 @@ def pytest_pycollect_makeitem(collector: pytest.Module, name: str, obj: object) 
     items: list[pytest.Item] = []
     for each in [name] if repeat == 1 else [f"{name}[{number}]" for number in range(repeat)]:
         item = pytest.Function.from_parent(collector, name=each, callobj=run)
-        item.add_marker(pytest.mark.timeout(obj.seconds, func_only=True))
+        item.add_marker(pytest.mark.timeout(obj.seconds * _SLOWDOWN, func_only=True))
         items.append(item)
     return items
 
@@ -89,12 +92,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             terminalreporter.write_line(f"{report.nodeid}: {'; '.join(notes)}")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="session", autouse=True)
 def work_directory(request: pytest.FixtureRequest) -> Iterator[Path]:
     """This process's files. The path is short, because the system limits the paths of the sockets below it."""
     directory = Path(tempfile.mkdtemp(prefix="sanctum-tests-"))
     try:
-        with isolation.shared_mounts(directory):
+        with isolation.private_mounts(directory):
             yield directory
     finally:
         if not (request.config.option.keep or request.session.testsfailed):

@@ -10,10 +10,15 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+_CLONE_NEWNS = 0x20000
 _CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)
 #: The network namespace that the test run was started in.
 _HOST_NETWORK = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+
+
+def _run(*words: str | Path) -> None:
+    subprocess.run(words, check=True, timeout=60)
 
 
 def _check(result: int, call: str) -> None:
@@ -32,7 +37,7 @@ def _network(namespace: int | None) -> Iterator[None]:
         try:
             if namespace is None:
                 _check(_libc.unshare(_CLONE_NEWNET), "unshare")
-                subprocess.run(["ip", "link", "set", "dev", "lo", "up"], check=True, timeout=60)
+                _run("ip", "link", "set", "dev", "lo", "up")
             else:
                 _check(_libc.setns(namespace, _CLONE_NEWNET), "setns")
             yield
@@ -55,14 +60,22 @@ def downloading(cache: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def shared_mounts(directory: Path) -> Iterator[None]:
-    """Makes an unmount below `directory` reach the mount namespaces that other tests have copied from ours."""
+def private_mounts(directory: Path) -> Iterator[None]:
+    """Moves this thread into a new mount namespace for good, and hides mounts below `directory` from other workers.
+
+    A namespace that a test starts copies all mounts in sight, and a copy keeps a file system and its device busy.
+    """
     if os.geteuid() != 0:
         yield
         return
-    subprocess.run(["mount", "--bind", directory, directory], check=True)
+    # This makes /run/netns a shared mount first, so that a later run can clean up after a killed one.
+    for verb in ("add", "delete"):
+        _run("ip", "netns", verb, f"sanctum-tests-{os.getpid()}")
+    _check(_libc.unshare(_CLONE_NEWNS), "unshare")
+    _run("mount", "--bind", "--make-private", directory, directory)
     try:
-        subprocess.run(["mount", "--make-shared", directory], check=True)
+        # An unmount still has to reach the namespaces of this worker's own tests.
+        _run("mount", "--make-shared", directory)
         yield
     finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)
+        _run("umount", "--lazy", directory)

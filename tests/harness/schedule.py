@@ -7,7 +7,32 @@ from fnmatch import fnmatchcase
 import pytest
 
 #: Long fault matrices: only `cargo xtask test --all` runs them.
-LONG: tuple[str, ...] = ()
+LONG = (
+    "attach/test_network.py::test_twenty_seconds_cut_on_tgt",
+    "branch/test_demo.py::*",
+    "branch/test_trouble.py::*",
+    "cluster/test_demo.py::*",
+    "cluster/test_failover.py::*",
+    "cluster/test_faults.py::test_networks_are_cut",
+    "cluster/test_faults.py::test_services_are_killed",
+    "cluster/test_moving.py::*",
+    "cluster/test_proofs.py::*",
+    "cluster/test_refusals.py::*",
+    "console/test_branch.py::test_every_page_is_whole",
+    "console/test_pages.py::test_every_page_is_whole",
+    "console/test_paths.py::*",
+    "console/test_proofs.py::*",
+    "console/test_schema.py::*",
+    "guest/test_host_nbd.py::*",
+    "guest/test_kill.py::*",
+    "guest/test_ublk.py::*",
+    "machines/test_demo.py::*",
+    "machines/test_devices.py::*",
+    "machines/test_evacuation.py::*",
+    "machines/test_post_copy.py::*",
+    "machines/test_reservations.py::*",
+    "soak/test_kills.py::*",
+)
 
 #: Cases that run one at a time, with nothing beside them.
 ALONE = (
@@ -16,6 +41,12 @@ ALONE = (
     "limits/test_floods.py::test_floods_*",
     "wire/test_history.py::test_flood_before_login",
     "wire/test_same.py::test_a_long_write_same_can_be_aborted_and_lets_others_pass",
+    # Their clusters give a node up after one second of silence.
+    "cluster/test_demo.py::*",
+    "cluster/test_failover.py::*",
+    "cluster/test_faults.py::*",
+    "cluster/test_moving.py::*",
+    "cluster/test_proofs.py::*",
     # They sync or drop the page cache of the whole machine, which other cases observe.
     "cluster/test_hosts.py::test_a_frozen_host_with_a_disk_loses_its_power",
     "export/test_fuse.py::test_errors_and_pauses_arrive_as_such",
