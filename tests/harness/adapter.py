@@ -15,7 +15,7 @@ from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
-from pytest_timeout import Settings
+from pytest_timeout import Settings  # type: ignore[import-untyped]
 
 from harness import isolation, programs
 from harness.runner import Case, Context, Skip
