@@ -11,11 +11,24 @@ use crate::workspace::cargo;
 
 /// Floors from the lowest, each in the order in which its crates may import one another; crates in
 /// one bracket stand side by side.
-const FLOORS: [(&str, &[&[&str]]); 5] = [
-    ("protocol", &[&["iscsi", "scsi", "peerdist", "qmp"]]),
+const FLOORS: [(&str, &[&[&str]]); 6] = [
+    (
+        "protocol",
+        &[&["iscsi-name"], &["iscsi", "scsi", "peerdist", "qmp"]],
+    ),
+    (
+        "types",
+        &[&[
+            "san-config",
+            "attach-config",
+            "branch-config",
+            "consensus-types",
+        ]],
+    ),
     (
         "mechanism",
         &[
+            &["atomic-file", "process"],
             &["ring", "trust"],
             &["net"],
             &["disk"],
@@ -27,7 +40,7 @@ const FLOORS: [(&str, &[&[&str]]); 5] = [
     (
         "services",
         &[
-            &["doctor", "trace", "branch"],
+            &["doctor", "trace", "branch", "lun"],
             &["iscsi-target"],
             &["initiator"],
             &["attach"],
@@ -35,10 +48,30 @@ const FLOORS: [(&str, &[&[&str]]); 5] = [
             &["vm"],
             &["resource", "validation"],
             &["node"],
+            &["cluster-ops"],
         ],
     ),
-    ("admin", &[&["events"], &["settings"], &["api"]]),
-    ("faces", &[&["console-assets"], &["sanctum", "sanctumd"]]),
+    (
+        "management",
+        &[
+            &["events"],
+            &["settings"],
+            &["api"],
+            &["tasks"],
+            &["auth", "services"],
+            &["changes"],
+            &["monitoring", "console-assets"],
+            &["server"],
+        ],
+    ),
+    ("binaries", &[&["sanctum", "sanctumd"]]),
+];
+
+/// Crates, and what they must not link, directly or through other crates of ours.
+const NOT_LINKED: [(&str, &[&str]); 3] = [
+    ("api", &["ring", "openraft", "branch", "attach"]),
+    ("settings", &["ring", "openraft", "branch", "attach"]),
+    ("lun", &["iscsi"]),
 ];
 
 /// Tools beside the floors: they may import anything, nothing imports them.
@@ -78,8 +111,11 @@ struct Dependency {
     kind: Option<String>,
 }
 
-/// The lowest floor that a face may import: what lies below is reached through a service.
-const BELOW_FACES: usize = 2;
+/// Layers that a binary reaches only through a service.
+const BEHIND_SERVICES: [&str; 2] = ["protocol", "mechanism"];
+
+/// Binaries write files of their own.
+const OPEN_TO_BINARIES: &str = "atomic-file";
 
 /// Floor and place on it.
 type Position = (usize, usize);
@@ -154,7 +190,19 @@ fn judge(metadata: &Metadata) -> Vec<Finding> {
             findings.extend(judge_import(name, from, &dependency.name, &own));
         }
     }
+    for (name, banned) in NOT_LINKED {
+        for other in banned.iter().filter(|other| links(metadata, name, other)) {
+            findings.push(Finding::new(name, format!("must not link {other}")));
+        }
+    }
     findings
+}
+
+fn links(metadata: &Metadata, name: &str, other: &str) -> bool {
+    let package = metadata.packages.iter().filter(|it| it.name == name);
+    let needed = package.flat_map(|package| &package.dependencies);
+    let mut needed = needed.filter(|dependency| dependency.kind.is_none());
+    needed.any(|dependency| dependency.name == other || links(metadata, &dependency.name, other))
 }
 
 fn judge_import(
@@ -165,22 +213,23 @@ fn judge_import(
 ) -> Option<Finding> {
     let floor = FLOORS[from.0].0;
     if !own.contains_key(needed) {
-        let banned = from.0 == 0 && BANNED_BELOW.contains(&needed);
-        return banned.then(|| Finding::new(name, format!("a protocol crate needs no {needed}")));
+        let banned = from.0 <= 1 && BANNED_BELOW.contains(&needed);
+        return banned
+            .then(|| Finding::new(name, format!("a crate without I/O needs no {needed}")));
     }
     if BESIDE.contains(&needed) {
         return Some(Finding::new(name, format!("imports the tool {needed}")));
     }
     let to = own.get(needed).copied().flatten()?;
     let is_face = from.0 == FLOORS.len() - 1;
+    let there = FLOORS[to.0].0;
     let fault = if to >= from {
         "which is not below it"
-    } else if is_face && to.0 < BELOW_FACES {
+    } else if is_face && BEHIND_SERVICES.contains(&there) && needed != OPEN_TO_BINARIES {
         "past the services"
     } else {
         return None;
     };
-    let there = FLOORS[to.0].0;
     let text = format!("stands on the floor {floor} and imports {needed} from {there}, {fault}");
     Some(Finding::new(name, text))
 }
@@ -247,6 +296,10 @@ mod tests {
             vec![package("iscsi", &[("tokio", None)])],
             vec![package("disk_util", &[])],
             vec![package("newcomer", &[])],
+            vec![
+                package("api", &[("cluster", None)]),
+                package("cluster", &[("openraft", None)]),
+            ],
             vec![package("sanctumd", &[("disk", None)]), package("disk", &[])],
         ];
         for packages in pairs {
