@@ -12,6 +12,7 @@ mod console;
 mod demo;
 mod found;
 mod fuzz;
+mod install;
 mod package;
 mod packages;
 mod previous;

@@ -15,6 +15,7 @@ use crate::bench;
 use crate::clock;
 use crate::console;
 use crate::fuzz;
+use crate::install;
 use crate::packages;
 use crate::previous;
 use crate::process;
@@ -25,7 +26,7 @@ use crate::workspace::{cargo, target_dir};
 /// Options of `prove`.
 #[derive(Args, Debug)]
 pub(crate) struct Prove {
-    /// Only these parts: test, seeds, clusters, failovers, faults, machines, fuzz, soak, kill, cuts, branch, kernel, units, console, speed
+    /// Only these parts: test, seeds, clusters, failovers, faults, machines, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
     /// Simulated runs
@@ -76,7 +77,7 @@ pub(crate) struct Prove {
 }
 
 /// The parts, in the order they are run.
-const PARTS: [&str; 15] = [
+const PARTS: [&str; 16] = [
     "test",
     "seeds",
     "clusters",
@@ -90,6 +91,7 @@ const PARTS: [&str; 15] = [
     "branch",
     "kernel",
     "units",
+    "install",
     "console",
     "speed",
 ];
@@ -179,6 +181,7 @@ impl Prove {
             "units" => vec![measured("the packages under systemd", || {
                 suite(root, Run::suite(root, &["units"]), 3600)
             })],
+            "install" => vec![measured("cargo install", || install::check(root))],
             "console" => console_at_length(root, self.examples),
             "speed" => vec![
                 measured("processor time per I/O beside iscsi-perf", || {
@@ -554,7 +557,7 @@ fn machine(root: &Path, part: &str) -> String {
         " with changes that are not committed"
     };
     let profile = match part {
-        "seeds" | "clusters" | "fuzz" | "speed" => "release",
+        "seeds" | "clusters" | "fuzz" | "install" | "speed" => "release",
         _ => "dev",
     };
     format!(
