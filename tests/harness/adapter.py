@@ -105,7 +105,7 @@ def work_directory(request: pytest.FixtureRequest) -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def network(request: pytest.FixtureRequest) -> Iterator[None]:
+def network_namespace(request: pytest.FixtureRequest) -> Iterator[None]:
     """A network namespace for the test file."""
     with contextlib.nullcontext() if request.path.parent.name in _ONLINE else isolation.private_network():
         yield

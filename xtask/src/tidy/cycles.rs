@@ -10,7 +10,8 @@ use super::{Finding, Source};
 
 /// Crates that predate this check.
 const EXEMPT: &str = "api attach branch cluster consensus disk doctor events export initiator iscsi \
-    iscsi-target loadgen net node peerdist qmp resource ring sanctum scsi settings simulator trace trust validation vm";
+    iscsi-target loadgen net node peerdist qmp resource ring sanctum sanctumd scsi settings simulator trace trust \
+    validation vm";
 
 /// What each top-level module of a crate names directly below the crate's root.
 type Imports = BTreeMap<String, BTreeSet<String>>;
