@@ -516,6 +516,11 @@ impl Service {
         timeout: Duration,
         action: impl FnOnce(&mut [Quiesced<'_>]) -> T,
     ) -> Result<T, ServiceError> {
+        let deadline = tokio::time::Instant::now() + timeout;
+        // Growth and changes of the cache mode run under this lock, and do not pass the gate.
+        let changes = tokio::time::timeout_at(deadline, self.inner.operators.lock()).await;
+        let _changes = changes.map_err(|_| lun::QuiesceError::Timeout(devices.join(", ")))?;
+        let timeout = deadline.saturating_duration_since(tokio::time::Instant::now());
         let units = devices.iter().map(|device| self.unit(device));
         let units = units.collect::<Result<Vec<_>, _>>()?;
         let luns = &self.inner.control.luns;

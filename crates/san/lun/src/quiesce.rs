@@ -1,7 +1,8 @@
 //! Quiesce: hold new I/O on some units, drain their running I/O, run a short action, release.
 //!
 //! New commands wait in the queue of each unit's gate, so the data path takes no further lock.
-//! Commands that do not pass the gate, such as INQUIRY, are still answered.
+//! Commands that do not pass the gate, such as INQUIRY, are still answered. Maintenance that does not
+//! pass it (growth, a change of the cache mode, a flush) is for the caller to exclude.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,7 @@ impl Quiesced<'_> {
         self.install(self.stack.clone().with(layer));
     }
 
-    /// Removes the named layer.
+    /// Removes the named layer, as [`Stack::without`] does.
     pub fn remove_layer(&mut self, name: &str) {
         self.install(self.stack.clone().without(name));
     }

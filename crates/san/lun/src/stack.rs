@@ -17,13 +17,15 @@ pub trait Layer: Send + Sync + fmt::Debug {
     fn wrap(&self, below: Arc<dyn Disk>) -> Arc<dyn Disk>;
 }
 
+const ENCRYPTION: &str = "encryption";
+
 /// The layer that encrypts data with a key.
 #[derive(Debug)]
 pub struct Encryption(pub Key);
 
 impl Layer for Encryption {
     fn name(&self) -> &'static str {
-        "encryption"
+        ENCRYPTION
     }
 
     fn wrap(&self, below: Arc<dyn Disk>) -> Arc<dyn Disk> {
@@ -60,10 +62,11 @@ impl Stack {
         Self::build(self.back_end, self.layers)
     }
 
-    /// Removes the named layer, if the stack has it.
+    /// Removes the named layer, if the stack has it. Encryption stays: the stored data depends on it.
     #[must_use]
     pub fn without(mut self, name: &str) -> Self {
-        self.layers.retain(|layer| layer.name() != name);
+        self.layers
+            .retain(|layer| layer.name() != name || name == ENCRYPTION);
         Self::build(self.back_end, self.layers)
     }
 

@@ -81,6 +81,8 @@ pub trait StateStore: Send + Sync + fmt::Debug {
 
     /// Saves both parts if the generation is still `expected`, and returns the new generation.
     ///
+    /// A unit does not reload after a conflict: its shared saves fail until the device is opened again.
+    ///
     /// # Errors
     /// [`StoreError::Conflict`], [`StoreError::Device`].
     fn compare_and_save(
@@ -123,6 +125,7 @@ impl Durable {
         let store = self.store.as_ref().ok_or(StoreError::Closed)?;
         let (shared, local) = split(state.clone());
         let (old_shared, old_local) = split(self.state.clone());
+        // Saving the current state writes both parts: assembly changes it in memory and then saves it.
         if shared == old_shared && local != old_local {
             store.save_local(local)?;
         } else {
