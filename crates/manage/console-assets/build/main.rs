@@ -37,12 +37,19 @@ fn release_folder(root: &Path, out: &Path) -> PathBuf {
     for source in inputs::SOURCES {
         watch(&root.join(source));
     }
+    let dist = root.join("console/dist");
     if inputs::dist_is_current(root) {
-        let dist = root.join("console/dist");
         watch(&dist);
         return dist;
     }
     build(root, &out.join("copy")).unwrap_or_else(|error| {
+        // A copy of the source tree may have lost the files' times.
+        if dist.join("index.html").exists() {
+            println!("cargo::warning=cannot build the web console: {error}");
+            println!("cargo::warning=using console/dist, which is older than its sources");
+            watch(&dist);
+            return dist;
+        }
         let advice = include_str!("../src/not-built.txt");
         for line in format!("cannot build the web console: {error}\n{advice}").lines() {
             println!("cargo::warning={line}");
