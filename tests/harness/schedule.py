@@ -47,6 +47,7 @@ ALONE = (
     "cluster/test_faults.py::*",
     "cluster/test_moving.py::*",
     "cluster/test_proofs.py::*",
+    "cluster/test_refusals.py::*",
     # They sync or drop the page cache of the whole machine, which other cases observe.
     "cluster/test_hosts.py::test_a_frozen_host_with_a_disk_loses_its_power",
     "export/test_fuse.py::test_errors_and_pauses_arrive_as_such",

@@ -34,14 +34,14 @@ impl Finding {
 /// Runs all rules and prints what they found.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let sources = sources(root)?;
-    let rules: [(&str, Vec<Finding>); 10] = [
+    let rules: [(&str, Vec<Finding>); 11] = [
         ("files are short", source::lengths(&sources)),
         (
             "files open with a module comment",
             source::opening(&sources),
         ),
         (
-            "crates forbid unsafe code, but for ring and the kernel module of export",
+            "crates forbid unsafe code, but for ring and one module each of export and disk",
             source::safe(&sources),
         ),
         (
@@ -52,6 +52,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
             "top-level modules of a crate do not import each other in a cycle",
             cycles::check(&sources)?,
         ),
+        ("no test is ignored", source::ignored(&sources)),
         ("Python files open with a docstring", source::python(root)?),
         ("each event of the cluster is told", told::check(&sources)),
         ("tests that the docs name are there", named::check(root)?),

@@ -37,7 +37,7 @@ pub(crate) fn opening(sources: &[Source]) -> Vec<Finding> {
 const UNSAFE: &str = "crates/platform/ring/";
 
 /// Crates that need one file of it: their roots deny it, and that file says why it may.
-const NEARLY_SAFE: [&str; 1] = ["crates/host/export/"];
+const NEARLY_SAFE: [&str; 2] = ["crates/host/export/", "crates/san/disk/"];
 
 /// Roots of crates that do not forbid unsafe code.
 pub(crate) fn safe(sources: &[Source]) -> Vec<Finding> {
@@ -55,6 +55,21 @@ pub(crate) fn safe(sources: &[Source]) -> Vec<Finding> {
         })
         .map(|source| Finding::new(source.path.as_str(), "wants #![forbid(unsafe_code)]"))
         .collect()
+}
+
+/// Not a test, but a process that another test starts.
+const IGNORED: &str = "crates/san/disk/src/tests/claim.rs";
+
+/// Files with ignored tests. These are missing from nextest's report, so no skip would be counted.
+pub(crate) fn ignored(sources: &[Source]) -> Vec<Finding> {
+    let ignores = |source: &&Source| {
+        let lines = source.text.lines().map(str::trim_start);
+        lines.filter(|line| line.starts_with("#[ignore")).count()
+            > usize::from(source.path == IGNORED)
+    };
+    let text = "has an ignored test: print `skipped: REASON` and return instead";
+    let finding = |source: &Source| Finding::new(source.path.as_str(), text);
+    sources.iter().filter(ignores).map(finding).collect()
 }
 
 /// Python files without a docstring at their top.
