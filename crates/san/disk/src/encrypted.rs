@@ -9,6 +9,7 @@
 //!
 //! Nothing tells that a block was changed by somebody who has the medium, or put back as it was: XTS cannot.
 
+mod aws_lc;
 mod key;
 mod xts;
 

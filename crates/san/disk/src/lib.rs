@@ -70,7 +70,7 @@
 //!
 //! Every bound is in [`limits`].
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod beside;
 pub mod delay;

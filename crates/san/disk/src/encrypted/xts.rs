@@ -1,14 +1,17 @@
 //! AES-256 in XTS mode (IEEE 1619), over data units of 512 bytes that are numbered from 0.
 //!
 //! dm-crypt calls this `aes-xts-plain64`, so it can open an encrypted image. The cipher and the mode
-//! come from the `aes` and `xts-mode` crates.
+//! come from AWS-LC. It refuses a key whose halves are equal, which an administrator may have written
+//! by hand; the slower `xts-mode` crate keeps such images readable.
 
 use std::fmt;
 
 use aes::Aes256;
 use aes::cipher::KeyInit;
 use xts_mode::{Xts128, get_tweak_default};
+use zeroize::Zeroizing;
 
+use super::aws_lc::Context;
 use super::key::Key;
 
 /// Bytes of a data unit: no larger than what a disk writes whole, so that a torn write leaves old and new units and none that is
@@ -16,7 +19,10 @@ use super::key::Key;
 pub(super) const UNIT: usize = 512;
 
 /// Both halves of a key, ready for use; wiped when dropped.
-pub(super) struct Xts(Xts128<Aes256>);
+pub(super) struct Xts {
+    key: Box<Zeroizing<[u8; 64]>>,
+    fallback: Xts128<Aes256>,
+}
 
 impl fmt::Debug for Xts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,27 +33,39 @@ impl fmt::Debug for Xts {
 impl Xts {
     pub(super) fn new(key: &Key) -> Self {
         let (data, tweak) = key.halves();
-        Self(Xts128::new(
-            Aes256::new(data.into()),
-            Aes256::new(tweak.into()),
-        ))
+        let mut both = Box::new(Zeroizing::new([0; 64]));
+        both[..32].copy_from_slice(data);
+        both[32..].copy_from_slice(tweak);
+        Self {
+            key: both,
+            fallback: Xts128::new(Aes256::new(data.into()), Aes256::new(tweak.into())),
+        }
     }
 
     /// Encrypts whole units; the first has this number.
     pub(super) fn encrypt(&self, first: u64, bytes: &mut [u8]) {
+        let mut context = Context::new(&self.key, true);
         for (unit, number) in bytes.as_chunks_mut::<UNIT>().0.iter_mut().zip(first..) {
-            self.0
-                .encrypt_sector(unit, get_tweak_default(number.into()));
+            match &mut context {
+                Some(context) => context.apply(number, unit),
+                None => self
+                    .fallback
+                    .encrypt_sector(unit, get_tweak_default(number.into())),
+            }
         }
     }
 
     /// Decrypts whole units but for those of zeros, which stay: nothing was ever written there, or its space was given back. That
     /// some data are encrypted to zeros is one chance in 2^4096.
     pub(super) fn decrypt(&self, first: u64, bytes: &mut [u8]) {
+        let mut context = Context::new(&self.key, false);
         for (unit, number) in bytes.as_chunks_mut::<UNIT>().0.iter_mut().zip(first..) {
-            if *unit != [0; UNIT] {
-                self.0
-                    .decrypt_sector(unit, get_tweak_default(number.into()));
+            match &mut context {
+                _ if *unit == [0; UNIT] => {}
+                Some(context) => context.apply(number, unit),
+                None => self
+                    .fallback
+                    .decrypt_sector(unit, get_tweak_default(number.into())),
             }
         }
     }
@@ -84,6 +102,22 @@ mod tests {
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    #[test]
+    fn both_libraries_agree_and_equal_key_halves_work() {
+        let equal = Key::from_text(format!("aes-256-xts:{}", "7".repeat(128)).as_bytes());
+        let plain: Vec<u8> = (1..=251).cycle().take(3 * UNIT).collect();
+        for (xts, accepted) in [(xts(), true), (Xts::new(&equal.unwrap()), false)] {
+            assert_eq!(Context::new(&xts.key, true).is_some(), accepted);
+            let (mut bytes, mut expected) = (plain.clone(), plain.clone());
+            xts.encrypt(u64::from(u32::MAX), &mut bytes);
+            xts.fallback
+                .encrypt_area(&mut expected, UNIT, u32::MAX.into(), get_tweak_default);
+            assert_eq!(bytes, expected);
+            xts.decrypt(u64::from(u32::MAX), &mut bytes);
+            assert_eq!(bytes, plain);
+        }
     }
 
     #[test]
