@@ -6,32 +6,52 @@ from fnmatch import fnmatchcase
 
 import pytest
 
-#: Long fault matrices: only `cargo xtask test --all` runs them.
+#: Fault matrices, and the slower browser and guest cases: only `cargo xtask test --all` runs them.
 LONG = (
     "attach/test_network.py::test_twenty_seconds_cut_on_tgt",
+    "branch/test_changes.py::*",
     "branch/test_demo.py::*",
+    "branch/test_site.py::test_many_at_once_hosted",
     "branch/test_trouble.py::*",
     "cluster/test_demo.py::*",
     "cluster/test_failover.py::*",
     "cluster/test_faults.py::test_networks_are_cut",
     "cluster/test_faults.py::test_services_are_killed",
+    "cluster/test_machines.py::test_a_machine_goes_on_from_its_memory",
+    "cluster/test_machines.py::test_people_have_its_serial_line",
     "cluster/test_moving.py::*",
     "cluster/test_proofs.py::*",
     "cluster/test_refusals.py::*",
+    "cluster/test_validation.py::test_broken_*",
+    "console/test_branch.py::test_a_package_begins_a_branch",
+    "console/test_branch.py::test_content_is_published",
     "console/test_branch.py::test_every_page_is_whole",
+    "console/test_branch.py::test_key_certificate_and_hosted_cache",
+    "console/test_disks.py::*",
+    "console/test_elsewhere.py::*",
+    "console/test_host.py::*",
+    "console/test_machines.py::*",
     "console/test_pages.py::test_every_page_is_whole",
+    "console/test_pages.py::test_two_people_change_one_thing",
+    "console/test_pages.py::test_wrong_input_is_told_at_its_field",
     "console/test_paths.py::*",
     "console/test_proofs.py::*",
+    "console/test_san.py::*",
     "console/test_schema.py::*",
-    "guest/test_host_nbd.py::*",
+    "console/test_wizards.py::*",
+    "doctor/test_firewalls.py::*",
+    "guest/test_host_*.py::*",
     "guest/test_kill.py::*",
     "guest/test_ublk.py::*",
     "machines/test_demo.py::*",
     "machines/test_devices.py::*",
     "machines/test_evacuation.py::*",
+    "machines/test_hops.py::test_six_hops_heard_from_outside",
     "machines/test_post_copy.py::*",
     "machines/test_reservations.py::*",
-    "soak/test_kills.py::*",
+    "soak/test_kills.py::test_kill_9_amid_atomic",
+    "soak/test_kills.py::test_kill_9_in_mode_write_*",
+    "soak/test_soak.py::*",
 )
 
 #: Cases that run one at a time, with nothing beside them.
@@ -41,6 +61,9 @@ ALONE = (
     "limits/test_floods.py::test_floods_*",
     "wire/test_history.py::test_flood_before_login",
     "wire/test_same.py::test_a_long_write_same_can_be_aborted_and_lets_others_pass",
+    # They compare the pauses of a guest, or watch one in a browser: two processors are not enough beside other cases.
+    "console/test_machines.py::*",
+    "machines/test_hops.py::test_six_hops_heard_from_outside",
     # Their clusters give a node up after one second of silence.
     "cluster/test_demo.py::*",
     "cluster/test_failover.py::*",

@@ -44,7 +44,7 @@ pub(crate) fn pytest(root: &Path, suites: &[&str]) -> (Command, Report) {
     command.args(suites.iter().map(|suite| format!("tests/{suite}")));
     command.arg(format!("--junitxml={}", path.display()));
     // Cases start xtask itself. Through Cargo they would wait for the builds that run beside them.
-    command.envs(std::env::current_exe().map(|xtask| ("SANCTUM_XTASK", xtask)));
+    command.env("SANCTUM_XTASK", target.join("debug/xtask"));
     (command, Report::at(path))
 }
 
