@@ -1,6 +1,6 @@
 //! Inspects paths from requests and settings, which may be on a disk that does not respond.
 //!
-//! Each probe has its own thread and a timeout shorter than [`limits::LOOK_TIME_MAX`]. A hung thread occupies one probe
+//! Each probe has its own thread and a timeout shorter than `limits::LOOK_TIME_MAX`. A hung thread occupies one probe
 //! slot and none that other changes need. Its directory is not probed again until it returns.
 
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //!
 //! A deletion may take any time, and changes do not wait for it. Two rules protect a new device at the same path:
 //!
-//! - [`Removals::hold`] blocks the path until the deletion ends, because the sidecar file is deleted last.
+//! - `Removals::hold` blocks the path until the deletion ends, because the sidecar file is deleted last.
 //! - The image is deleted only if it is the same file that the device had open ([`provision::remove_image`]).
 
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //!
 //! Events within one second are batched, and each rule sends at most one message a minute. Undelivered events are
 //! queued and retried, and the failure is recorded as an event. The last delivered event of each rule is stored
-//! ([`checkpoints`]), so a restart loses no alert; a message in flight may be sent twice.
+//! (`checkpoints`), so a restart loses no alert; a message in flight may be sent twice.
 
 mod checkpoints;
 mod delivery;
