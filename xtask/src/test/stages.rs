@@ -226,7 +226,8 @@ const DOC: Stage = Stage {
     about: "examples in the Rust documentation",
     minutes: 20,
     needs: &[Need::Console],
-    work: Work::Check(|_| Ok(cargo_with("test --locked --workspace --doc"))),
+    // Only their names contain "(line". With `--doc`, Cargo would compile most dependencies again.
+    work: Work::Check(|_| Ok(cargo_with("test --locked --workspace -- (line"))),
 };
 
 const UNIT: Stage = Stage {
