@@ -1,5 +1,6 @@
 //! Settings that are fixed on several hosts from one.
 
+use std::net::TcpStream;
 use std::process::Command;
 
 use crate::harness::{Done, Running, Site, free_port, run, run_with, sanctum};
@@ -39,6 +40,12 @@ fn a_policy_is_kept_on_all_hosts() {
     let other = there.start();
     let port = free_port();
     other.run(&format!("host console 127.0.0.1:{port}")).ok();
+    // The service opens the port up to half a second later. Each status request paces the loop.
+    let opened = (0..10_000).any(|_| {
+        other.run("status").ok();
+        TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
+    assert!(opened, "the console's port does not open");
     let password = "twelve and more letters";
     let mut add = other.command("user add anna --role administrator --password-stdin");
     run_with(&mut add, password).ok();
