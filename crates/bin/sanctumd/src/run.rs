@@ -131,13 +131,8 @@ fn options(flags: &Run, dir: &DataDir, document: &Document) -> Options {
         (Some(Ring::Epoll), _) | (None, settings::Ring::Epoll) => Some(Driver::Epoll),
         (Some(Ring::Auto), _) | (None, settings::Ring::Auto) => None,
     };
-    // A branch host rarely has a LUN, and its cache needs the processors.
-    let shards = match service.role {
-        settings::Role::Branch => 1,
-        _ => flags.shards.unwrap_or(service.shards),
-    };
     Options {
-        shards: usize::from(shards),
+        shards: usize::from(flags.shards.unwrap_or(service.shards)),
         driver,
         spin: Duration::from_micros(service.spin_us.into()),
         opener: Opener::default().checked(move |path, file| own.may_serve(path, file)),

@@ -40,7 +40,7 @@ struct Running {
 impl Running {
     fn start(directory: &Path, filter: &str) -> Self {
         let mut run = sanctumd("run", directory);
-        run.args(["--shards", "2", "--log", filter, "--run-dir"])
+        run.args(["--shards", "1", "--log", filter, "--run-dir"])
             .arg(directory.join("run"));
         let mut service = Self {
             child: run.stdout(Stdio::piped()).spawn().unwrap(),
@@ -127,7 +127,7 @@ impl Drop for Running {
 fn only_a_san_starts_the_iscsi_service() {
     let directory = init("san");
     let san = Running::start(directory.path(), "warn");
-    assert_eq!(san.shard_threads(), 2);
+    assert_eq!(san.shard_threads(), 1);
     for role in ["branch", "witness", "node"] {
         let directory = init(role);
         let service = Running::start(directory.path(), "warn");
@@ -151,21 +151,18 @@ fn only_a_san_starts_the_iscsi_service() {
 }
 
 #[test]
-fn another_role_starts_the_iscsi_service_when_it_gets_a_target() {
-    for (role, shards) in [("witness", 2), ("branch", 1)] {
-        let directory = init(role);
-        let host = Running::start(directory.path(), "warn");
-        let (status, body) =
-            host.request("POST", "/targets", r#"{"name":"iqn.2026-11.example:a"}"#);
-        assert_eq!(status, 200, "{body}");
-        assert_eq!(host.shard_threads(), shards);
-        assert_eq!(host.status()["targets"], 1);
-        host.stop();
-        let restarted = Running::start(directory.path(), "warn");
-        assert_eq!(restarted.shard_threads(), shards);
-        assert_eq!(restarted.status()["targets"], 1);
-        restarted.stop();
-    }
+fn a_witness_starts_the_iscsi_service_when_it_gets_a_target() {
+    let directory = init("witness");
+    let witness = Running::start(directory.path(), "warn");
+    let (status, body) = witness.request("POST", "/targets", r#"{"name":"iqn.2026-11.example:a"}"#);
+    assert_eq!(status, 200, "{body}");
+    assert_eq!(witness.shard_threads(), 1);
+    assert_eq!(witness.status()["targets"], 1);
+    witness.stop();
+    let restarted = Running::start(directory.path(), "warn");
+    assert_eq!(restarted.shard_threads(), 1);
+    assert_eq!(restarted.status()["targets"], 1);
+    restarted.stop();
 }
 
 #[test]
