@@ -24,7 +24,6 @@ from playwright.sync_api import (
 
 from console.site import AT, PASSWORD, Site
 from harness.runner import Skip
-from harness.wait import SLOWDOWN
 from testbed.fabric import Node
 
 #: Chromium asks its maker for news otherwise, and waits where there is no way to there.
@@ -33,7 +32,7 @@ FLAGS = (
     "--disable-component-update", "--disable-sync",
 )  # fmt: skip
 #: What a page may take, in milliseconds.
-PATIENCE = 15_000 * SLOWDOWN
+PATIENCE = 15_000
 AXE = Path(__file__).resolve().parents[2] / "console/node_modules/axe-core/axe.min.js"
 
 

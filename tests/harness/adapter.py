@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from pytest_timeout import Settings  # type: ignore[import-untyped]
 
-from harness import isolation, programs, wait
+from harness import isolation, programs
 from harness.runner import Case, Context, Skip
 from harness.sanctum import SanctumServer
 from harness.server import NoServer, Server
@@ -69,7 +69,7 @@ def pytest_pycollect_makeitem(collector: pytest.Module, name: str, obj: object) 
     items: list[pytest.Item] = []
     for each in [name] if repeat == 1 else [f"{name}[{number}]" for number in range(repeat)]:
         item = pytest.Function.from_parent(collector, name=each, callobj=run)
-        item.add_marker(pytest.mark.timeout(obj.seconds * wait.SLOWDOWN, func_only=True))
+        item.add_marker(pytest.mark.timeout(obj.seconds, func_only=True))
         items.append(item)
     return items
 

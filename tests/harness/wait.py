@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import time
 from collections.abc import Callable
 from typing import TypeVar
 
 T = TypeVar("T")
-
-#: Factor for limits that only end a hang. They assume an idle machine, and parallel workers share the processors.
-SLOWDOWN = 3 if "PYTEST_XDIST_WORKER" in os.environ else 1
 
 
 class TimedOut(AssertionError):

@@ -135,8 +135,8 @@ async fn what_the_kernel_leaves_for_later_is_ended() {
     };
     let net = host.net();
     let [first, second] = [WANDERING[0], "10.9.0.98/24"].map(|text| text.parse::<IpNet>().unwrap());
-    // One prompt removal shows that the kernel was not waited for. A busy machine gets many attempts.
-    for _ in 0..30 {
+    // A busy machine may be late once.
+    for _ in 0..5 {
         net.hold(first, lease(SECOND)).await.unwrap();
         let set = Instant::now();
         // The kernel looks now, and again when a second has passed.

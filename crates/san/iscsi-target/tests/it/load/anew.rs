@@ -115,11 +115,10 @@ fn changes_do_not_wait_for_late_devices_without_an_identity() {
     let (directory, mut config) = (tempfile::tempdir().unwrap(), two());
     config.devices.push(ram("c", B + (1 << 20)));
     config.devices.push(ram("d", B + (2 << 20)));
-    let open_time = 4 * SOON;
-    let site = Site::start_patiently(directory, config, opening, open_time);
+    let site = Site::start_behind(directory, config, opening);
     let now = site.now();
     let took = took(|| site.apply(&now).unwrap());
-    assert!(took < open_time, "it waited for them: {took:?}");
+    assert!(took < SOON, "it waited for them: {took:?}");
     not_ready(&site);
     site.opening.open();
     for name in ["b", "c", "d"] {
@@ -136,7 +135,7 @@ fn a_start_waits_once_for_a_file_system_that_does_not_answer() {
     assert!(pipe.unwrap().success());
     let directory = tempfile::tempdir().unwrap();
     let mut site = None;
-    let bound = 4 * SOON;
+    let bound = 2 * SOON;
     let start = || Site::start_patiently(directory, image.config.clone(), Arc::default(), bound);
     let took = took(|| site = Some(start()));
     let site = site.unwrap();
