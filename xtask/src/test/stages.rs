@@ -82,29 +82,23 @@ pub(super) enum Priority {
     Idle,
 }
 
-/// The whole run. The end-to-end suites mostly wait, so everything that they do not need is compiled beside them.
-pub(super) const SCHEDULE: [Phase; 3] = [
+/// The whole run. Tests often wait, so compiling and static checks run beside them.
+pub(super) const SCHEDULE: [Phase; 4] = [
     Phase {
         foreground: &[BUILD],
         background: &[],
     },
     Phase {
         foreground: &[PYTHON],
-        background: &[
-            FMT,
-            TIDY,
-            LICENCES,
-            RUFF,
-            MYPY,
-            TYPESCRIPT,
-            BUILD_TESTS,
-            CLIPPY,
-            PAGES,
-            DOC,
-        ],
+        background: &[BUILD_TESTS, DOC],
+    },
+    // Nextest needs Cargo's build lock to start, so its stages come first and those that hold the lock come last.
+    Phase {
+        foreground: &[FALLBACK, UNIT, SIMULATION, WIRE_FALLBACK],
+        background: &[FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, PAGES],
     },
     Phase {
-        foreground: &[UNIT, FALLBACK, SIMULATION, WIRE_FALLBACK, ALONE],
+        foreground: &[ALONE],
         background: &[],
     },
 ];
@@ -128,7 +122,7 @@ const PYTHON: Stage = Stage {
 const ALONE: Stage = Stage {
     name: "alone",
     about: "end-to-end cases that need the machine for themselves",
-    minutes: 20,
+    minutes: 40,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("alone", false),
 };
