@@ -62,6 +62,13 @@ pub(crate) struct Report {
     notes: Vec<String>,
 }
 
+/// Why `sanctumd init` failed.
+#[derive(Debug, Deserialize)]
+struct Problem {
+    what: String,
+    next_step: String,
+}
+
 fn data_dir(root: &Path, given: Option<&PathBuf>) -> Result<PathBuf> {
     let directory = given
         .cloned()
@@ -86,26 +93,35 @@ impl Up {
             true
         };
         print(&report, &programs, &directory, started);
+        let option = self.data_dir.as_ref();
+        let option = option.map(|_| format!(" --data-dir {}", quoted(&directory)));
+        println!(
+            "\n`cargo xtask down{}` stops it.",
+            option.unwrap_or_default()
+        );
+        check_portals(&programs, &report.socket)?;
         Ok(true)
     }
 }
 
 /// Creates the data directory unless it exists.
 pub(crate) fn init(programs: &Path, directory: &Path, portal: &str, size: u64) -> Result<Report> {
-    let output = Command::new(programs.join("sanctumd"))
+    let sanctumd = programs.join("sanctumd");
+    let output = Command::new(&sanctumd)
         .current_dir("/")
         .args(["init", "--output", "json", "--data-dir"])
         .arg(directory)
         .args(["--portal", portal, "--size", &size.to_string()])
         .stdin(Stdio::null())
         .output()
-        .context("cannot run sanctumd init")?;
+        .with_context(|| format!("cannot run {}", sanctumd.display()))?;
     if !output.status.success() {
-        bail!(
-            "sanctumd init failed: {}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
+        let text = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&text);
+        match serde_json::from_str(&text) {
+            Ok(Problem { what, next_step }) => bail!("sanctumd init failed: {what}; {next_step}"),
+            Err(_) => bail!("sanctumd init failed: {text}"),
+        }
     }
     serde_json::from_slice(&output.stdout).context("cannot read what sanctumd init says")
 }
@@ -244,17 +260,36 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
     println!("  export SANCTUM_SOCKET={}", quoted(&report.socket));
     println!("  {} target list", quoted(&sanctum));
     println!("  {}", list_luns(report, &portal));
-    println!("\n`cargo xtask down` stops it.");
+}
+
+/// Fails if an enabled portal does not listen: the service starts without it.
+fn check_portals(programs: &Path, socket: &Path) -> Result<()> {
+    let portals = query(programs, socket, ["portal", "list"]).context("cannot list the portals")?;
+    for portal in portals.as_array().into_iter().flatten() {
+        if portal["enabled"] != false && portal["listening"] == false {
+            bail!(
+                "portal {} cannot listen yet. Is another program using its port? `sanctum events` gives the reason.",
+                portal["name"]
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The JSON output of a `sanctum` command.
+fn query(programs: &Path, socket: &Path, command: [&str; 2]) -> Option<serde_json::Value> {
+    let output = Command::new(programs.join("sanctum"))
+        .args(command)
+        .args(["--output", "json", "--socket"])
+        .arg(socket)
+        .output()
+        .ok()?;
+    serde_json::from_slice(&output.stdout).ok()
 }
 
 /// Where the console is.
 pub(crate) fn console(programs: &Path, socket: &Path) -> Option<String> {
-    let shown = Command::new(programs.join("sanctum"))
-        .args(["host", "show", "--output", "json", "--socket"])
-        .arg(socket)
-        .output()
-        .ok()?;
-    let host: serde_json::Value = serde_json::from_slice(&shown.stdout).ok()?;
+    let host = query(programs, socket, ["host", "show"])?;
     Some(host["console"][0].as_str()?.to_owned())
 }
 

@@ -19,7 +19,7 @@ pub(crate) use self::summary::Summary;
 /// Options of `test`.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Test {
-    /// Adds the long fault matrices
+    /// Adds the long cases: fault matrices, and the slower browser and guest cases
     #[arg(long)]
     pub(crate) all: bool,
     /// Only these stages or Python suites
@@ -138,6 +138,7 @@ mod tests {
     #[test]
     fn a_suite_is_built_for_and_run_whole() {
         assert_eq!(selected("wire").unwrap(), ["build", "python", "alone"]);
+        assert_eq!(selected("unit").unwrap(), ["build", "build-tests", "unit"]);
     }
 
     #[test]

@@ -93,6 +93,7 @@ pub(super) const SCHEDULE: [Phase; 4] = [
         background: &[BUILD_TESTS, DOC],
     },
     // Nextest needs Cargo's build lock to start, so its stages come first and those that hold the lock come last.
+    // If clippy gets the lock first, unit waits for it.
     Phase {
         foreground: &[FALLBACK, UNIT, SIMULATION, WIRE_FALLBACK],
         background: &[FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, PAGES],
@@ -137,7 +138,7 @@ const FMT: Stage = Stage {
 
 const TIDY: Stage = Stage {
     name: "tidy",
-    about: "layers, file sizes, references from the docs to tests",
+    about: "layers, module cycles, file sizes, unsafe code, references from the docs to tests",
     minutes: 0,
     needs: &[],
     work: Work::Tidy,
@@ -204,7 +205,7 @@ const CLIPPY: Stage = Stage {
 
 const PAGES: Stage = Stage {
     name: "pages",
-    about: "rustdoc; warnings are errors",
+    about: "the Rust documentation builds; warnings are errors",
     minutes: 20,
     needs: &[Need::Console],
     work: Work::Check(|_| {
@@ -234,7 +235,7 @@ const UNIT: Stage = Stage {
 
 const FALLBACK: Stage = Stage {
     name: "fallback",
-    about: "the data path's tests again, on epoll instead of io_uring",
+    about: "the data path's tests on epoll instead of io_uring",
     minutes: 10,
     needs: &[Need::Debian, Need::Nextest],
     work: Work::Tests(|plan| {
@@ -291,6 +292,9 @@ impl Plan<'_> {
             Work::Suites(..) => suites,
             _ if stage.name == BUILD.name => {
                 suites || runs_programs.iter().any(|it| self.names(it.name))
+            }
+            _ if stage.name == BUILD_TESTS.name => {
+                self.names(UNIT.name) || self.names(FALLBACK.name)
             }
             _ => false,
         };

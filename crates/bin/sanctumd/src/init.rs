@@ -307,10 +307,12 @@ fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -
     if let Some(portal) = portal
         && portal.port() != wanted_port
     {
-        notes.push(format!(
-            "port {wanted_port} was taken; the portal is on {}",
-            portal.port()
-        ));
+        let port = portal.port();
+        notes.push(if created {
+            format!("port {wanted_port} was taken; the portal is on {port}")
+        } else {
+            format!("the existing data directory keeps its portal on port {port}")
+        });
     }
     if let (Some(portal), Some(target)) = (portal, &target)
         && !portal.ip().is_loopback()
@@ -405,9 +407,12 @@ mod tests {
         let before = std::fs::read(path.join("settings/current.toml")).unwrap();
         let second = init(&wanted(&path, port)).unwrap();
         assert!(!second.created);
+        assert!(second.notes[0].contains("keeps its portal"));
+        assert_eq!(second.notes[1..], first.notes[1..]);
         assert_eq!(
             SetupReport {
                 created: true,
+                notes: first.notes.clone(),
                 ..second
             },
             first

@@ -1,0 +1,43 @@
+"""`cargo xtask up` names the cause when it cannot end with a usable LUN."""
+
+import socket
+import subprocess
+
+from harness import ports, programs
+
+
+def xtask(*words):
+    command = [*programs.xtask(), *map(str, words)]
+    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120, check=False)
+
+
+def up(directory, *words):
+    return xtask("up", "--bin-dir", programs.directory(), "--data-dir", directory, *words)
+
+
+def test_missing_binaries_are_named(tmp_path):
+    done = xtask("up", "--bin-dir", tmp_path / "missing", "--data-dir", tmp_path / "data")
+    assert done.returncode != 0
+    assert f"cannot run {tmp_path}/missing/sanctumd" in done.stderr
+
+
+def test_a_bad_size_is_explained(tmp_path):
+    done = up(tmp_path / "data", "--size", 1000)
+    assert done.returncode != 0
+    assert "sanctumd init failed: size 1000 cannot be used" in done.stderr
+
+
+def test_an_existing_directory_whose_port_is_in_use(tmp_path):
+    data, port = tmp_path / "data", ports.free_port()
+    try:
+        first = up(data, "--portal", f"127.0.0.1:{port}")
+        assert first.returncode == 0, first.stderr
+        assert f"cargo xtask down --data-dir {data}" in first.stdout
+        assert xtask("down", "--data-dir", data).returncode == 0
+        with socket.create_server(("127.0.0.1", port)):
+            second = up(data)
+    finally:
+        xtask("down", "--data-dir", data)
+    assert second.returncode != 0
+    assert "cannot listen" in second.stderr
+    assert f"keeps its portal on port {port}" in second.stdout
