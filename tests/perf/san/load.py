@@ -149,8 +149,13 @@ def _scheduled(task: Path) -> float:
 
 def _shards(pid: int) -> list[float]:
     """Processor seconds of each thread of our data path; of others none."""
-    tasks = sorted(Path(f"/proc/{pid}/task").iterdir())
-    return [_scheduled(task) for task in tasks if (task / "comm").read_text().startswith("shard-")]
+    found = []
+    for task in sorted(Path(f"/proc/{pid}/task").iterdir()):
+        # Other threads of the service end at any time.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if (task / "comm").read_text().startswith("shard-"):
+                found.append(_scheduled(task))
+    return found
 
 
 def _kernel_threads() -> dict[str, float]:
