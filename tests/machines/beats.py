@@ -70,6 +70,15 @@ def judge(beats: Sequence[Beat]) -> Heard:
     return Heard(lost, len(numbers) - len(different), disordered, silence * 1000, standstill * 1000)
 
 
+def clock_stopped(beats: Sequence[Beat]) -> float:
+    """The longest stop of the guest's clock, in milliseconds.
+
+    `Heard.standstill` is an upper bound: it includes the time between reading the clock and sending the first beat after
+    a move, up to 200 ms while QEMU translates the guest's code again. The least delayed of the next beats does not."""
+    offsets = [beat.at - beat.clock for beat in beats]
+    return max(min(offsets[at : at + 10]) - offsets[at - 1] for at in range(1, len(offsets))) * 1000
+
+
 def ran_on(beats: Sequence[Beat]) -> float:
     """When the guest was heard again after its longest standstill."""
     pairs = zip(beats, beats[1:], strict=False)

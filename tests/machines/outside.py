@@ -73,6 +73,8 @@ class Hop:
     took: float
     #: Its longest pause in the whole move, as that node says.
     stalled: float | None = None
+    #: See `beats.clock_stopped`.
+    clock_stopped: float = 0.0
 
 
 def most_of(values: Sequence[float]) -> float:
@@ -115,7 +117,7 @@ class Guest:
         found = beats.judge(heard)
         expect_equal((found.lost, found.doubled, found.disordered), (0, 0, 0), "beats lost, doubled, out of order")
         downtime, stalled = self.told(begin)
-        return Hop(downtime, found, (beats.ran_on(heard) - begin) * 1000, took, stalled)
+        return Hop(downtime, found, (beats.ran_on(heard) - begin) * 1000, took, stalled, beats.clock_stopped(heard))
 
     def told(self, _begin: float) -> tuple[float | None, float | None]:
         """For how long its old node says that it stood still in a move that began then, and its longest pause."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness.runner import Context, Skip, case, expect, expect_equal
-from machines.beats import Beat, Heard, judge
+from machines.beats import Beat, Heard, clock_stopped, judge
 from machines.by_hand import ADDRESS as HAND
 from machines.by_hand import ByHand, by_hand
 from machines.outside import ADDRESS, PAGES, Hop, Outside, most_of, outside, told_of
@@ -23,7 +23,7 @@ _STALL, _OWN = 500.0, 150.0
 
 
 #: By how much a pause may be longer outside than its node says: it has to hear of a guest that it has stopped.
-_UNSEEN = 100.0
+_UNSEEN = 50.0
 
 
 def _hops(context: Context, run: Outside, count: int) -> list[Hop]:
@@ -86,6 +86,13 @@ def test_what_is_heard_is_judged(_context: Context) -> None:
     )
 
 
+def test_a_beat_sent_late_does_not_lengthen_the_stop_of_the_clock() -> None:
+    """The guest reads its clock, stops for a second, and then needs 125 ms to send the beat."""
+    times = [(0.0, 0.0), (1.125, 0.0), (1.25, 0.25), (1.5, 0.5)]
+    heard = [Beat(at, number, clock, 0, 1) for number, (at, clock) in enumerate(times)]
+    assert (judge(heard).standstill, clock_stopped(heard)) == (1125.0, 1000.0)
+
+
 @case()
 def test_promises_are_judged(_context: Context) -> None:
     """Each of them is told as held or not, of moves with TLS alone, and of what is beyond moves by hand."""
@@ -104,8 +111,9 @@ def test_six_hops_heard_from_outside(context: Context) -> None:
     order, and the cluster makes no pause shorter than it was heard."""
     with outside(context) as run:
         hops = _hops(context, run, HOPS)
-    told = [(hop.stalled, hop.heard.standstill) for hop in hops if hop.stalled is not None]
+    told = [(hop.stalled, hop.clock_stopped) for hop in hops if hop.stalled is not None]
     expect(told, "the cluster tells of no move what it has cost")
+    context.note(f"least margin of a reported pause: {min(stalled - heard for stalled, heard in told):.0f} ms")
     short = [f"{stalled:.0f} ms of {heard:.0f}" for stalled, heard in told if stalled < heard - _UNSEEN]
     expect(not short, f"longest pauses that the cluster has told of: {', '.join(short)}")
 
