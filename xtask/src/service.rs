@@ -268,7 +268,7 @@ fn check_portals(programs: &Path, socket: &Path) -> Result<()> {
     for portal in portals.as_array().into_iter().flatten() {
         if portal["enabled"] != false && portal["listening"] == false {
             bail!(
-                "portal {} cannot listen yet. Is another program using its port? `sanctum events` gives the reason.",
+                "portal {} cannot listen yet. Is another program using its port? `sanctum event list` gives the reason.",
                 portal["name"]
             );
         }
