@@ -123,7 +123,7 @@ const PYTHON: Stage = Stage {
 const ALONE: Stage = Stage {
     name: "alone",
     about: "end-to-end cases that need the machine for themselves",
-    minutes: 40,
+    minutes: 20,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("alone", false),
 };
