@@ -19,7 +19,7 @@ pub(crate) use self::summary::Summary;
 /// Options of `test`.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Test {
-    /// Adds the long cases: fault matrices, and the slower browser and guest cases
+    /// Adds the long cases: fault matrices, more simulator seeds, the slower browser and guest cases, and rustdoc
     #[arg(long)]
     pub(crate) all: bool,
     /// Only these stages or Python suites
@@ -139,6 +139,20 @@ mod tests {
     fn a_suite_is_built_for_and_run_whole() {
         assert_eq!(selected("wire").unwrap(), ["build", "python", "alone"]);
         assert_eq!(selected("unit").unwrap(), ["build", "build-tests", "unit"]);
+    }
+
+    #[test]
+    fn all_runs_every_stage_and_the_default_omits_only_rustdoc() {
+        let root = root();
+        let omitted = |all| -> Vec<_> {
+            let (root, only) = (root.as_path(), &[]);
+            let plan = Plan { root, all, only };
+            let stages = all_stages().filter(|stage| !plan.includes(stage));
+            stages.map(|stage| stage.name).collect()
+        };
+        assert!(omitted(true).is_empty());
+        assert_eq!(omitted(false), ["pages"]);
+        assert_eq!(selected("pages").unwrap(), ["pages"]);
     }
 
     #[test]

@@ -42,6 +42,9 @@ pub(super) const SUITES: [&str; 19] = [
 const WORKERS_PER_PROCESSOR: usize = 2;
 const WORKERS_MAX: usize = 8;
 
+/// Rust tests that only `--all` runs, as a nextest filter: the simulator's seed ranges after the first of each kind.
+const LONG_RUST: &str = "package(=simulator) & test(/^(real|plain|seeds)_[1-9]$/)";
+
 /// Stages that run at the same time, in two sequences.
 pub(super) struct Phase {
     pub(super) foreground: &'static [Stage],
@@ -205,7 +208,7 @@ const CLIPPY: Stage = Stage {
 
 const PAGES: Stage = Stage {
     name: "pages",
-    about: "the Rust documentation builds; warnings are errors",
+    about: "the Rust documentation builds; warnings are errors (only with --all or --only)",
     minutes: 20,
     needs: &[Need::Console],
     work: Work::Check(|_| {
@@ -230,7 +233,10 @@ const UNIT: Stage = Stage {
     about: "unit, property and model tests; fuzz corpora replayed",
     minutes: 40,
     needs: &[Need::Debian, Need::Nextest],
-    work: Work::Tests(|plan| commands::nextest(plan.root, "all()")),
+    work: Work::Tests(|plan| {
+        let quick = format!("not ({LONG_RUST})");
+        commands::nextest(plan.root, if plan.all { "all()" } else { &quick })
+    }),
 };
 
 const FALLBACK: Stage = Stage {
@@ -296,6 +302,7 @@ impl Plan<'_> {
             _ if stage.name == BUILD_TESTS.name => {
                 self.names(UNIT.name) || self.names(FALLBACK.name)
             }
+            _ if stage.name == PAGES.name && self.only.is_empty() => return self.all,
             _ => false,
         };
         needed || self.names(stage.name)
