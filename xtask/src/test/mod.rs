@@ -19,7 +19,7 @@ pub(crate) use self::summary::Summary;
 /// Options of `test`.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Test {
-    /// Adds the long cases: fault matrices, more simulator seeds, the slower browser and guest cases, and rustdoc
+    /// Adds the long cases: fault matrices, more simulator seeds, scale, packaging, the slower browser and guest cases, and rustdoc
     #[arg(long)]
     pub(crate) all: bool,
     /// Only these stages or Python suites

@@ -95,10 +95,10 @@ pub(super) const SCHEDULE: [Phase; 4] = [
         foreground: &[PYTHON],
         background: &[BUILD_TESTS, DOC],
     },
-    // Nextest needs Cargo's build lock to start, so its stages come first and those that hold the lock come last.
-    // If clippy gets the lock first, unit waits for it.
+    // Nextest needs Cargo's build lock to start, and clippy holds it for minutes. So unit starts before clippy
+    // and runs beside it, and fallback comes last.
     Phase {
-        foreground: &[FALLBACK, UNIT, SIMULATION, WIRE_FALLBACK],
+        foreground: &[UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
         background: &[FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, PAGES],
     },
     Phase {
