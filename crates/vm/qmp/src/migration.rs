@@ -182,7 +182,7 @@ commands! {
     } -> Done;
     /// Goes on where a move waits with its guest standing still.
     "migrate-continue" Proceed {
-        /// [`WAITS`], or it is refused.
+        /// The current state, [`WAITS`] or [`CANCELLING`]; otherwise the command is refused.
         state: &'static str
     } -> Done;
     /// Has the guest change over now; what is left of its memory follows. It waits for [`Proceed`] first, as any other.
@@ -304,3 +304,6 @@ impl crate::Command for AddKey {
 
 /// What [`Proceed`] names.
 pub const WAITS: &str = "pre-switchover";
+
+/// The state that [`Proceed`] names to wake a cancelled migration.
+pub const CANCELLING: &str = "cancelling";

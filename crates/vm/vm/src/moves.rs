@@ -26,7 +26,7 @@ use std::path::Path;
 use cluster::guest::Way;
 use qmp::command::{Continue, QueryKvm, RunState, Stop};
 use qmp::migration::{
-    Cancel, Cut, Endpoint, Instance, Proceed, Progress, QueryProgress, Receive, Send,
+    CANCELLING, Cancel, Cut, Endpoint, Instance, Proceed, Progress, QueryProgress, Receive, Send,
     StartPostcopy, Status, Tune, WAITS,
 };
 use qmp::{Refusal, Version};
@@ -259,6 +259,17 @@ async fn cut(monitor: &mut Monitor) -> Result<(), MonitorError> {
     }
 }
 
+/// Wakes a cancelled migration that waits at the switchover.
+///
+/// If the cancellation arrives just as QEMU enters that wait, QEMU misses it and stays in `cancelling` for ever, with
+/// the VM paused. A cancelled migration cannot complete, and the next one discards a spare wake-up.
+async fn wake(monitor: &mut Monitor) -> Result<(), MonitorError> {
+    match monitor.ask(&Proceed { state: CANCELLING }).await {
+        Ok(_) | Err(MonitorError::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 async fn let_go(monitor: &mut Monitor) -> Result<Progress, MoveError> {
     if monitor.ask(&QueryProgress {}).await?.status == Status::PreSwitchover {
         monitor.ask(&Proceed { state: WAITS }).await?;
@@ -324,7 +335,8 @@ pub async fn call_off(monitor: &mut Monitor, paused: bool) -> Result<(), MoveErr
     let until = Instant::now() + limits::SWITCH_TIME;
     let mut is_cut = false;
     loop {
-        if monitor.ask(&QueryProgress {}).await?.status.is_over() {
+        let status = monitor.ask(&QueryProgress {}).await?.status;
+        if status.is_over() {
             forget_key(monitor).await?;
             if !paused {
                 monitor.go_on().await?;
@@ -339,6 +351,8 @@ pub async fn call_off(monitor: &mut Monitor, paused: bool) -> Result<(), MoveErr
             // A connection on which nobody answers would hold it for minutes. There may be none by now.
             cut(monitor).await?;
             is_cut = true;
+        } else if status == Status::Cancelling {
+            wake(monitor).await?;
         }
         monitor
             .event(Instant::now() + limits::PROGRESS_PAUSE)

@@ -144,6 +144,20 @@ async fn a_guest_goes_on_though_its_qemu_still_connects() {
     );
 }
 
+#[tokio::test]
+async fn a_migration_that_stays_in_cancelling_is_woken() {
+    let states = ["active", "active", "cancelling", "cancelling", "cancelled"];
+    let (mut monitor, answers) = qemu(&states.map(|status| json!({"status": status}))).await;
+    call_off(&mut monitor, false).await.unwrap();
+    let told = told(monitor, answers).await;
+    let wake = (
+        "migrate-continue".to_owned(),
+        json!({"state": "cancelling"}),
+    );
+    assert!(told.contains(&wake), "{told:?}");
+    assert_eq!(names(&told).last(), Some(&"cont"));
+}
+
 /// QEMU refuses these together, or uses one of them alone.
 #[tokio::test]
 async fn what_does_not_go_together_gives_way() {
