@@ -25,7 +25,29 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = Failed;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Failed> {
+        check_announced_length(&request)?;
         Ok(Self(body(request, state, limits::BODY_TIME_MAX).await?))
+    }
+}
+
+/// The largest body that a route accepts, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BodyLimit(pub(crate) usize);
+
+/// Refuses a body that is too large while the client still waits for `100 Continue`. Once the client sends the
+/// body, closing the connection can reset it before the client has read the answer.
+fn check_announced_length(request: &Request) -> Result<(), Problem> {
+    let headers = request.headers();
+    let length = headers.get(header::CONTENT_LENGTH);
+    let length = length.and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    match (length, request.extensions().get()) {
+        (Some(length), Some(&BodyLimit(limit)))
+            if length > limit && headers.contains_key(header::EXPECT) =>
+        {
+            let problem = Problem::new(Code::TooLarge, "the request's body cannot be used");
+            Err(problem.detail(format!("it has {length} bytes; the limit is {limit}")))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -1,12 +1,13 @@
 //! Binds handlers to the operations of the API's table, which holds each path and method.
 
 use api::operations::{Method, Operation};
-use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
+use axum::{Extension, Router};
 
 use crate::app::App;
+use crate::extract::BodyLimit;
 
 /// Operations with their handlers.
 #[derive(Default)]
@@ -41,7 +42,9 @@ impl Routes {
 
     /// Limits the request bodies of the operations bound so far, unless they have a limit already.
     pub(crate) fn body_limit(self, bytes: usize) -> Self {
-        self.wrap(|router| router.layer(DefaultBodyLimit::max(bytes)))
+        self.wrap(|router| {
+            router.layer((DefaultBodyLimit::max(bytes), Extension(BodyLimit(bytes))))
+        })
     }
 
     /// Changes the router, for example to add middleware to the operations bound so far.

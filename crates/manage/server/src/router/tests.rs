@@ -163,3 +163,20 @@ async fn only_settings_documents_may_exceed_the_body_limit() {
     }
     app.stop(changes::StopBounds::default()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_client_that_waits_for_continue_is_refused_before_it_sends_too_much() {
+    let dir = tempfile::tempdir().unwrap();
+    let app = serving(dir.path()).await;
+    for (path, is_too_large) in [("/settings/diff", false), ("/settings/rollback", true)] {
+        let request = Request::post(format!("{}{path}", api::PREFIX))
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::CONTENT_LENGTH, api::limits::BODY_BYTES_MAX + 1)
+            .header(header::EXPECT, "100-continue");
+        let mut request = request.body(Body::empty()).unwrap();
+        request.extensions_mut().insert(by().caller);
+        let status = router(app.clone()).oneshot(request).await.unwrap().status();
+        assert_eq!(status == 413, is_too_large, "{path}: {status}");
+    }
+    app.stop(changes::StopBounds::default()).await.unwrap();
+}
