@@ -22,7 +22,7 @@ pub(crate) struct Test {
     /// Adds the long cases: fault matrices, more simulator seeds, scale, packaging, the slower browser and guest cases, and rustdoc
     #[arg(long)]
     pub(crate) all: bool,
-    /// Only these stages or Python suites
+    /// Only these stages or Python suites; naming a suite includes the long cases
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
     /// Fails when a test is skipped that tests/expected-skips.txt does not list
@@ -153,6 +153,18 @@ mod tests {
         assert!(omitted(true).is_empty());
         assert_eq!(omitted(false), ["pages"]);
         assert_eq!(selected("pages").unwrap(), ["pages"]);
+    }
+
+    #[test]
+    fn naming_a_suite_includes_its_long_cases() {
+        let root = root();
+        let long = |only: &[String]| {
+            let (root, all) = (root.as_path(), false);
+            Plan { root, all, only }.runs_long_cases()
+        };
+        assert!(long(&["packages".to_owned()]));
+        assert!(!long(&["python".to_owned()]));
+        assert!(!long(&[]));
     }
 
     #[test]

@@ -308,11 +308,20 @@ impl Plan<'_> {
         needed || self.names(stage.name)
     }
 
+    /// A suite that is named runs whole: some have only long cases.
+    pub(super) fn runs_long_cases(&self) -> bool {
+        self.all || self.only.iter().any(|name| SUITES.contains(&name.as_str()))
+    }
+
     fn pytest(&self, stage: &str, markers: &str, parallel: bool) -> (Command, Report) {
         let mut suites = SUITES.to_vec();
         suites.retain(|suite| self.names(stage) || self.names(suite));
         let (mut command, report) = commands::pytest(self.root, &suites);
-        let long = if self.all { "" } else { " and not long" };
+        let long = if self.runs_long_cases() {
+            ""
+        } else {
+            " and not long"
+        };
         command.args(["-m", &format!("{markers}{long}")]);
         if parallel {
             let processors = std::thread::available_parallelism().map_or(1, usize::from);

@@ -44,7 +44,7 @@ fn check_announced_length(request: &Request) -> Result<(), Problem> {
         (Some(length), Some(&BodyLimit(limit)))
             if length > limit && headers.contains_key(header::EXPECT) =>
         {
-            let problem = Problem::new(Code::TooLarge, "the request's body cannot be used");
+            let problem = Problem::new(Code::TooLarge, "the request body is too large");
             Err(problem.detail(format!("it has {length} bytes; the limit is {limit}")))
         }
         _ => Ok(()),
