@@ -42,8 +42,10 @@ pub(super) const SUITES: [&str; 19] = [
 const WORKERS_PER_PROCESSOR: usize = 2;
 const WORKERS_MAX: usize = 8;
 
-/// Rust tests that only `--all` runs, as a nextest filter: the simulator's seed ranges after the first of each kind.
-const LONG_RUST: &str = "package(=simulator) & test(/^(real|plain|seeds)_[1-9]$/)";
+/// Rust tests that only `--all` runs, as a nextest filter: the simulator's runs with planted faults, and its seed
+/// ranges after the first of each kind.
+const LONG_RUST: &str =
+    "package(=simulator) & (binary(=mutations) | test(/^(real|plain|seeds)_[1-9]$/))";
 
 /// Stages that run at the same time, in two sequences.
 pub(super) struct Phase {
