@@ -12,11 +12,9 @@ from harness import ports, wait
 from harness.model import Device, Lun, Target
 from harness.server import Server
 
-_control_ports = itertools.count(100 + os.getpid() % 20000)
-
 
 class TgtServer(Server):
-    """One tgtd in the foreground on its own control port; it remembers nothing, so a restart configures again."""
+    """One tgtd in the foreground with a control socket of its own; it remembers nothing, so a restart configures again."""
 
     kind = "tgt"
     abilities = frozenset({"chap-md5", "reservations", "compare-and-write", "optical"})
@@ -26,7 +24,6 @@ class TgtServer(Server):
     ) -> None:
         """`spare`: a second free port, for the portal without which it does not start."""
         super().__init__(directory, host, port or ports.free_port(host))
-        self.control = str(next(_control_ports))
         self.spare = spare or ports.free_port(host)
         self.targets: dict[str, tuple[int, Target]] = {}
         #: By name of a device: how else its LUN is made, such as `--bstype null`.
@@ -39,7 +36,11 @@ class TgtServer(Server):
         return shutil.which("tgtd") is not None
 
     def command(self) -> list[str]:
-        return ["tgtd", "-f", "-C", self.control, "--iscsi", f"portal={self.host}:{self.spare}"]
+        return ["tgtd", "-f", "--iscsi", f"portal={self.host}:{self.spare}"]
+
+    def environment(self) -> dict[str, str]:
+        # The default directory of control sockets is shared by all test processes.
+        return {**os.environ, "TGT_IPC_SOCKET": str(self.directory / "ipc")}
 
     def ready(self) -> bool:
         return self._admin("--op", "show", "--mode", "target", check=False) == 0
@@ -57,7 +58,8 @@ class TgtServer(Server):
 
     def _admin(self, *words: str, check: bool = True) -> int:
         done = subprocess.run(
-            ["tgtadm", "-C", self.control, "--lld", "iscsi", *words],
+            ["tgtadm", "--lld", "iscsi", *words],
+            env=self.environment(),
             capture_output=True,
             text=True,
             timeout=20,
