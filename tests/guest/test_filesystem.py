@@ -25,12 +25,16 @@ def _files(place: str, first: int, count: int, sync: bool) -> str:
 
 def _under_kill(context: Context, guest: Guest, places: list[str], first: int, count: int, sync: bool) -> None:
     """kill -9 while files are being written everywhere, then back; the guest's writers must still succeed."""
+    # Each writer holds its last file back until the kill. The file systems are not looked at while the target is down:
+    # a lookup would wait for the directory lock of a blocked writer.
+    killed = f"/tmp/killed{first}"
     for place in places:
-        guest.background(f"( {_files(place, first, count, sync)}; echo written {place} >/dev/ttyS1 )")
+        most, last = _files(place, first, count - 1, sync), _files(place, first + count - 1, 1, sync)
+        hold = f"until [ -e {killed} ]; do usleep 50000; done"
+        guest.background(f"( {most}; {hold}; {last}; echo written {place} >/dev/ttyS1 )")
     guest.until(" && ".join(f"[ -e {place}/f{first + 2} ]" for place in places))
     context.server.kill()
-    for place in places:
-        expect(guest.run(f"[ -e {place}/f{first + count - 1} ]").code != 0, f"{place}: the kill came under the writes")
+    guest.run(f"touch {killed}").good()
     context.server.restart()
     for place in places:
         guest.await_line("the files written over the kill", f"written {place}".__eq__, 120)

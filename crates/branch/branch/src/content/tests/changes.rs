@@ -131,7 +131,10 @@ async fn versions_are_never_mixed_under_load() {
     let mut versions: HashMap<String, Vec<u8>> = HashMap::new();
     let mut whole = 0;
     while !writer.is_finished() || whole == 0 {
-        let reply = site.get("/file", &[]).await;
+        // If the file changes before the head has left, the connection ends without a response.
+        let Ok(reply) = site.try_ask(Method::GET, "/file", &[]).await else {
+            continue;
+        };
         let Ok(body) = &reply.body else {
             continue;
         };

@@ -111,16 +111,19 @@ async fn no_validator_identity() {
             fs::write(&path, &data).unwrap();
         }
     });
-    // Between two of its writes the file may be left alone for long enough to have a name, on a machine with much to do.
-    let mut reply = site.get("/big.bin", &ASKING).await;
+    // On a busy machine the writer may pause long enough for the file to get an ETag. And if the file changes before the
+    // head has left, the connection ends without a response.
+    let mut reply = None;
     for _ in 0..200 {
-        if reply.header("etag").is_empty() {
+        let answer = site.try_ask(Method::GET, "/big.bin", &ASKING).await.ok();
+        reply = answer.filter(|reply| reply.header("etag").is_empty());
+        if reply.is_some() {
             break;
         }
-        reply = site.get("/big.bin", &ASKING).await;
     }
     still.store(1, Ordering::Relaxed);
     writer.join().unwrap();
+    let reply = reply.expect("no response without an ETag");
     // The body may end early: its version is gone. It has no name, and no hashes.
     assert_eq!(reply.status, StatusCode::OK);
     assert_eq!(reply.header("etag"), "");
