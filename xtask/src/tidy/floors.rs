@@ -23,6 +23,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             "attach-config",
             "branch-config",
             "consensus-types",
+            "user-text",
         ]],
     ),
     (

@@ -4,7 +4,7 @@
 //! change stays.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use atomic_file::AtomicFile;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
-use crate::limits;
+use crate::{input, limits};
 
 /// What this host is called where a host is named.
 pub(crate) const HERE: &str = "local";
@@ -103,11 +103,8 @@ impl Hosts {
             );
             return Err(Problem::new(Code::Refused, what).next(next).into());
         }
-        let mut text = String::new();
-        let read = opened
-            .take(limits::HOSTS_BYTES_MAX)
-            .read_to_string(&mut text);
-        read.map_err(|error| failed(&error))?;
+        let text = user_text::read(opened, limits::HOSTS_BYTES_MAX)
+            .map_err(|error| input::unreadable(&file.display().to_string(), error))?;
         toml::from_str(&text).map_err(|error| {
             let what = format!("{} cannot be used", file.display());
             // The whole message would repeat the line, which may hold a token.

@@ -10,6 +10,7 @@ mod cli;
 mod commands;
 mod failure;
 mod hosts;
+mod input;
 mod limits;
 mod output;
 mod progress;

@@ -12,7 +12,7 @@ use clap::Args;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::failure::Failure;
-use crate::limits;
+use crate::{input, limits};
 
 /// Whether a person can be asked.
 pub(crate) fn interactive() -> bool {
@@ -191,21 +191,9 @@ fn typed(most: u64) -> Result<String, Failure> {
 }
 
 /// The first line, without its end; of `most` bytes at most, its end included.
-fn line(input: impl BufRead, from: &str, most: u64) -> Result<String, Failure> {
-    let mut text = String::new();
-    input
-        .take(most + 1)
-        .read_line(&mut text)
-        .map_err(|error| Failure::local(format!("cannot read {from}"), &error))?;
-    if text.len() as u64 > most {
-        return Err(Failure::usage(
-            format!("the first line of {from} is too long"),
-            "give a shorter one",
-        ));
-    }
-    let end = text.trim_end_matches(['\n', '\r']).len();
-    text.truncate(end);
-    Ok(text)
+fn line(source: impl BufRead, from: &str, most: u64) -> Result<String, Failure> {
+    user_text::read_line(source, most)
+        .map_err(|error| input::unreadable(&format!("the first line of {from}"), error))
 }
 
 #[cfg(test)]
@@ -220,7 +208,7 @@ mod tests {
             std::fs::write(&file, text).unwrap();
             secret_from_file(&file).map(|secret| secret.expose().to_owned())
         };
-        for text in ["a b ", "a b \n", "a b \r\n", "a b \nsomething else\n"] {
+        for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \r\n", "a b \nsomething else\n"] {
             assert_eq!(read(text).unwrap(), "a b ", "{text:?}");
         }
         let long = "x".repeat(usize::try_from(limits::SECRET_BYTES_MAX).unwrap() + 1);

@@ -26,7 +26,7 @@ use crate::policy::Policy;
 use crate::problem::{CheckError, Problem, Problems};
 use crate::record::{self, Generation};
 use crate::storage::{ReplaceError, remove_leftover, replace};
-use crate::store::{GenerationError, Inner, Loaded, Store};
+use crate::store::{Flaw, GenerationError, Inner, Loaded, Store, read_record};
 
 /// The service's own judgement of a document; called with every proposal that can be read.
 pub type Check<'a> = &'a dyn Fn(&Document) -> Result<(), CheckError>;
@@ -191,7 +191,7 @@ impl Store {
     pub fn propose_text(&self, text: &[u8], check: Check<'_>) -> Result<Plan, ProposeError> {
         let document = parse::parse(text).map_err(ProposeError::Invalid)?;
         let text = parse::text(text, limits::DOCUMENT_BYTES).map_err(ProposeError::Invalid)?;
-        let text = record::without_header(text).to_owned();
+        let text = record::without_header(&text).to_owned();
         self.plan(document, text, self.policy().as_deref(), check)
     }
 
@@ -230,8 +230,9 @@ impl Store {
         let bytes = self.inner.current_bytes().map_err(ProposeError::Read)?;
         let bytes = bytes.unwrap_or_default();
         let file = parse::text(&bytes, limits::GENERATION_BYTES).map_err(ProposeError::Invalid)?;
-        let document = parse::parse_text(file).map_err(ProposeError::Invalid)?;
-        let text = record::without_header(file).to_owned();
+        let file = record::without_mark(&file);
+        let document = parse::parse_text(&file).map_err(ProposeError::Invalid)?;
+        let text = record::without_header(&file).to_owned();
         let mut plan = self.plan(document, text, self.policy().as_deref(), check)?;
         plan.replaces = Some(digest(&SHA256, &bytes));
         plan.rescue = true;
@@ -274,6 +275,11 @@ impl Store {
         generation.content_of = plan.content_of;
         let bytes = record::encode(&generation, &plan.text)
             .map_err(|error| StageError::Write(io::Error::other(error)))?;
+        // The next start must be able to load what becomes current.
+        read_record(&bytes).map_err(|flaw| match flaw {
+            Flaw::Document(problems) => StageError::Refused(problems),
+            Flaw::Record(problem) => StageError::Refused(problem.into()),
+        })?;
         let staged = inner.staged_path(number);
         if let Err(error) = replace(&*inner.storage, &staged, &bytes) {
             // Best effort: a leftover never counts, and is cleared by the next change.

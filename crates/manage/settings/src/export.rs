@@ -134,12 +134,19 @@ pub fn import(bytes: &[u8], passphrase: Option<&SecretString>) -> Result<Importe
     let Some(sealed) = document.sealed_secrets.take() else {
         return Ok(Imported {
             document,
-            text: record::without_header(text).to_owned(),
+            text: record::without_header(&text).to_owned(),
             secrets: Vec::new(),
         });
     };
     let passphrase = passphrase.ok_or(ImportError::PassphraseNeeded)?;
-    let secrets = open(&sealed, passphrase)?;
+    let secrets = open(&sealed, passphrase).or_else(|error| match error {
+        // The released version kept the byte order mark of a passphrase file in the passphrase.
+        ImportError::WrongPassphrase => {
+            let marked = format!("{}{}", user_text::MARK, passphrase.expose_secret());
+            open(&sealed, &SecretString::from(marked))
+        }
+        error => Err(error),
+    })?;
     let text = document.to_text()?;
     Ok(Imported {
         document,

@@ -15,6 +15,21 @@ pub const GENERATIONS: usize = 50;
 /// Problems told of one document; more of them are counted.
 pub const PROBLEMS: usize = 20;
 
+/// Unknown keys that are counted; the search ends there.
+pub const PROBLEMS_COUNTED: usize = 1000;
+
+/// TOML tokens in a document. A valid document of [`DOCUMENT_BYTES`] has about 3.4 million.
+pub const DOCUMENT_TOKENS: usize = 3_500_000;
+
+/// TOML tokens in one key with its value.
+pub const STATEMENT_TOKENS: usize = 200_000;
+
+/// The part of a large document that is checked first, in bytes.
+pub const FIRST_PREFIX_BYTES: usize = 64 * 1024;
+
+/// Longest unknown word for which a similar one is suggested, in bytes.
+pub const SUGGESTION_BYTES: usize = 64;
+
 /// Longest name of who made a change, in bytes.
 pub const WHO_BYTES: usize = 128;
 

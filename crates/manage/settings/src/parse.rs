@@ -1,5 +1,7 @@
 //! From text to a document, or to everything that is wrong with it.
 
+use std::borrow::Cow;
+
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -7,18 +9,20 @@ use toml::de::{DeTable, DeValue};
 use crate::document::{Document, VERSION, version_reason};
 use crate::limits;
 use crate::problem::{CheckError, Lines, Problem, Problems};
-use crate::shape;
+use crate::{screen, shape};
 
-/// Reads a document.
+/// Reads a document in any encoding that [`user_text`] accepts.
 ///
 /// # Errors
 /// Everything found wrong, with lines: bytes that are no text, syntax, another version, unknown
 /// keys (all of them), values of the wrong type.
 pub fn parse(bytes: &[u8]) -> Result<Document, Problems> {
-    parse_text(text(bytes, limits::DOCUMENT_BYTES)?)
+    let text = text(bytes, limits::DOCUMENT_BYTES)?;
+    screen::check(&text)?;
+    parse_text(&text)
 }
 
-/// [`parse`] for what is text already.
+/// Parses decoded text. Token limits do not apply, so that every stored document opens.
 pub(crate) fn parse_text(text: &str) -> Result<Document, Problems> {
     let lines = Lines::new(text);
     let (root, errors) = DeTable::parse_recoverable(text);
@@ -40,8 +44,8 @@ pub(crate) fn parse_text(text: &str) -> Result<Document, Problems> {
     })
 }
 
-/// The bytes as text, if they are, and not too many.
-pub(crate) fn text(bytes: &[u8], most: u64) -> Result<&str, Problems> {
+/// Decodes at most `most` bytes.
+pub(crate) fn text(bytes: &[u8], most: u64) -> Result<Cow<'_, str>, Problems> {
     let nowhere = |reason: String| Problem {
         line: 0,
         column: 0,
@@ -56,12 +60,12 @@ pub(crate) fn text(bytes: &[u8], most: u64) -> Result<&str, Problems> {
         ))
         .into());
     }
-    std::str::from_utf8(bytes).map_err(|error| {
-        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        let valid = std::str::from_utf8(valid).unwrap_or_default();
-        Lines::new(valid)
-            .problem(valid.len(), "", "this is no UTF-8 text")
-            .into()
+    user_text::decode(bytes).map_err(|invalid| {
+        Problems::from(Problem {
+            line: invalid.line,
+            column: invalid.column,
+            ..nowhere(invalid.reason.to_owned())
+        })
     })
 }
 
@@ -96,27 +100,25 @@ fn is_private(path: &str) -> bool {
 }
 
 /// One problem a line: a line that went wrong once often goes wrong again.
-fn syntax(errors: &[toml::de::Error], lines: &Lines<'_>) -> Problems {
-    let mut list: Vec<Problem> = errors
-        .iter()
-        .map(|error| {
-            let at = error.span().map_or(0, |span| span.start);
-            let reason = match error.message() {
-                text if text.starts_with("string values must be quoted") => {
-                    "a value is missing here, or a text is not in quotes".to_owned()
-                }
-                text => text.to_owned(),
-            };
-            lines.problem(at, "", reason)
-        })
-        .collect();
-    list.sort_by_key(|problem| (problem.line, problem.column));
-    list.dedup_by_key(|problem| problem.line);
-    Problems::new(list)
+pub(crate) fn syntax(errors: &[toml::de::Error], lines: &Lines<'_>) -> Problems {
+    let offset = |error: &toml::de::Error| error.span().map_or(0, |span| span.start);
+    let mut errors: Vec<_> = errors.iter().collect();
+    errors.sort_by_key(|error| offset(error));
+    errors.dedup_by_key(|error| lines.line(offset(error)));
+    let problems = errors.into_iter().map(|error| {
+        let reason = match error.message() {
+            text if text.starts_with("string values must be quoted") => {
+                "a value is missing here, or a text is not in quotes"
+            }
+            text => text,
+        };
+        lines.problem(offset(error), "", reason)
+    });
+    Problems::new(problems.collect())
 }
 
 /// The version comes first: the keys of another one are not unknown, they are of another language.
-fn version(root: &DeTable<'_>, lines: &Lines<'_>) -> Result<(), Problems> {
+pub(crate) fn version(root: &DeTable<'_>, lines: &Lines<'_>) -> Result<(), Problems> {
     let Some(value) = root.get("version") else {
         let reason = format!("required key `version` is missing; write `version = {VERSION}`");
         return Err(lines.problem(0, "version", reason).into());
@@ -215,7 +217,7 @@ fn path_at(root: &Spanned<DeTable<'_>>, offset: usize) -> String {
 }
 
 fn visit(
-    key: &Spanned<std::borrow::Cow<'_, str>>,
+    key: &Spanned<Cow<'_, str>>,
     value: &Spanned<DeValue<'_>>,
     path: &str,
     offset: usize,

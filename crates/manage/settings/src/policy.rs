@@ -94,6 +94,7 @@ impl Policy {
             return Err(nowhere("", reason).into());
         }
         let document = parse::parse(text.as_bytes())?;
+        let text = &*parse::text(text.as_bytes(), limits::DOCUMENT_BYTES)?;
         let written: Table = text
             .parse()
             .map_err(|error: toml::de::Error| nowhere("", error.message()))?;

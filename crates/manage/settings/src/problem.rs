@@ -44,7 +44,7 @@ impl fmt::Display for Problem {
 pub struct Problems {
     /// The first [`limits::PROBLEMS`] of them.
     pub list: Vec<Problem>,
-    /// How many there are beside.
+    /// How many more were found. The search in a large document ends early.
     pub more: usize,
 }
 
@@ -118,10 +118,15 @@ impl<'a> Lines<'a> {
         }
     }
 
+    /// The line of a byte offset, from 1.
+    pub(crate) fn line(&self, offset: usize) -> usize {
+        self.starts.partition_point(|start| *start <= offset)
+    }
+
     /// Line and column of a byte offset, both from 1; an offset past the end is the end.
     pub(crate) fn place(&self, offset: usize) -> (usize, usize) {
         let offset = self.text.floor_char_boundary(offset);
-        let line = self.starts.partition_point(|start| *start <= offset);
+        let line = self.line(offset);
         let start = self.starts.get(line - 1).copied().unwrap_or(0);
         let column = self
             .text

@@ -16,6 +16,8 @@
 //! alike in both. The checksum covers the header lines before it and all that follows it: a file
 //! that was damaged, or edited by hand, is told from one that was written here.
 
+use std::borrow::Cow;
+
 use aws_lc_rs::digest;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -110,6 +112,15 @@ pub(crate) fn decode(file: &str) -> Result<(Generation, &str), RecordError> {
 /// The document text of a file, with or without a header, matching its checksum or not.
 pub(crate) fn without_header(file: &str) -> &str {
     file.split_at(header_len(file)).1
+}
+
+/// The file without a byte order mark after its header. The released version stored one there.
+pub(crate) fn without_mark(file: &str) -> Cow<'_, str> {
+    let (head, text) = file.split_at(header_len(file));
+    match text.strip_prefix(user_text::MARK) {
+        Some(text) => Cow::Owned(format!("{head}{text}")),
+        None => Cow::Borrowed(file),
+    }
 }
 
 /// A name or reason as it can stand in a header: one line, bounded.

@@ -709,11 +709,13 @@ fn read(bytes: &[u8], source_name: &str) -> Result<Named, SecretsError> {
             reason: reason.to_owned(),
         }
     };
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        let valid = std::str::from_utf8(valid).unwrap_or_default();
-        damaged(&Lines::new(valid), valid.len(), "this is no UTF-8 text")
+    let text = user_text::decode(bytes).map_err(|invalid| SecretsError::Damaged {
+        source_name: source_name.to_owned(),
+        line: invalid.line,
+        column: invalid.column,
+        reason: invalid.reason.to_owned(),
     })?;
+    let text = &*Zeroizing::new(text.into_owned());
     let lines = Lines::new(text);
     // Only the place is taken from the parser's error: its text could quote the line.
     let table = DeTable::parse(text).map_err(|error| {

@@ -16,6 +16,7 @@ use toml::de::{DeTable, DeValue};
 use self::device::KINDS;
 use self::probe::Shape;
 use crate::document::Document;
+use crate::limits;
 use crate::parse::humanize;
 use crate::problem::{Lines, Problem};
 
@@ -44,7 +45,14 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    fn is_full(&self) -> bool {
+        self.problems.len() >= limits::PROBLEMS_COUNTED
+    }
+
     fn value(&mut self, value: &Spanned<DeValue<'_>>, shape: &Shape, path: &str) {
+        if self.is_full() {
+            return;
+        }
         match (shape, value.get_ref()) {
             (Shape::Table(keys), DeValue::Table(table)) => self.table(table, keys, path),
             (Shape::List(inner), DeValue::Array(array)) => {
@@ -77,6 +85,9 @@ impl Walk<'_> {
         path: String,
         known: impl Iterator<Item = &'k str> + Clone,
     ) {
+        if self.is_full() {
+            return;
+        }
         let suggestion = nearest(key.get_ref(), known.clone());
         let reason = if suggestion.is_some() {
             "unknown key".to_owned()
@@ -162,6 +173,9 @@ impl Walk<'_> {
 
 /// The known word that is probably meant by `word`.
 pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    if word.len() > limits::SUGGESTION_BYTES {
+        return None;
+    }
     let folded = word.to_lowercase().replace('-', "_");
     known
         .map(|candidate| {

@@ -525,12 +525,14 @@ pub(crate) enum Flaw {
 pub(crate) fn read_record(bytes: &[u8]) -> Result<Loaded, Flaw> {
     // The whole file is parsed (its header is comments), so that lines are those of the file.
     let file = parse::text(bytes, limits::GENERATION_BYTES).map_err(Flaw::Document)?;
-    let document = parse::parse_text(file).map_err(Flaw::Document)?;
-    match record::decode(file) {
-        Ok((generation, text)) => Ok(Loaded {
+    let file = record::without_mark(&file);
+    let document = parse::parse_text(&file).map_err(Flaw::Document)?;
+    // The checksum covers the stored bytes, with their own line endings.
+    match record::decode(str::from_utf8(bytes).unwrap_or_default()) {
+        Ok((generation, _)) => Ok(Loaded {
             generation,
             document,
-            text: text.to_owned(),
+            text: record::without_header(&file).to_owned(),
         }),
         Err(RecordError::Header(problem)) => Err(Flaw::Record(problem)),
         Err(RecordError::Checksum) => Err(Flaw::Record(nowhere(

@@ -10,10 +10,10 @@ use futures_util::stream::{self, StreamExt as _};
 use serde::Serialize;
 
 use crate::cli::Context;
-use crate::commands::{count, settings};
+use crate::commands::count;
 use crate::failure::{Exit, Failure};
 use crate::hosts::{HERE, Hosts};
-use crate::limits;
+use crate::{input, limits};
 use crate::output::Format;
 
 #[derive(Args, Debug)]
@@ -121,7 +121,7 @@ impl Apply {
         };
         let text = PolicyText {
             name,
-            text: settings::read_text(file)?,
+            text: input::text(file, limits::SETTINGS_BYTES_MAX)?,
         };
         Ok(match self.dry_run {
             true => Work::Look(text),

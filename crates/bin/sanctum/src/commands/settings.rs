@@ -1,7 +1,7 @@
 //! `sanctum settings`: everything the service serves, in one document.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::limits;
-use crate::{output, prompt};
+use crate::{input, output, prompt};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -236,37 +236,13 @@ fn read(file: &Path, passphrase_stdin: bool) -> Result<SettingsText, Failure> {
             "name the document's file",
         ));
     }
-    let text = read_text(file)?;
+    let text = input::text(file, limits::SETTINGS_BYTES_MAX)?;
     let passphrase = passphrase(&text, passphrase_stdin)?;
     Ok(SettingsText {
         text,
         passphrase,
         file: Some(file.to_owned()),
     })
-}
-
-/// The text of a document; `-` is standard input.
-pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
-    let failure =
-        |error: &io::Error| Failure::local(format!("cannot read {}", file.display()), error);
-    let mut text = String::new();
-    let most = limits::SETTINGS_BYTES_MAX;
-    let read = if file == Path::new("-") {
-        io::stdin().lock().take(most + 1).read_to_string(&mut text)
-    } else {
-        File::open(file).and_then(|open| open.take(most + 1).read_to_string(&mut text))
-    };
-    read.map_err(|error| failure(&error))?;
-    if text.len() as u64 > most {
-        return Err(Failure::usage(
-            format!(
-                "{} is larger than a settings document may be",
-                file.display()
-            ),
-            "check that it is the right file",
-        ));
-    }
-    Ok(text)
 }
 
 /// The passphrase of a document that holds secrets; the service says so when one is missing.

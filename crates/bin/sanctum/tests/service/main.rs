@@ -3,6 +3,7 @@
 mod branch;
 mod branch_told;
 mod cluster;
+mod encodings;
 mod fake;
 mod faults;
 mod harness;

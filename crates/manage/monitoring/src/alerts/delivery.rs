@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fs::File;
-use std::io::Read;
+use std::io::BufReader;
 use std::path::Path;
 
 use events::Event;
@@ -78,15 +78,13 @@ pub(super) async fn send(alert: &Alert, told: &Told) -> Result<(), String> {
 /// The first line of a file. Waits for the disk.
 fn secret(file: &Path) -> Result<String, Failed> {
     let name = file.display();
-    let mut text = String::new();
-    let read = File::open(file).and_then(|file| {
-        let most = limits::ALERT_SECRET_BYTES_MAX as u64 + 2;
-        file.take(most).read_to_string(&mut text)
-    });
-    read.map_err(|error| format!("{name}: {error}"))?;
-    let line = text.lines().next().unwrap_or_default();
+    let opened = File::open(file).map_err(|error| format!("{name}: {error}"))?;
+    // Leave room for a byte order mark and CRLF.
+    let limit = limits::ALERT_SECRET_BYTES_MAX as u64 + 5;
+    let line = user_text::read_line(BufReader::new(opened), limit)
+        .map_err(|error| format!("{name}: {error}"))?;
     match line.len() {
-        1..=limits::ALERT_SECRET_BYTES_MAX => Ok(line.to_owned()),
+        1..=limits::ALERT_SECRET_BYTES_MAX => Ok(line),
         _ => Err(format!("{name} has no secret in its first line").into()),
     }
 }

@@ -3,6 +3,7 @@
 mod branch_cache;
 mod crash;
 mod disk;
+mod encodings;
 mod generations;
 mod hang;
 mod policy;

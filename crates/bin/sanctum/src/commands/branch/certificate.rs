@@ -6,11 +6,10 @@ use api::Secret;
 use api::branch::CertificateWithKey;
 use clap::Subcommand;
 
-use super::read;
 use crate::cli::Context;
 use crate::commands::settings::write_private;
 use crate::failure::Failure;
-use crate::limits;
+use crate::{input, limits};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -50,11 +49,7 @@ impl Command {
                 context.output.done(&(), &sentence)
             }
             Self::Import { file } => {
-                let bytes = read(&file, limits::CERTIFICATE_BYTES_MAX)?;
-                let text = String::from_utf8(bytes).map_err(|_| {
-                    let what = format!("{} is no text", file.display());
-                    Failure::usage(what, "give certificate and key in PEM")
-                })?;
+                let text = input::text(&file, limits::CERTIFICATE_BYTES_MAX)?;
                 let with = CertificateWithKey {
                     pem: Secret::new(text),
                 };

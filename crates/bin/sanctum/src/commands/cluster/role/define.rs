@@ -5,8 +5,6 @@ mod parts;
 mod place;
 mod text;
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use api::cluster::{ClusterView, NewRole, RoleText};
@@ -19,7 +17,7 @@ use super::settle::{self, Goal, Patience};
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::{limits, prompt};
+use crate::{input, limits, prompt};
 use draft::Draft;
 use parts::Parts;
 pub(in super::super) use place::{Place, told as told_place};
@@ -148,19 +146,7 @@ async fn set(
 /// Reads a role that was written as a file.
 pub(in super::super) fn from_file(file: &Path) -> Result<RoleText, Failure> {
     let from = file.display().to_string();
-    let failure = |error: io::Error| Failure::local(format!("cannot read {from}"), &error);
-    let mut text = String::new();
-    let most = limits::ROLE_BYTES_MAX;
-    let read = if file == Path::new("-") {
-        io::stdin().lock().take(most + 1).read_to_string(&mut text)
-    } else {
-        File::open(file).and_then(|open| open.take(most + 1).read_to_string(&mut text))
-    };
-    read.map_err(failure)?;
-    if text.len() as u64 > most {
-        let what = format!("{from} is larger than a role may be");
-        return Err(Failure::usage(what, "check that it is the right file"));
-    }
+    let text = input::text(file, limits::ROLE_BYTES_MAX)?;
     read_role(&text).map_err(|problem| {
         let mut failure = Failure::usage(format!("{from} holds no role"), problem.next_step);
         failure.problem.details = problem.details;

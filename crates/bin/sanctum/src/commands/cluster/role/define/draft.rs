@@ -7,6 +7,7 @@ use api::{Code, Problem};
 use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
+use crate::{input, limits};
 use crate::prompt;
 
 /// The editor where neither VISUAL nor EDITOR names one.
@@ -41,7 +42,7 @@ impl Draft {
     pub(super) fn edited(&self) -> Result<Option<String>, Failure> {
         self.edit()?;
         // By its name: editors put another file in its place.
-        let text = std::fs::read_to_string(self.file.path()).map_err(|error| unusable(&error))?;
+        let text = input::text(self.file.path(), limits::ROLE_BYTES_MAX)?;
         Ok((text != self.before).then_some(text))
     }
 
