@@ -179,6 +179,9 @@ pub struct NewDevice {
     /// Warn when the file system beneath an image has less than so many bytes to give; 0: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub space_threshold: Option<u64>,
+    /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force_raw: bool,
 }
 
 impl NewDevice {
@@ -193,6 +196,7 @@ impl NewDevice {
         device.reservations_by = self.reservations_by.unwrap_or(device.reservations_by);
         device.spc3 = self.spc3.unwrap_or(device.spc3);
         device.space_threshold = self.space_threshold.unwrap_or(device.space_threshold);
+        device.force_raw = self.force_raw;
     }
 }
 
@@ -526,6 +530,7 @@ mod tests {
                 reservations_by: Some(ReservationsBy::Initiator),
                 spc3: Some(true),
                 space_threshold: None,
+                force_raw: false,
             };
             let text = serde_json::to_string(&sent).unwrap();
             assert_eq!(serde_json::from_str::<NewDevice>(&text).unwrap(), sent);

@@ -35,6 +35,20 @@ pub enum DeviceError {
         /// Why, and what to do.
         reason: String,
     },
+    /// The file is a disk image in another format than raw.
+    #[error(
+        "{path} is a {format} image, not a raw disk, and the first write would destroy it. Convert it \
+         with `qemu-img convert -f {driver} -O raw FILE NEW.img`. To serve its bytes as they are, \
+         use --force-raw (in the settings: force_raw = true)"
+    )]
+    NotRaw {
+        /// The file.
+        path: PathBuf,
+        /// The usual name of its format.
+        format: &'static str,
+        /// The format's name in `qemu-img`.
+        driver: &'static str,
+    },
     /// The system refused to open it.
     #[error("cannot open {path}; check that the service's user may use it")]
     Open {

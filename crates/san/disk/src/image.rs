@@ -22,7 +22,7 @@ use crate::limits::{BLOCK_SIZE_MAX, BLOCK_SIZE_MIN};
 use crate::open::{check_block_size, check_device_size};
 use crate::power::Opening;
 use crate::request::CacheMode;
-use crate::sysfs;
+use crate::{qemu_lock, sysfs};
 
 /// What to open.
 #[derive(Clone, Copy, Debug)]
@@ -225,7 +225,7 @@ pub(crate) fn id_of(file: &OwnedFd, path: &Path) -> Result<FileId, DeviceError> 
 
 /// Takes the lock that keeps two services apart: shared for readers, alone for a writer. It belongs
 /// to the open descriptor, through which all I/O goes: the kernel gives it up when the last request
-/// on that has ended, not when its process has.
+/// on that has ended, not when its process has. QEMU's locks are taken with it.
 pub(crate) fn lock(file: &OwnedFd, path: &Path, shared: bool) -> Result<(), DeviceError> {
     let how = if shared {
         FlockOperation::NonBlockingLockShared
@@ -233,8 +233,8 @@ pub(crate) fn lock(file: &OwnedFd, path: &Path, shared: bool) -> Result<(), Devi
         FlockOperation::NonBlockingLockExclusive
     };
     match rustix::fs::flock(file, how) {
-        Ok(()) => Ok(()),
-        Err(Errno::WOULDBLOCK) => Err(DeviceError::Locked { path: path.into() }),
+        Ok(()) if qemu_lock::take(file, shared) => Ok(()),
+        Ok(()) | Err(Errno::WOULDBLOCK) => Err(DeviceError::Locked { path: path.into() }),
         Err(errno) => Err(DeviceError::Inspect {
             path: path.into(),
             what: "the lock",

@@ -18,8 +18,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-pub use disk::FileId;
 use disk::{BesideStore, DeviceError, Key, Kind};
+pub use disk::{FileId, check_raw};
 use zeroize::Zeroizing;
 
 use crate::config::{Device, Provisioning};

@@ -56,6 +56,9 @@ pub struct Device {
     /// has less than so many bytes to give. 0: never.
     #[serde(default, skip_serializing_if = "is_default")]
     pub space_threshold: u64,
+    /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub force_raw: bool,
 }
 
 /// Whom persistent reservations belong to.
@@ -110,6 +113,7 @@ impl Device {
             reservations_by: ReservationsBy::Port,
             spc3: false,
             space_threshold: 0,
+            force_raw: false,
         }
     }
 }

@@ -165,6 +165,9 @@ pub(crate) struct Image {
     /// The file is there already and keeps its contents
     #[arg(long, requires = "path")]
     existing: bool,
+    /// Serves the file as a raw disk even if it looks like qcow2, VHDX or another format
+    #[arg(long, requires = "existing")]
+    force_raw: bool,
     #[arg(long, value_parser = block_size, help = block_size_help())]
     block_size: Option<u32>,
     /// Refuses writes (true) or takes them (false)
@@ -445,7 +448,10 @@ impl Image {
             block_size: self.block_size,
             read_only: self.read_only,
         };
-        Ok(self.common.device(self.name, NewBacking::Image(image)))
+        Ok(NewDevice {
+            force_raw: self.force_raw,
+            ..self.common.device(self.name, NewBacking::Image(image))
+        })
     }
 }
 
@@ -464,6 +470,7 @@ impl Common {
             reservations_by: self.reservations_by.map(ReservationsBy::from),
             spc3: self.spc3,
             space_threshold: self.space_threshold,
+            force_raw: false,
         }
     }
 }

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use auth::peer::group_id;
-use san_config::Device;
+use iscsi_target::provision;
+use san_config::{Backing, Device};
 use settings::{CheckError, Document, Ring};
 
 use super::{Admin, NewSecrets};
@@ -25,6 +26,12 @@ impl Admin {
         check_name(document, now)?;
         self.check_ring(document, now)?;
         let known = now.map_or(&[][..], |now| &now.iscsi.devices);
+        // First, because the size of a file in another format is often invalid too.
+        new_images(document, known).try_for_each(|(n, path)| {
+            let raw = self.paths().look(path, check_raw);
+            raw.unwrap_or_else(|problem| Err(problem.what))
+                .map_err(|reason| refused(n, reason))
+        })?;
         let stored = self.secrets();
         check(document, &|name| {
             stored.contains(name) || secrets.iter().any(|(other, _)| other == name)
@@ -79,6 +86,8 @@ pub fn check_new(
     dir: &DataDir,
     has_secret: &dyn Fn(&str) -> bool,
 ) -> Result<(), CheckError> {
+    new_images(document, &[])
+        .try_for_each(|(n, path)| check_raw(path).map_err(|reason| refused(n, reason)))?;
     check(document, has_secret)?;
     new_folders(document, None).try_for_each(|(place, path)| {
         apart(dir, path).map_err(|reason| CheckError::new(place, reason))
@@ -89,6 +98,10 @@ pub fn check_new(
 
 fn refused(device: usize, reason: String) -> CheckError {
     CheckError::new(format!("device[{device}].path"), reason)
+}
+
+fn check_raw(path: &Path) -> Result<(), String> {
+    provision::check_raw(path).map_err(|error| error.to_string())
 }
 
 fn may_back(dir: &DataDir, path: &Path) -> Result<(), String> {
@@ -134,6 +147,17 @@ fn new_paths<'a>(
     devices.filter_map(move |(n, device)| {
         let path = device.backing.path()?;
         (!known.contains(&Some(path))).then_some((n, path))
+    })
+}
+
+/// The new paths of image files whose format is to be checked.
+fn new_images<'a>(
+    document: &'a Document,
+    known: &'a [Device],
+) -> impl Iterator<Item = (usize, &'a Path)> {
+    new_paths(document, known).filter(|(n, path)| {
+        let device = &document.iscsi.devices[*n];
+        matches!(device.backing, Backing::Image { .. }) && !device.force_raw && path.is_absolute()
     })
 }
 
