@@ -19,8 +19,10 @@
 
 mod identity;
 mod key;
+mod pin;
 
 pub use key::lasting_name;
+pub use pin::Pin;
 mod storage;
 
 use std::collections::BTreeSet;

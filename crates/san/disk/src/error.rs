@@ -49,6 +49,20 @@ pub enum DeviceError {
         /// The format's name in `qemu-img`.
         driver: &'static str,
     },
+    /// The path of a block device leads to another disk than before.
+    #[error(
+        "{path} is now another disk ({found}) than the one that was served ({expected}). Connect the \
+         right disk or correct the path in the settings, then load the device. To serve the new disk, \
+         delete the device and create it again"
+    )]
+    OtherDisk {
+        /// The device node.
+        path: PathBuf,
+        /// The identity of the disk that was served.
+        expected: String,
+        /// The identity of the disk that is there now.
+        found: String,
+    },
     /// The system refused to open it.
     #[error("cannot open {path}; check that the service's user may use it")]
     Open {

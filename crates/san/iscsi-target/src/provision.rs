@@ -18,6 +18,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use disk::beside::Pin;
 use disk::{BesideStore, DeviceError, Key, Kind};
 pub use disk::{FileId, check_raw};
 use zeroize::Zeroizing;
@@ -177,6 +178,7 @@ pub fn is_image(path: &Path, image: FileId) -> Result<(), ProvisionError> {
 /// # Errors
 /// [`ProvisionError::Remove`].
 pub fn forget(device: &Device, data_dir: &Path) -> Result<(), ProvisionError> {
+    remove(&Pin::file(&device.name, data_dir))?;
     if !Kind::of(&device.backing).state_by_name {
         return Ok(());
     }

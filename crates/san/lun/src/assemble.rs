@@ -67,6 +67,9 @@ pub fn assemble(
             .save(durable.state.clone())
             .map_err(|error| chain(&error))?;
     }
+    if let Some(store) = &durable.store {
+        store.mark_served();
+    }
     let disk = stack.as_ref().ok().map(|stack| stack.top().as_ref());
     let mut unit = settings::describe(device, disk, &durable.state, exposure);
     if is_empty(device, &durable.state)? {
@@ -137,6 +140,9 @@ impl Reopened {
             durable
                 .save(durable.state.clone())
                 .map_err(|error| chain(&error))?;
+        }
+        if let Some(store) = &durable.store {
+            store.mark_served();
         }
         flush_if_write_through(stack.top().as_ref(), &durable.state);
         Ok(Self {

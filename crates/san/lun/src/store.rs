@@ -73,6 +73,9 @@ pub trait StateStore: Send + Sync + fmt::Debug {
     /// Identifies the state, in messages too. Stores with the same location belong to the same LUN.
     fn location(&self) -> &Path;
 
+    /// Called when the device is open and its state is saved.
+    fn mark_served(&self) {}
+
     /// The current generation, and the state unless the LUN is new.
     ///
     /// # Errors
@@ -102,7 +105,7 @@ pub trait StateStore: Send + Sync + fmt::Debug {
 /// The state store of a device. Blocks.
 ///
 /// # Errors
-/// A block device is missing or has no stable identity.
+/// A block device is missing, has no stable identity, or is another disk than the one last served.
 pub fn for_device(device: &Device, data_dir: &Path) -> Result<Arc<dyn StateStore>, DeviceError> {
     Ok(Arc::new(Sidecar::for_device(device, data_dir)?))
 }

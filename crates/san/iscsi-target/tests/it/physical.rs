@@ -94,6 +94,50 @@ fn one_physical_disk_under_two_paths_is_served_once() {
     assert!(reason.contains("the same disk"), "{reason}");
 }
 
+#[test]
+fn another_disk_under_the_same_path_is_not_served_after_a_restart() {
+    let (Some(ours), Some(other)) = (Loop::new(B, 512), Loop::new(B, 512)) else {
+        return;
+    };
+    let names = tempfile::tempdir().unwrap();
+    let name = names.path().join("sdb");
+    let point_to = |disk: &Loop| {
+        let _ = std::fs::remove_file(&name);
+        std::os::unix::fs::symlink(&disk.node, &name).unwrap();
+    };
+    let mut config = two();
+    config.devices[1].backing = Backing::Block {
+        path: name.clone(),
+        block_size: None,
+        read_only: false,
+    };
+    point_to(&ours);
+    let first = Site::start(config.clone());
+    let serial = first.service.devices().remove(1).serial;
+    let kept = tempfile::tempdir().unwrap();
+    std::fs::rename(first.data_dir.join("devices"), kept.path().join("devices")).unwrap();
+    drop(first);
+
+    point_to(&other);
+    let mut site = Site::start_in(kept, config.clone());
+    let DeviceState::NotReady { reason } = site.state("b") else {
+        panic!("the other disk is served");
+    };
+    assert!(reason.contains("is now another disk"), "{reason}");
+    assert_eq!(site.told("device-failed"), 1);
+    site.load("b").unwrap_err();
+    point_to(&ours);
+    site.load("b").unwrap();
+    assert_eq!(site.service.devices().remove(1).serial, serial);
+
+    // A device that is deleted and created again may be any disk.
+    point_to(&other);
+    let store = || lun::store::for_device(&config.devices[1], &site.data_dir);
+    store().unwrap_err();
+    iscsi_target::provision::forget(&config.devices[1], &site.data_dir).unwrap();
+    store().unwrap();
+}
+
 fn over(disk: &Loop) -> Config {
     let mut config = two();
     config.devices[1].backing = Backing::Block {

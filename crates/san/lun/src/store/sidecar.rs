@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use disk::beside::Pin;
 use disk::{BesideStore, DeviceError};
 use parking_lot::Mutex;
 use san_config::Device;
@@ -14,6 +15,7 @@ use super::{Generation, LocalState, SharedState, StateStore, StoreError, join, s
 #[derive(Debug)]
 pub(super) struct Sidecar {
     file: BesideStore,
+    pin: Option<Pin>,
     current: Mutex<Current>,
 }
 
@@ -33,8 +35,12 @@ impl Current {
 
 impl Sidecar {
     pub(super) fn for_device(device: &Device, data_dir: &Path) -> Result<Self, DeviceError> {
+        let file = BesideStore::for_device(&device.backing, &device.name, data_dir)?;
+        let pin = Pin::of(&device.backing, &device.name, data_dir, &file);
+        pin.as_ref().map_or(Ok(()), Pin::check)?;
         Ok(Self {
-            file: BesideStore::for_device(&device.backing, &device.name, data_dir)?,
+            file,
+            pin,
             current: Mutex::default(),
         })
     }
@@ -43,6 +49,13 @@ impl Sidecar {
 impl StateStore for Sidecar {
     fn location(&self) -> &Path {
         self.file.path()
+    }
+
+    fn mark_served(&self) {
+        if let Some(Err(error)) = self.pin.as_ref().map(Pin::save) {
+            let sidecar = self.location().display();
+            tracing::warn!(%sidecar, %error, "cannot record which disk a block device uses");
+        }
     }
 
     fn load(&self) -> Result<(Generation, Option<(SharedState, LocalState)>), StoreError> {
