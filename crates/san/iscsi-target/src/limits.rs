@@ -120,7 +120,7 @@ pub const PORTAL_PATIENCE: Duration = Duration::from_secs(3);
 pub const PORTAL_LOOK: Duration = Duration::from_millis(10);
 /// How often a portal that does not listen is tried again.
 pub const PORTAL_RETRY: Duration = Duration::from_secs(2);
-/// How often a device that was in use at the start, or did not answer, is tried again.
+/// How often a device that was in use or missing at the start, or did not answer, is tried again.
 pub const OPEN_RETRY: Duration = Duration::from_secs(2);
 /// How long such a try, which has the device open, waits for its turn among what operators ask; then
 /// it lets go of it. Shorter than [`disk::limits::CLAIM_TIME_MAX`], so that it stands in the way of

@@ -1,7 +1,7 @@
 //! What an operator asks of one device: load, eject, clear its reservations.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use disk::{DeviceError, Disk, Geometry, Kind};
 use lun::settings::unchanged;
@@ -12,13 +12,13 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use crate::apply::{Ready, blocking, device_error, device_failed, to_the_end};
-use crate::config::{Config, Device};
+use crate::config::{Backing, Config, Device};
 use crate::devices;
 use crate::exports::Exports;
 use crate::limits;
 use crate::listeners::Listeners;
 use crate::notice::Notice;
-use crate::opening::{Patience, within};
+use crate::opening::{NotOpened, Patience, within};
 use crate::provision::Fault;
 use crate::service::{self, Service, ServiceError, failed, not_switched};
 
@@ -55,15 +55,32 @@ impl Service {
     /// Loads what was not open at the start and still waits. What an operator or an initiator has
     /// ejected meanwhile stays so, and a RAM disk is never accepted as blank without being asked.
     /// Nobody waits for the disk: it is opened before the turn among operators is taken.
-    pub(crate) async fn load_if_waiting(&self, name: &str) -> Result<Waiting, ServiceError> {
+    ///
+    /// `was_missing` is set once the storage is found missing. Such an image also needs its sidecar
+    /// file, or the LUN would get a new identity.
+    pub(crate) async fn load_if_waiting(
+        &self,
+        name: &str,
+        was_missing: &mut bool,
+    ) -> Result<Waiting, ServiceError> {
         let Some(device) = self.waiting(name) else {
             return Ok(Waiting::Over);
         };
         let disk = match self.open_disk(&device, Patience::None).await {
             Ok(disk) => disk,
+            Err(NotOpened::Refused(DeviceError::Missing { .. })) => {
+                *was_missing = true;
+                return Ok(Waiting::Still);
+            }
             Err(reason) if reason.may_pass() => return Ok(Waiting::Still),
             Err(reason) => return Err(reason.of(&device)),
         };
+        if let (true, Backing::Image { path, .. }) = (*was_missing, device.backing.clone()) {
+            let has_sidecar = move |_: &AtomicBool| disk::document_of_image(&path).exists();
+            if !matches!(self.open_alone(&device, has_sidecar).await, Ok(true)) {
+                return Ok(Waiting::Still);
+            }
+        }
         let service = self.clone();
         to_the_end(async move {
             let turn = service.inner.operators.lock();

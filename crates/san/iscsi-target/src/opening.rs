@@ -118,8 +118,8 @@ impl Patience {
 /// What came of opening within the bound.
 struct Outcome {
     opened: Opened,
-    /// Somebody has it, maybe an earlier run of ours whose last operations have not ended.
-    in_use: bool,
+    /// It is tried again: it is in use, perhaps by I/O of an earlier run, or its storage may come later.
+    retry: bool,
 }
 
 impl Service {
@@ -196,7 +196,7 @@ impl Service {
         documents
     }
 
-    /// `true`: it is late or in use, and loaded by itself later.
+    /// `true`: it is late, missing or in use, and loaded by itself later.
     async fn open_first(
         &self,
         device: &Device,
@@ -213,7 +213,7 @@ impl Service {
         // is late is looked at while it is still being opened.
         let mut opening = Box::pin(self.open_within(device, key, &exposure, Patience::Some));
         let (outcome, known) = match timeout(bound / 2, &mut opening).await {
-            Ok(Ok(Outcome { opened, in_use })) => return (opened, in_use),
+            Ok(Ok(Outcome { opened, retry })) => return (opened, retry),
             Ok(Err(reason)) => {
                 let unopened = unopened(reason.to_string());
                 (Err(reason), within(bound / 2, unopened).await)
@@ -224,7 +224,7 @@ impl Service {
             }
         };
         let reason = match outcome {
-            Ok(Outcome { opened, in_use }) => return (opened, in_use),
+            Ok(Outcome { opened, retry }) => return (opened, retry),
             Err(reason) => reason,
         };
         let opened = known.map_err(|_| reason.to_string()).and_then(|unit| unit);
@@ -235,10 +235,11 @@ impl Service {
     /// wants it any more: after a kill the kernel still holds a disk that has not answered, and no
     /// host may have to wait for a person because of that. Ends with the service.
     pub(crate) async fn load_by_itself(inner: Weak<Inner>, device: String) {
+        let mut was_missing = false;
         loop {
             let Some(inner) = inner.upgrade() else { return };
             let service = Self { inner };
-            match service.load_if_waiting(&device).await {
+            match service.load_if_waiting(&device, &mut was_missing).await {
                 Ok(Waiting::Over) => return,
                 Ok(Waiting::Still) => {}
                 Err(error) => return service.tell_failed(&device, &error.to_string()),
@@ -309,14 +310,18 @@ impl Service {
         let options = self.inner.options.clone();
         self.open_alone(device, move |given_up| {
             let opened = patience.open(&options.opener, &backed, &options.data_dir);
-            let in_use = matches!(&opened, Err(error) if devices::fault(error) == Fault::InUse);
+            let fault = opened.as_ref().err().map(devices::fault);
             let opened = if given_up.load(Ordering::Acquire) {
                 Err("nobody waits for it any more".to_owned())
             } else {
                 let opened = opened.map_err(|error| lun::chain(&error));
                 lun::assemble(&backed, opened, key, &exposure, &options.data_dir)
             };
-            Outcome { opened, in_use }
+            // An image that is missing next to its sidecar file was deleted. It is not loaded
+            // automatically, because a restore may be half done when the file appears.
+            let is_late = opened.is_err() || Kind::of(&backed.backing).optical;
+            let retry = fault == Some(Fault::InUse) || (fault == Some(Fault::Missing) && is_late);
+            Outcome { opened, retry }
         })
         .await
     }

@@ -256,6 +256,21 @@ fn a_device_that_does_not_answer_is_tried_until_it_does() {
     wait_for("the notice", || site.told("device-ready") == 1);
 }
 
+#[test]
+fn an_image_whose_file_system_is_mounted_late_comes_online() {
+    let image = Image::new(CacheMode::None);
+    let serial = image.store.load().unwrap().unwrap().serial;
+    let elsewhere = tempfile::tempdir().unwrap();
+    let unmounted = elsewhere.path().join("unmounted");
+    std::fs::rename(image.directory.path(), &unmounted).unwrap();
+    let mut site = Site::start(image.config.clone());
+    assert!(matches!(site.state("b"), DeviceState::NotReady { .. }));
+    std::fs::rename(&unmounted, image.directory.path()).unwrap();
+    wait_for("the notice", || site.told("device-ready") == 1);
+    assert_eq!(site.state("b"), DeviceState::Ready);
+    assert_eq!(site.service.devices().remove(1).serial, serial);
+}
+
 fn owes(image: &Image, name: &str) -> bool {
     let beside = image.store.load().unwrap().unwrap();
     beside.owes(&nexus(name).to_string())
