@@ -171,9 +171,18 @@ class Cli:
         """Several initiators at once, or one."""
         self.run("target", "update", name, "--allow-multiple", "true" if allowed else "false")
 
+    def _remove(self, *words: str) -> None:
+        """Removes LUNs, also those of a cluster. The released version does not know `--force`."""
+        try:
+            self.run(*words)
+        except CommandFailed as failure:
+            if "--force" not in failure.problem.get("next_step", ""):
+                raise
+            self.run(*words, "--force")
+
     def delete_target(self, name: str) -> None:
         """Removes a target."""
-        self.run("target", "delete", name)
+        self._remove("target", "delete", name)
 
     def targets(self) -> list[dict[str, Any]]:
         """All targets."""
@@ -185,7 +194,7 @@ class Cli:
 
     def remove_lun(self, target: str, number: int) -> None:
         """Removes a LUN."""
-        self.run("lun", "remove", target, str(number))
+        self._remove("lun", "remove", target, str(number))
 
     # -- access --
 

@@ -20,6 +20,7 @@ pub(crate) mod manual;
 pub(crate) mod portal;
 pub(crate) mod redirect;
 pub(crate) mod remote;
+mod removal;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod setup;
@@ -28,6 +29,14 @@ pub(crate) mod target;
 pub(crate) mod token;
 pub(crate) mod trace;
 pub(crate) mod user;
+
+use crate::cli::Context;
+use crate::failure::Failure;
+
+/// Reports that the user declined a question.
+fn nothing_done(context: &Context) -> Result<(), Failure> {
+    context.output.done(&(), "nothing was done")
+}
 
 /// `1 session`, `2 sessions`.
 fn count(number: usize, thing: &str) -> String {

@@ -80,6 +80,11 @@ impl Consent {
         eprintln!("{}\n", what.trim_end());
         yes_or_no(question)
     }
+
+    /// Asks on a terminal. Without one the answer is yes, because scripts use these commands without `--yes`.
+    pub(crate) fn unless_declined(self, what: &str, question: &str) -> Result<bool, Failure> {
+        Ok(!interactive() || self.given(what, question)?)
+    }
 }
 
 /// Reads a secret from standard input: its first line, without the line's end.

@@ -130,10 +130,13 @@ impl Accounts {
 
     /// Their tokens go with them.
     pub fn remove_user(&mut self, name: &str) -> Result<(), Problem> {
-        self.find(name)?;
+        let role = self.find(name)?.role;
         self.users.retain(|user| user.name != name);
         self.tokens.retain(|token| !token.is_of(name));
-        self.keeps_an_administrator()
+        match role {
+            UserRole::Administrator => self.keeps_an_administrator(),
+            _ => Ok(()),
+        }
     }
 
     /// One that has ended makes room for the next of its name; those of users, whose names are chance, go.
@@ -174,10 +177,10 @@ impl Accounts {
     /// Or nobody could mend it over the network.
     fn keeps_an_administrator(&self) -> Result<(), Problem> {
         let mut users = self.users.iter();
-        if users.len() == 0 || users.any(|user| user.role == UserRole::Administrator) {
+        if users.any(|user| user.role == UserRole::Administrator) {
             return Ok(());
         }
-        let what = "nobody of the other users is an administrator";
+        let what = "no administrator would remain";
         Err(Problem::new(Code::Refused, what).next(
             "make another one an administrator first: sanctum user update NAME --role administrator",
         ))
@@ -281,8 +284,7 @@ mod tests {
             assert_eq!(refused.unwrap_err().code, Code::Refused);
         }
         book.remove_user("ben").unwrap();
-        // The last one may go: root makes the next.
-        book.remove_user("anna").unwrap();
+        assert_eq!(book.remove_user("anna").unwrap_err().code, Code::Refused);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use ipnet::IpNet;
 use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
 use crate::commands::{count, listed};
+use crate::commands::nothing_done;
 use crate::failure::Failure;
 use crate::progress;
 use crate::prompt::Consent;
@@ -158,10 +159,6 @@ fn address_or_empty(text: &str) -> Result<Given, String> {
 }
 
 /// Somebody was asked and said no.
-fn nothing_done(context: &Context) -> Result<(), Failure> {
-    context.output.done(&(), "nothing was done")
-}
-
 /// One of `things`, as the API names it in JSON and on the command line.
 fn word<T: serde::Serialize>(thing: &T) -> String {
     match serde_json::to_value(thing) {

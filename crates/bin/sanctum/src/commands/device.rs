@@ -9,8 +9,9 @@ use clap::builder::RangedI64ValueParser;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use crate::cli::Context;
-use crate::commands::yes_no;
+use crate::commands::{nothing_done, yes_no};
 use crate::failure::Failure;
+use crate::prompt::Consent;
 use crate::{limits, progress, size};
 
 #[derive(Debug, Subcommand)]
@@ -103,6 +104,8 @@ pub(crate) enum Command {
         /// Removes the image file as well
         #[arg(long)]
         delete_file: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -381,12 +384,34 @@ impl Command {
                     .done(&(), &format!("reservations of device {name} cleared"))
             }
             Self::Release { name } => release(context, &name).await,
-            Self::Delete { name, delete_file } => remove(context, &name, delete_file).await,
+            Self::Delete {
+                name,
+                delete_file,
+                consent,
+            } => remove(context, &name, delete_file, consent).await,
         }
     }
 }
 
-async fn remove(context: &Context, name: &str, delete_file: bool) -> Result<(), Failure> {
+async fn remove(
+    context: &Context,
+    name: &str,
+    delete_file: bool,
+    consent: Consent,
+) -> Result<(), Failure> {
+    let view = context.client.device(name).await?;
+    let lost = match &view.device.backing {
+        Backing::Image { path, .. } if delete_file => Some(path.display().to_string()),
+        Backing::Ram { .. } => Some(format!("RAM disk {name}")),
+        _ => None,
+    };
+    // The service refuses to delete a device that backs a LUN.
+    if let (Some(lost), None) = (lost, &view.lun) {
+        let what = format!("This deletes {lost} ({}) with all its data.", bytes(&view));
+        if !consent.unless_declined(&what, "Delete it?")? {
+            return nothing_done(context);
+        }
+    }
     let how = DeviceRemoval { delete_file };
     let applied = context.client.remove_device(name, &how).await?;
     let file = if delete_file {

@@ -5,7 +5,8 @@ use clap::{ArgAction, Subcommand};
 use serde::Serialize;
 
 use crate::cli::Context;
-use crate::commands::yes_no;
+use crate::commands::removal::LunRemoval;
+use crate::commands::{nothing_done, yes_no};
 use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
@@ -44,6 +45,8 @@ pub(crate) enum Command {
         target: String,
         /// Number of the LUN
         number: u16,
+        #[command(flatten)]
+        removal: LunRemoval,
     },
 }
 
@@ -86,7 +89,19 @@ impl Command {
                 let sentence = format!("LUN {number} of {target} is {how}");
                 context.output.done(&applied, &sentence)
             }
-            Self::Remove { target, number } => {
+            Self::Remove {
+                target,
+                number,
+                removal,
+            } => {
+                let view = context.client.target(&target).await?;
+                let mut luns = view.target.luns.clone();
+                luns.retain(|lun| lun.number == number);
+                let confirmed = removal.confirm(context, &view, &luns, "Remove the LUN?");
+                // The service reports a LUN that does not exist.
+                if !luns.is_empty() && !confirmed.await? {
+                    return nothing_done(context);
+                }
                 let applied = context.client.remove_lun(&target, number).await?;
                 context
                     .output

@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use crate::cli::Context;
 use crate::commands::redirect::{self, Redirects};
-use crate::commands::{access, listed, yes_no};
+use crate::commands::removal::LunRemoval;
+use crate::commands::{access, listed, nothing_done, yes_no};
 use crate::failure::Failure;
 use crate::output;
 
@@ -67,6 +68,8 @@ pub(crate) enum Command {
     Delete {
         /// iSCSI name
         name: String,
+        #[command(flatten)]
+        removal: LunRemoval,
     },
 }
 
@@ -283,14 +286,21 @@ impl Command {
                 };
                 change_group(context, &name, group).await
             }
-            Self::Delete { name } => {
-                let applied = context.client.remove_target(&name).await?;
-                context
-                    .output
-                    .done(&applied, &format!("target {name} removed"))
-            }
+            Self::Delete { name, removal } => delete(context, &name, removal).await,
         }
     }
+}
+
+async fn delete(context: &Context, name: &str, removal: LunRemoval) -> Result<(), Failure> {
+    let view = context.client.target(name).await?;
+    let confirmed = removal.confirm(context, &view, &view.target.luns, "Delete the target?");
+    if !confirmed.await? {
+        return nothing_done(context);
+    }
+    let applied = context.client.remove_target(name).await?;
+    context
+        .output
+        .done(&applied, &format!("target {name} removed"))
 }
 
 async fn change_group(context: &Context, name: &str, group: PortalGroup) -> Result<(), Failure> {
