@@ -5,9 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from harness import Context, case
 from harness.cli import CommandFailed
-
+from harness.runner import Context, case
 from wire.support import sanctum
 
 
@@ -18,7 +17,7 @@ def _qemu(*words):
 def _add(context: Context, name: str, path: Path, *flags: str):
     cli = sanctum(context).cli
     cli.run("device", "create", "image", name, "--existing", "--path", str(path), *flags)
-    context.cleanup.callback(cli.remove_device, name)
+    context.cleanup.callback(cli.remove_device, name, delete_file=False)
 
 
 @case(needs=("sanctum",))
@@ -35,7 +34,7 @@ def test_other_formats_are_refused_by_name(context: Context):
         ("parallels", "Parallels", ()),
     ]
     for number, (driver, name, options) in enumerate(formats):
-        path = context.scratch / f"{number}.disk"
+        path = context.directory / f"{number}.disk"
         assert _qemu("qemu-img", "create", "-f", driver, *options, path, "16M").returncode == 0
         before = path.read_bytes()
         with pytest.raises(CommandFailed, match=f"a {name} image.*qemu-img convert -f {driver} "):
@@ -46,7 +45,7 @@ def test_other_formats_are_refused_by_name(context: Context):
 
 @case(needs=("sanctum",))
 def test_force_raw_serves_the_file_as_it_is(context: Context):
-    path = context.scratch / "forced.vhdx"
+    path = context.directory / "forced.vhdx"
     assert _qemu("qemu-img", "create", "-f", "vhdx", path, "16M").returncode == 0
     _add(context, "forced", path, "--force-raw")
     assert sanctum(context).cli.device("forced")["live"]["size"] == path.stat().st_size
@@ -54,7 +53,7 @@ def test_force_raw_serves_the_file_as_it_is(context: Context):
 
 @case(needs=("sanctum",))
 def test_locks_keep_qemu_and_the_service_apart(context: Context):
-    path = context.scratch / "shared.img"
+    path = context.directory / "shared.img"
     path.write_bytes(bytes(1 << 20))
     machine = ["qemu-system-x86_64", "-S", "-m", "16", "-display", "none", "-nodefaults", "-qmp", "stdio"]
     machine += ["-drive", f"file={path},format=raw,if=virtio"]

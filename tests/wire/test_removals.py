@@ -6,11 +6,10 @@ import subprocess
 
 import pytest
 
-from harness import Context, case
 from harness.cli import CommandFailed
-
-from .clusters import Cluster
-from .support import disk, sanctum
+from harness.runner import Context, case
+from wire.clusters import Cluster
+from wire.support import disk, sanctum
 
 
 def _on_a_terminal(context: Context, answer: str, *words: str) -> str:
@@ -18,7 +17,8 @@ def _on_a_terminal(context: Context, answer: str, *words: str) -> str:
     ours, theirs = pty.openpty()
     with open(ours, "r+b", buffering=0) as terminal, open(theirs, "r+b", buffering=0) as program:
         terminal.write(f"{answer}\n".encode())
-        command = sanctum(context).cli.words(*words)
+        cli = sanctum(context).cli
+        command = [cli.program, "--socket", cli.socket, *words]
         subprocess.run(command, stdin=program, stderr=program, stdout=subprocess.DEVNULL, timeout=60, check=True)
         program.write(b"END")
         shown = b""

@@ -1,8 +1,8 @@
 //! `sanctum branch get`: a content into a file, with where it came from.
 
-use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::{self, File, Metadata, OpenOptions, Permissions, TryLockError};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use api::branch::Figures;
@@ -51,7 +51,10 @@ impl Get {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let way = self.through.find().await?;
         let got = match self.file.as_deref() {
-            Some(file) if file == Path::new("-") => self.print(&way).await.map(|()| None),
+            Some(file) if file == Path::new("-") => {
+                let printed = self.stream(&way, file, || Ok(io::stdout())).await;
+                printed.map(|_| None)
+            }
             _ => self.save(&way).await.map(Some),
         };
         let shared = way.is_shared();
@@ -74,22 +77,41 @@ impl Get {
         Ok(())
     }
 
-    /// Writes what comes to the standard output; it cannot begin again.
-    async fn print(&self, way: &Way) -> Result<(), Failure> {
+    /// Writes the content as it arrives, so it cannot be resumed. `open` is called once the server has answered.
+    async fn stream<W: Write>(
+        &self,
+        way: &Way,
+        file: &Path,
+        open: impl FnOnce() -> io::Result<W>,
+    ) -> Result<Got, Failure> {
         let visit = way.visitor.get(&self.url, &Part::default(), None).await;
         let mut visit = visit.map_err(|error| of_visit(&error))?;
+        let mut output = open().map_err(|error| cannot_write(file, &error))?;
+        let mut bytes = 0;
         while let Some(data) = visit.next().await.map_err(|error| of_visit(&error))? {
-            match io::stdout().write_all(&data) {
-                // Whoever reads has enough.
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-                written => written.map_err(|error| Failure::local("the output ends", &error))?,
+            match output.write_all(&data) {
+                // The reader has closed the pipe, as `head` does.
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+                written => written.map_err(|error| cannot_write(file, &error))?,
             }
+            bytes += data.len() as u64;
         }
-        Ok(())
+        let name = visit.name.clone();
+        Ok(Got {
+            url: self.url.clone(),
+            file: file.to_owned(),
+            bytes,
+            from: way.visitor.figures(&name).await.unwrap_or_default(),
+        })
     }
 
     async fn save(&self, way: &Way) -> Result<Got, Failure> {
-        let mut target = Target::of(self.file.clone().map_or_else(|| named(&self.url), Ok)?)?;
+        let file = self.file.clone().map_or_else(|| named(&self.url), Ok)?;
+        // Renaming over a device, a pipe or a link would destroy it.
+        if fs::symlink_metadata(&file).is_ok_and(|it| !it.is_file() || it.nlink() > 1) {
+            return self.stream(way, &file, || File::create(&file)).await;
+        }
+        let mut target = Target::of(file)?;
         let bar = progress::bytes(&target.file.display().to_string());
         let mut total = Figures::default();
         let mut tries = 0;
@@ -236,7 +258,21 @@ impl Target {
                 "wait for it, or name another file: --file FILE",
             ));
         }
+        target.inherit(0o600)?;
         Ok(target)
+    }
+
+    /// Gives the part the permissions of the file that it will replace, plus `extra`.
+    fn inherit(&self, extra: u32) -> Result<Option<Metadata>, Failure> {
+        let Some(old) = fs::symlink_metadata(&self.file).ok().filter(Metadata::is_file) else {
+            return Ok(None);
+        };
+        let mode = Permissions::from_mode(old.mode() & 0o777 | extra);
+        match self.data.set_permissions(mode) {
+            // File systems such as FAT have no permissions.
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(self.failed(&error)),
+            _ => Ok(Some(old)),
+        }
     }
 
     fn failed(&self, error: &io::Error) -> Failure {
@@ -285,6 +321,11 @@ impl Target {
     /// The part becomes the file.
     fn finish(&self) -> Result<u64, Failure> {
         let failed = |error| self.failed(&error);
+        if let Some(old) = self.inherit(0)? {
+            // Only root can keep another user's ownership.
+            let _ = fchown(&self.data, None, Some(old.gid()));
+            let _ = fchown(&self.data, Some(old.uid()), None);
+        }
         self.data.sync_all().map_err(failed)?;
         let bytes = self.data.metadata().map_err(failed)?.len();
         let _ = fs::remove_file(&self.state);
