@@ -213,7 +213,13 @@ mod tests {
             std::fs::write(&file, text).unwrap();
             secret_from_file(&file).map(|secret| secret.expose().to_owned())
         };
-        for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \r\n", "a b \nsomething else\n"] {
+        for text in [
+            "a b ",
+            "a b \n",
+            "\u{feff}a b \r\n",
+            "a b \r\n",
+            "a b \nsomething else\n",
+        ] {
             assert_eq!(read(text).unwrap(), "a b ", "{text:?}");
         }
         let long = "x".repeat(usize::try_from(limits::SECRET_BYTES_MAX).unwrap() + 1);

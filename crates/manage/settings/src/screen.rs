@@ -86,7 +86,10 @@ mod tests {
 
     #[test]
     fn token_limits_are_enforced() {
-        let list = format!("version = 1\na = [{}]", "1,".repeat(limits::STATEMENT_TOKENS));
+        let list = format!(
+            "version = 1\na = [{}]",
+            "1,".repeat(limits::STATEMENT_TOKENS)
+        );
         let refused = check(&list).unwrap_err().to_string();
         assert!(refused.starts_with("line 2, column 1: this value is too long"));
         let refused = check(&"\n".repeat(limits::DOCUMENT_TOKENS)).unwrap_err();

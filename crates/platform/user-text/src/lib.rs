@@ -175,7 +175,10 @@ mod tests {
     /// `TEXT` in every encoding, with and without a mark, with each of these line endings.
     fn forms(endings: &[&str]) -> Vec<Vec<u8>> {
         let mut forms = Vec::new();
-        for (mark, ending) in endings.iter().flat_map(|end| [("", end), ("\u{feff}", end)]) {
+        for (mark, ending) in endings
+            .iter()
+            .flat_map(|end| [("", end), ("\u{feff}", end)])
+        {
             let text = format!("{mark}{}", TEXT.replace('\n', ending));
             let (utf16, utf32) = (text.encode_utf16(), text.chars().map(u32::from));
             forms.push(utf16.clone().flat_map(u16::to_le_bytes).collect());

@@ -13,8 +13,8 @@ use crate::cli::Context;
 use crate::commands::count;
 use crate::failure::{Exit, Failure};
 use crate::hosts::{HERE, Hosts};
-use crate::{input, limits};
 use crate::output::Format;
+use crate::{input, limits};
 
 #[derive(Args, Debug)]
 pub(crate) struct Apply {

@@ -21,8 +21,8 @@ use ipnet::IpNet;
 
 use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
-use crate::commands::{count, listed};
 use crate::commands::nothing_done;
+use crate::commands::{count, listed};
 use crate::failure::Failure;
 use crate::progress;
 use crate::prompt::Consent;

@@ -36,7 +36,8 @@ impl LunRemoval {
             let mut clustered = live.filter(|live| live.cluster.is_some());
             let used = clustered.find_map(|live| luns.iter().find(|lun| lun.device == live.name));
             if let Some(Lun { number, device, .. }) = used {
-                let what = format!("a failover cluster uses LUN {number} of {name} (device {device})");
+                let what =
+                    format!("a failover cluster uses LUN {number} of {name} (device {device})");
                 let next = "remove the disk from the cluster first with `sanctum cluster disk remove`, or add --force";
                 return Err(Problem::new(Code::InUse, what).next(next).into());
             }

@@ -264,13 +264,18 @@ impl Target {
 
     /// Gives the part the permissions of the file that it will replace, plus `extra`.
     fn inherit(&self, extra: u32) -> Result<Option<Metadata>, Failure> {
-        let Some(old) = fs::symlink_metadata(&self.file).ok().filter(Metadata::is_file) else {
+        let Some(old) = fs::symlink_metadata(&self.file)
+            .ok()
+            .filter(Metadata::is_file)
+        else {
             return Ok(None);
         };
         let mode = Permissions::from_mode(old.mode() & 0o777 | extra);
         match self.data.set_permissions(mode) {
             // File systems such as FAT have no permissions.
-            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(self.failed(&error)),
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => {
+                Err(self.failed(&error))
+            }
             _ => Ok(Some(old)),
         }
     }

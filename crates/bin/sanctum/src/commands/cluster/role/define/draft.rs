@@ -7,8 +7,8 @@ use api::{Code, Problem};
 use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
-use crate::{input, limits};
 use crate::prompt;
+use crate::{input, limits};
 
 /// The editor where neither VISUAL nor EDITOR names one.
 const EDITOR: &str = "vi";
