@@ -140,6 +140,7 @@ def test_flush_that_fails(context: Context) -> None:
     last, told = _settled(session)
     last.good()
     expect([sense for sense in told if sense.deferred], f"a deferred error for who wrote, among {told}")
+    session.run(scsi.synchronize_cache10()).check(_HARDWARE_ERROR, 0x0C, 0x00)
     session.run(scsi.synchronize_cache10()).good()
     write(session, 0, pattern(_BLOCKS * 512)).good()
     session.run(scsi.synchronize_cache10()).good()

@@ -90,8 +90,8 @@
 //!   succeeds ([`ServiceError::LoadFailed`]); that it lost its cache is written down before.
 //! - *A disk that never answers*: its LUN alone is NOT READY; changes that had to wait for it are
 //!   [`ServiceError::Stuck`] (they hold) or [`ServiceError::NotSwitched`] (they do not).
-//! - *The host, with writes in a volatile cache*: each nexus that had written is told by a deferred
-//!   error before its next flush may succeed.
+//! - *The host, with writes in a volatile cache*: each nexus that had written gets a deferred
+//!   error, and its next flush fails.
 
 #![forbid(unsafe_code)]
 

@@ -62,7 +62,7 @@ pub async fn record_lost_cache(
     Ok(durable)
 }
 
-/// Records that a nexus has received its deferred error.
+/// Records that a nexus has received the failed flush that reports its lost writes.
 pub async fn record_notified(unit: &LogicalUnit, nexus: &Nexus) {
     let durable = unit.lock().await;
     let mut state = durable.state.clone();

@@ -2,8 +2,8 @@
 //!
 //! While a device's cache is volatile, each nexus is recorded in the host-local state before its
 //! first write is acknowledged. A clean stop clears the list. If the list is from an earlier boot
-//! when the device is opened, each nexus on it gets a deferred error first; otherwise a later
-//! SYNCHRONIZE CACHE would claim that lost writes are stable. A killed process loses nothing,
+//! when the device is opened, each nexus on it gets a deferred error, and its next
+//! SYNCHRONIZE CACHE fails; a success would claim that lost writes are stable. A killed process loses nothing,
 //! because the page cache outlives it.
 
 use std::collections::HashSet;

@@ -106,6 +106,8 @@ impl Attention {
 pub struct NexusState {
     pending: u32,
     deferred: Vec<Sense>,
+    /// Acknowledged writes may be lost, and no flush has failed for that yet.
+    pub(crate) lost_writes: bool,
     /// Value of [`crate::Unit::medium_changes`] that this nexus has been told of.
     pub(crate) medium_seen: u32,
     /// It has written to the echo buffer.
@@ -145,6 +147,20 @@ impl NexusState {
         if self.deferred.len() < limits::DEFERRED_ERRORS && !self.deferred.contains(&sense) {
             self.deferred.push(sense);
         }
+    }
+
+    /// Reports that acknowledged writes may be lost: by a deferred error, and by failing the next SYNCHRONIZE CACHE.
+    ///
+    /// Linux retries a command that gets a deferred error or MEDIUM ERROR 0C/00, and tells no program. It does not
+    /// retry HARDWARE ERROR (`scsi_check_sense`), so the flush fails with that key.
+    pub fn establish_lost_writes(&mut self) {
+        self.establish_deferred(Sense::new(Key::MediumError, Code::WRITE_ERROR));
+        self.lost_writes = true;
+    }
+
+    /// Whether the next SYNCHRONIZE CACHE fails because of [`Self::establish_lost_writes`].
+    pub const fn has_lost_writes(&self) -> bool {
+        self.lost_writes
     }
 
     /// Whether anything waits to be reported.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use iscsi::initiator::{Completion, Residual};
 use scsi::client::{self, GroupState, SenseInfo};
 
-use super::request::{Class, Operation, Stage};
+use super::request::{Class, Operation, Request, Stage};
 use super::{Answer, Core};
 use crate::error::OpError;
 use crate::facts::{Facts, Fence, LunEvent};
@@ -120,9 +120,12 @@ impl Core {
         let SenseInfo {
             key: kind, code, ..
         } = sense;
-        if sense.deferred {
+        let is_flush = |request: &Request| matches!(request.operation, Operation::Flush);
+        if sense.deferred
+            || sense.reports_lost_writes() && self.requests.get(key).is_some_and(is_flush)
+        {
             // It speaks of earlier writes; the command that it came with was not done.
-            self.lost_writes(code);
+            self.report_of_lost_writes(index, sense);
             self.attended(key);
             return;
         }
@@ -246,7 +249,7 @@ impl Core {
     /// The end of a command that nobody waits for any more. What the unit tells with it, it tells once.
     pub(super) fn overhear(&mut self, index: usize, completion: &Completion) {
         match client::sense(&completion.sense) {
-            Some(sense) if sense.deferred => self.lost_writes(sense.code),
+            Some(sense) if sense.reports_lost_writes() => self.report_of_lost_writes(index, sense),
             Some(sense) if sense.key == 0x6 => {
                 self.attention(index, sense.code);
             }
@@ -287,6 +290,21 @@ impl Core {
             self.prove(index);
         }
         false
+    }
+
+    /// After a deferred error our target also fails the path's next flush. The path's probe takes that failure now;
+    /// otherwise a caller would hear of the same loss again, perhaps weeks later.
+    pub(super) fn report_of_lost_writes(&mut self, index: usize, sense: SenseInfo) {
+        self.lost_writes(sense.code);
+        if !sense.deferred {
+            return;
+        }
+        self.prove(index);
+        if let Some(path) = self.paths.get_mut(index)
+            && let super::path::Stage::Proving { probe, .. } = &mut path.stage
+        {
+            probe.ask_flush = true;
+        }
     }
 
     /// Acknowledged writes are lost. Each flush promises for what was acknowledged before it was asked

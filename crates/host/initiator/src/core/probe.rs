@@ -22,10 +22,11 @@ pub(super) enum Question {
     Groups,
     Registrants,
     Keys,
+    Flush,
 }
 
 impl Question {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Ready,
         Self::Inquiry,
         Self::Serial,
@@ -35,6 +36,7 @@ impl Question {
         Self::Capacity,
         Self::Caching,
         Self::Groups,
+        Self::Flush,
         Self::Registrants,
     ];
 
@@ -58,6 +60,7 @@ impl Question {
                 client::reserve_in(client::ReadAction::FullStatus, REPORT),
                 report,
             ),
+            Self::Flush => (client::synchronize_cache(), 0),
             Self::Keys => (client::reserve_in(client::ReadAction::Keys, REPORT), report),
         }
     }
@@ -75,6 +78,8 @@ pub(super) struct Probe {
     next: usize,
     /// Instead of READ FULL STATUS, which the unit does not do.
     ask_keys: bool,
+    /// The unit has reported a deferred error, and may fail the next flush for the same loss.
+    pub(super) ask_flush: bool,
     pub(super) attentions: u16,
     /// When to ask again: the unit was not ready.
     pub(super) again: Option<std::time::Instant>,
@@ -109,6 +114,7 @@ impl Probe {
             let skip = match question {
                 Question::Groups => self.tpgs == 0,
                 Question::Registrants => !key,
+                Question::Flush => !self.ask_flush,
                 // An optical drive has neither.
                 Question::Limits | Question::Provisioning | Question::Caching => {
                     self.facts.device_type != 0
@@ -131,7 +137,7 @@ impl Probe {
         self.next += 1;
         let facts = &mut self.facts;
         match question {
-            Question::Ready | Question::Registrants => {}
+            Question::Ready | Question::Registrants | Question::Flush => {}
             Question::Inquiry => {
                 let inquiry = client::inquiry(data)?;
                 if inquiry.qualifier != 0 {

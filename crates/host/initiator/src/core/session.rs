@@ -387,7 +387,7 @@ impl Core {
                     return Next::Lose("unit attentions without end".to_owned(), false);
                 }
                 if sense.deferred {
-                    self.lost_writes(sense.code);
+                    self.report_of_lost_writes(index, sense);
                 } else if self.attention(index, sense.code) {
                     return Next::Fenced;
                 }
@@ -407,6 +407,13 @@ impl Core {
                     sense.code
                 ));
                 Next::Later(limits::RETRY_FIRST * 2)
+            }
+            (2, Some(sense)) if question == Question::Flush => {
+                probe.skip();
+                if !sense.reports_lost_writes() && !is_refusal(completion) {
+                    self.lost_writes(sense.code);
+                }
+                Next::Ask
             }
             (8 | 0x28, _) => Next::Later(limits::RETRY_FIRST),
             (0x18, _) if question == Question::Ready => {

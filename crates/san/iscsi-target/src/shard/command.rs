@@ -189,16 +189,16 @@ impl Shard {
             read_only: lun.read_only,
             ..scsi_command
         };
+        let had_lost_writes = lun.state.has_lost_writes();
         let (task, step) = Task::begin(&scsi_command, &lun.unit.published(), &mut lun.state);
-        let telling = lun.in_doubt && lun.state.is_quiet();
-        lun.in_doubt &= !telling;
+        let telling = had_lost_writes && !lun.state.has_lost_writes();
         let mut running = Running::new(connection, owner, lun, command.task, task, self.now);
         running.attribute = command.attribute;
         self.begun(running, step, telling);
     }
 
     /// A command with its first step: it is answered at once, or among those that run from now on.
-    /// `telling`: a deferred error is told with it.
+    /// `telling`: it is the flush that fails because writes were lost.
     fn begun(&mut self, mut running: Running, step: Step, telling: bool) {
         let (session, id) = (running.session, running.id);
         let step = match step {
@@ -219,7 +219,7 @@ impl Shard {
         self.step(index, step);
     }
 
-    /// The deferred error is in the last response, or in one before it.
+    /// The failed flush that reports lost writes is the last response, or one before it.
     pub(super) fn told_with_answer(
         &mut self,
         connection: usize,

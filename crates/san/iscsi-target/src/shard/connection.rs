@@ -153,7 +153,7 @@ pub(super) struct Connection {
     pub(super) session: Option<usize>,
     /// Its place among those that come from where it comes from.
     pub(super) visit: Visit,
-    /// Deferred errors on their way to the initiator.
+    /// Reports of lost writes on their way to the initiator.
     pub(super) tellings: Vec<Telling>,
     /// What a discovery session proved; a normal one keeps it in [`crate::registry`].
     pub(super) proof: Option<Proof>,

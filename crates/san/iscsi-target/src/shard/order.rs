@@ -278,9 +278,9 @@ impl Shard {
             read_only: lun.read_only,
             ..described(command, &session.shared.nexus, &session.numbers)
         };
+        let had_lost_writes = lun.state.has_lost_writes();
         let (task, step) = Task::begin(&scsi_command, &unit.published(), &mut lun.state);
-        let telling = lun.in_doubt && lun.state.is_quiet();
-        lun.in_doubt &= !telling;
+        let telling = had_lost_writes && !lun.state.has_lost_writes();
         let running = &mut self.running[index];
         let (connection, nexus) = (running.connection, running.shared.nexus.clone());
         running.task = task;

@@ -10,7 +10,7 @@ use lun::LogicalUnit;
 use san_config::access::{self, Origin};
 use scsi::change::Selector;
 use scsi::sense::{Code, Key};
-use scsi::{Attention, NexusState, Sense};
+use scsi::{Attention, NexusState};
 use tokio::sync::oneshot;
 
 use super::Shard;
@@ -82,13 +82,8 @@ pub(super) struct SessionLun {
     pub(super) read_only: bool,
     pub(super) unit: Arc<LogicalUnit>,
     pub(super) state: NexusState,
-    /// The nexus is about to be told that its writes are in doubt.
-    pub(super) in_doubt: bool,
     pub(super) recorded: Recorded,
 }
-
-/// Earlier writes may be lost.
-const DOUBT: Sense = Sense::new(Key::MediumError, Code::WRITE_ERROR);
 
 /// Whether a nexus is recorded beside the device as a writer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -133,29 +128,24 @@ impl Session {
             let kept = old.next_if(|kept| kept.number == lun.number);
             let kept = kept.filter(|kept| Arc::ptr_eq(&kept.unit, &lun.unit));
             let recorded = kept.as_ref().map_or(Recorded::No, |kept| kept.recorded);
-            let (state, in_doubt) = kept.map_or_else(
-                || self.introduce(&lun.unit),
-                |kept| (kept.state, kept.in_doubt),
-            );
+            let state = kept.map_or_else(|| self.introduce(&lun.unit), |kept| kept.state);
             self.luns.push(SessionLun {
                 number: lun.number,
                 read_only: lun.read_only,
                 unit: lun.unit,
                 state,
-                in_doubt,
                 recorded,
             });
         }
     }
 
     /// What a nexus is told first by a unit.
-    fn introduce(&self, unit: &LogicalUnit) -> (NexusState, bool) {
+    fn introduce(&self, unit: &LogicalUnit) -> NexusState {
         let mut state = NexusState::new();
-        let in_doubt = unit.is_in_doubt(&self.shared.nexus);
-        if in_doubt {
-            state.establish_deferred(DOUBT);
+        if unit.is_in_doubt(&self.shared.nexus) {
+            state.establish_lost_writes();
         }
-        (state, in_doubt)
+        state
     }
 
     /// A device was opened: its earlier writes may be in doubt, and whether the nexus is recorded is
@@ -172,8 +162,7 @@ impl Session {
             .iter_mut()
             .filter(|lun| Arc::ptr_eq(&lun.unit, unit))
         {
-            lun.state.establish_deferred(DOUBT);
-            lun.in_doubt = true;
+            lun.state.establish_lost_writes();
         }
     }
 

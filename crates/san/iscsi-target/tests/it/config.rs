@@ -252,6 +252,7 @@ fn writes_before_an_unclean_stop_of_the_host_are_told_as_doubtful() {
         "a deferred error before the first flush"
     );
     assert_eq!(sense(&told), (3, 0x0c00));
+    assert_eq!(sense(&a.run(cdb(&[0x35]), None, 0)), (4, 0x0c00));
     assert_eq!(a.run(cdb(&[0x35]), None, 0).status, 0);
     // Told once: not again at the next login, nor after another start.
     drop(a);

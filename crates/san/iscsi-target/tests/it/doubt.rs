@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{HANG, Initiator, World, block, cdb, is_doubt, reserve_out, sense, write10};
+use crate::support::{
+    HANG, Initiator, World, block, cdb, is_doubt, is_failed_flush, reserve_out, sense, write10,
+};
 use disk::{BesideStore, CacheMode, Fault};
 use iscsi::initiator::Completion;
 use iscsi_target::config::{Backing, Config};
@@ -27,14 +29,20 @@ pub(crate) fn doubtful(directory: &Path) -> (Config, BesideStore, String) {
 }
 
 #[test]
-fn a_deferred_error_that_was_not_acknowledged_is_told_again() {
+fn lost_writes_are_reported_until_a_failed_flush_is_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let (config, store, writer) = doubtful(directory.path());
     let world = World::start_in(tempfile::tempdir().unwrap(), HANG, config);
-    for _ in 0..3 {
+    for round in 0..3 {
         // The connection ends before the initiator says that it has the response.
         let mut a = world.initiator("a");
         assert!(is_doubt(&a.run(cdb(&FLUSH), None, 0)));
+        match round {
+            // As Linux does: the deferred error is acknowledged, and no program hears of it.
+            0 => assert_eq!(a.run(write10(0, 1), Some(block(7)), 0).status, 0),
+            1 => assert!(is_failed_flush(&a.run(cdb(&FLUSH), None, 0))),
+            _ => {}
+        }
         drop(a);
         world.wait_for("the end of the session", || {
             world.service.sessions().is_empty()
@@ -44,6 +52,7 @@ fn a_deferred_error_that_was_not_acknowledged_is_told_again() {
     }
     let mut a = world.initiator("a");
     assert!(is_doubt(&a.run(cdb(&FLUSH), None, 0)));
+    assert!(is_failed_flush(&a.run(cdb(&FLUSH), None, 0)));
     // The next command says so.
     assert_eq!(a.run(cdb(&FLUSH), None, 0).status, 0);
     world.wait_for("the note beside the device", || {
@@ -108,6 +117,7 @@ fn a_device_that_is_removed_and_added_anew_keeps_what_it_was_given_since() {
     assert!(now.owes(&writer));
     assert!(now.reservations.is_some());
     assert_eq!(now.writers.unwrap().nexuses.len(), 1);
+    assert!(is_failed_flush(&settled(&mut a)));
     assert!(!is_doubt(&settled(&mut a)));
     world.wait_for("the note beside the device", || {
         !store.load().unwrap().unwrap().owes(&writer)

@@ -14,7 +14,8 @@ use scsi::reservation::{Key, Saved, SavedRegistration, SavedReservation, Type};
 
 use crate::site::{B, Door, Site, file, lun1, two};
 use crate::support::{
-    HANG, Initiator, block, cdb, is_doubt, reserve_out, sense, took, wait_for, write10,
+    HANG, Initiator, block, cdb, is_doubt, is_failed_flush, reserve_out, sense, took, wait_for,
+    write10,
 };
 
 mod anew;
@@ -318,6 +319,7 @@ fn a_disk_that_lost_its_cache_is_opened_anew_and_who_wrote_is_told() {
     assert_eq!(site.state("b"), DeviceState::Ready);
     assert_eq!(site.service.devices()[1].notes, ["it has moods"]);
     assert!(is_doubt(&settled(&mut a)), "a flush must not lie");
+    assert!(is_failed_flush(&lun1(&mut a, &[0x35], 0).0));
     assert_eq!(lun1(&mut a, &[0x35], 0).0.status, 0);
     wait_for("the note beside the device", || !owes(&image, "a"));
     assert_eq!(settled(&mut b).status, 0, "it has lost nothing");

@@ -17,7 +17,9 @@ use iscsi_target::{Options, Secrets};
 use tempfile::TempDir;
 
 use crate::config::image;
-use crate::support::{BLOCK, HANG, Initiator, World, cdb, is_doubt, read10, sense};
+use crate::support::{
+    BLOCK, HANG, Initiator, World, cdb, is_doubt, is_failed_flush, read10, sense,
+};
 
 const BLOCKS: u16 = 64;
 const SIZE: u64 = 512 << 10;
@@ -248,8 +250,9 @@ impl Machine {
                 if end.status == 0 {
                     break;
                 }
-                assert!(is_doubt(&end) && !told, "{end:?}");
-                told = true;
+                assert!(!told, "{end:?}");
+                told = is_failed_flush(&end);
+                assert!(told || is_doubt(&end), "{end:?}");
             }
             if losers[by] && !told {
                 return Err(format!("writes of {} are silently gone", NAMES[by]));

@@ -558,6 +558,11 @@ pub(crate) fn is_doubt(completion: &Completion) -> bool {
     completion.status == 2 && completion.sense[0] & 0x7f == 0x71 && sense(completion) == (3, 0x0c00)
 }
 
+/// Whether it is the failed flush that follows [`is_doubt`].
+pub(crate) fn is_failed_flush(completion: &Completion) -> bool {
+    completion.status == 2 && completion.sense[0] & 0x7f == 0x70 && sense(completion) == (4, 0x0c00)
+}
+
 /// A block's worth of one byte.
 pub(crate) fn block(byte: u8) -> Vec<u8> {
     vec![byte; BLOCK]

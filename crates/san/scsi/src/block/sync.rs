@@ -6,6 +6,7 @@ use crate::change::Change;
 use crate::command::{DiskOp, DiskResult, Response};
 use crate::job::{Input, Job, Turn};
 use crate::opcodes::{Begun, Start};
+use crate::sense::{Code, Key};
 
 /// A flush, and a change of shared state that waits for it.
 #[derive(Debug)]
@@ -15,9 +16,12 @@ pub(crate) struct Flush {
 
 /// SYNCHRONIZE CACHE(10), SYNCHRONIZE CACHE(16). The whole cache is flushed whatever the range, and
 /// IMMED does not shorten the wait: the status always means that the data is stable.
-pub(crate) fn synchronize_cache(start: &Start<'_>, _: &mut NexusState) -> Begun {
+pub(crate) fn synchronize_cache(start: &Start<'_>, state: &mut NexusState) -> Begun {
     let extent = Extent::of(&start.cdb);
     in_range(start.unit, extent.lba, u64::from(extent.blocks))?;
+    if std::mem::take(&mut state.lost_writes) {
+        return Err(Response::error(Key::HardwareError, Code::WRITE_ERROR));
+    }
     Ok(Job::Flush(Flush::new(None)))
 }
 

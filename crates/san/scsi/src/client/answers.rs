@@ -349,6 +349,14 @@ pub struct SenseInfo {
     pub code: u16,
 }
 
+impl SenseInfo {
+    /// Whether it is a deferred error, or the HARDWARE ERROR 0C/00 with which our target fails a flush after lost writes.
+    #[must_use]
+    pub const fn reports_lost_writes(&self) -> bool {
+        self.deferred || self.key == 0x4 && self.code == 0x0c00
+    }
+}
+
 /// Reads sense data of either format; `None` where they have none.
 #[must_use]
 pub fn sense(data: &[u8]) -> Option<SenseInfo> {

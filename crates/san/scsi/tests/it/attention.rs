@@ -158,3 +158,17 @@ fn the_control_page_chooses_the_format() {
     // REQUEST SENSE goes by its own bit.
     assert_eq!(host.send(&a(), &request_sense(false, 252)).good()[0], 0x70);
 }
+
+#[test]
+fn lost_writes_fail_one_flush_with_an_error_that_initiators_do_not_retry() {
+    let mut host = Host::disk(100);
+    let mut state = NexusState::default();
+    state.establish_lost_writes();
+    host.states.insert(a(), state);
+    let first = host.send(&a(), &TEST_UNIT_READY);
+    assert!(first.check(Key::MediumError, Code::WRITE_ERROR).deferred);
+    host.send(&a(), &TEST_UNIT_READY).good();
+    let flush = host.send(&a(), &ten(0x35, 0, 0, 0));
+    assert!(!flush.check(Key::HardwareError, Code::WRITE_ERROR).deferred);
+    host.send(&a(), &ten(0x35, 0, 0, 0)).good();
+}

@@ -32,7 +32,7 @@ pub enum Flaw {
     ComparesBlindly,
     /// A flush ends well without being sent.
     FlushesNothing,
-    /// A deferred error is not passed on.
+    /// A report of lost writes is not passed on.
     HidesLosses,
     /// What is in doubt is told a second time.
     AnswersTwice,
@@ -375,7 +375,7 @@ impl Plain {
         let sense = client::sense(&completion.sense);
         match (completion.status, sense) {
             (0, _) => self.good(purpose, data),
-            (2, Some(sense)) if sense.deferred => {
+            (2, Some(sense)) if sense.reports_lost_writes() => {
                 if !self.has(Flaw::HidesLosses) {
                     self.lose_writes();
                 }

@@ -77,9 +77,9 @@ impl San {
             return self.answer(ctx, (connection, command.task, key), &response, None);
         }
         let unit = Arc::clone(&process.unit);
+        let had_lost_writes = session.state.has_lost_writes();
         let (task, step) = Task::begin(&asked, &unit, &mut session.state);
-        let telling = session.in_doubt && session.state.is_quiet();
-        session.in_doubt &= !telling;
+        let telling = had_lost_writes && !session.state.has_lost_writes();
         let running = Running {
             connection,
             session: tsih,

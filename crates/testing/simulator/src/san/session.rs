@@ -6,7 +6,7 @@ use iscsi::target::{
     Acceptance, Authentication, Event, LoginPolicy, LoginStatus, LogoutReason, LogoutStatus, TaskId,
 };
 use scsi::sense::{Code, Key};
-use scsi::{Nexus, NexusState, Response, Sense};
+use scsi::{Nexus, NexusState, Response};
 
 use super::ending::Then;
 use super::{Flaw, San, drained_by};
@@ -20,8 +20,6 @@ use crate::world::Context;
 pub(super) struct Session {
     pub(super) nexus: Nexus,
     pub(super) state: NexusState,
-    /// It is about to be told that its writes are in doubt.
-    pub(super) in_doubt: bool,
     pub(super) tasks: BTreeMap<TaskId, u64>,
     connection: u32,
     ending: bool,
@@ -35,15 +33,11 @@ pub(super) struct Admission {
     until: Time,
 }
 
-/// Earlier writes may be lost.
-const DOUBT: Sense = Sense::new(Key::MediumError, Code::WRITE_ERROR);
-
 impl Session {
     /// The device was opened: earlier writes may be in doubt.
     pub(super) fn doubt(&mut self, owed: &BTreeSet<Nexus>) {
         if owed.contains(&self.nexus) {
-            self.state.establish_deferred(DOUBT);
-            self.in_doubt = true;
+            self.state.establish_lost_writes();
         }
     }
 }
@@ -180,7 +174,6 @@ impl San {
         let mut session = Session {
             nexus,
             state: NexusState::new(),
-            in_doubt: false,
             tasks: BTreeMap::new(),
             connection,
             ending: false,

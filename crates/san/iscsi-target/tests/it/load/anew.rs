@@ -39,6 +39,7 @@ fn a_device_is_not_ready_before_who_wrote_can_be_told() {
     // Its turn comes after the barrier that brings the attentions, and it finds nothing to do.
     site.load("b").unwrap();
     assert!(is_doubt(&settled(&mut a)), "a flush must not lie");
+    assert!(is_failed_flush(&lun1(&mut a, &[0x35], 0).0));
     assert_eq!(lun1(&mut a, &[0x35], 0).0.status, 0);
 }
 
