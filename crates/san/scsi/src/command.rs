@@ -221,8 +221,10 @@ pub enum Fault {
         /// The first such block.
         lba: u64,
     },
-    /// The disk is gone or stuck.
+    /// The disk is being opened or drained; the initiator should try again.
     NotReady,
+    /// The disk is gone until an administrator loads it again.
+    Gone,
     /// Too much at once.
     Busy,
     /// The disk cannot do this.

@@ -262,7 +262,7 @@ fn medium_status(unit: &Unit) -> u8 {
     match unit.medium {
         Medium::Ejected => 0x01,
         Medium::Absent => 0x00,
-        Medium::Present | Medium::Loading | Medium::Stuck => 0x02,
+        Medium::Present | Medium::Stuck => 0x02,
     }
 }
 

@@ -262,7 +262,8 @@ pub fn from_fault(fault: Fault, writing: bool) -> (Status, Option<Sense>) {
         Fault::NoSpace => (Key::DataProtect, Code::NO_SPACE),
         Fault::Medium { .. } if writing => (Key::MediumError, Code::WRITE_ERROR),
         Fault::Medium { .. } => (Key::MediumError, Code::READ_ERROR),
-        Fault::NotReady => (Key::NotReady, Code::NOT_READY),
+        Fault::NotReady => (Key::NotReady, Code::BECOMING_READY),
+        Fault::Gone => (Key::NotReady, Code::NOT_READY),
         Fault::Unsupported => (Key::IllegalRequest, Code::INVALID_OPCODE),
         Fault::Hardware => (Key::HardwareError, Code::INTERNAL_FAILURE),
     };

@@ -33,9 +33,8 @@ pub enum Medium {
     Present,
     /// There is none (an empty drive, tray closed).
     Absent,
-    /// Becoming ready: NOT READY 04/01.
-    Loading,
-    /// The disk does not answer or is gone: NOT READY 04/00 until it drains.
+    /// The disk is not open yet, or does not answer: NOT READY 04/01 (becoming ready). Initiators retry that for
+    /// minutes, while they fail the I/O at once on 04/00.
     Stuck,
     /// Taken out by the initiator or the operator; the tray is open.
     Ejected,
@@ -46,8 +45,7 @@ impl Medium {
     pub const fn trouble(self, kind: Kind) -> Option<Sense> {
         let code = match (self, kind) {
             (Self::Present, _) => return None,
-            (Self::Loading, _) => Code::BECOMING_READY,
-            (Self::Stuck, _) => Code::NOT_READY,
+            (Self::Stuck, _) => Code::BECOMING_READY,
             (_, Kind::Disk) => Code::NO_MEDIUM,
             (Self::Absent, Kind::Optical) => Code::NO_MEDIUM_CLOSED,
             (Self::Ejected, Kind::Optical) => Code::NO_MEDIUM_OPEN,
@@ -57,7 +55,7 @@ impl Medium {
 
     /// There is something in the drive, usable or not.
     pub(crate) const fn is_in(self) -> bool {
-        matches!(self, Self::Present | Self::Loading | Self::Stuck)
+        matches!(self, Self::Present | Self::Stuck)
     }
 }
 

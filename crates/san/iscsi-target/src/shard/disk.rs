@@ -454,7 +454,7 @@ const fn fault_of(error: DiskError, block: u64) -> Fault {
         DiskError::Medium { offset } => Fault::Medium {
             lba: offset / block,
         },
-        DiskError::Gone => Fault::NotReady,
+        DiskError::Gone => Fault::Gone,
         DiskError::Busy => Fault::Busy,
         DiskError::Unsupported => Fault::Unsupported,
         DiskError::Io { .. } => Fault::Hardware,

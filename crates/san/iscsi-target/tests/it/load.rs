@@ -138,7 +138,7 @@ fn a_device_that_is_loaded_late_has_the_reservations_that_were_made_meanwhile() 
     image.edit(|beside| beside.reservations = Some(held_by("a")));
     let site = image.start_taken();
     let (mut a, mut b) = (site.initiator("a"), site.initiator("b"));
-    assert_eq!(sense(&settled(&mut a)).0, 2, "NOT READY");
+    assert_eq!(sense(&settled(&mut a)), (2, 0x0401), "becoming ready");
     // Who has it lets another initiator take the reservation over, and notes what it owes.
     image.edit(|beside| {
         beside.reservations = Some(held_by("b"));

@@ -647,9 +647,10 @@ fn faults_become_sense_by_one_table() {
         (
             Fault::NotReady,
             Key::NotReady,
-            Code::NOT_READY,
-            Code::NOT_READY,
+            Code::BECOMING_READY,
+            Code::BECOMING_READY,
         ),
+        (Fault::Gone, Key::NotReady, Code::NOT_READY, Code::NOT_READY),
         (
             Fault::Unsupported,
             Key::IllegalRequest,

@@ -225,8 +225,7 @@ fn a_medium_that_is_not_usable_stops_what_needs_it() {
     for (medium, code) in [
         (Medium::Absent, Code::NO_MEDIUM),
         (Medium::Ejected, Code::NO_MEDIUM),
-        (Medium::Loading, Code::BECOMING_READY),
-        (Medium::Stuck, Code::NOT_READY),
+        (Medium::Stuck, Code::BECOMING_READY),
     ] {
         let mut host = Host::disk(100);
         host.unit.removable = true;
