@@ -17,6 +17,7 @@ use crate::model::{
     Sensitivity, Settings, Wait, Wish,
 };
 use crate::room::Capacity;
+use crate::uplinks::LinkFaults;
 
 /// The version of [`Envelope`]. Members of one feature level send and take the same commands.
 pub const VERSION: u32 = 1;
@@ -152,6 +153,11 @@ pub enum Command {
         /// New sensitivity.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sensitivity: Option<Sensitivity>,
+    },
+    /// Sets how long I/O waits for a SAN that no node reaches. It applies to disks that are started from now on.
+    SetDiskTimeout {
+        /// The timeout.
+        seconds: u32,
     },
     /// Changes the rules for moves of virtual machines. Those that are under way go on as they began.
     SetMoves {
@@ -292,6 +298,13 @@ pub enum Command {
         node: NodeId,
         /// What it is.
         hello: Hello,
+    },
+    /// A node reports which of its uplinks do not work.
+    Links {
+        /// The node.
+        node: NodeId,
+        /// All its faults; none when every uplink works.
+        faults: LinkFaults,
     },
     /// A node says how its resources stand.
     Report {
@@ -479,6 +492,7 @@ impl Command {
             Self::Hello { hello, .. } => hello.capacity.is_some(),
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,
             Self::HandOver { paused, .. } if *paused => return crate::MOVES,
+            Self::SetDiskTimeout { .. } | Self::Links { .. } => return crate::OUTAGES,
             Self::SetMoves { .. }
             | Self::Recall { .. }
             | Self::Off { .. }
@@ -515,6 +529,7 @@ impl Command {
             || matches!(
                 self,
                 Self::Change { .. }
+                    | Self::SetDiskTimeout { .. }
                     | Self::SetMoves { .. }
                     | Self::Upgrade
                     | Self::RemoveNode { .. }

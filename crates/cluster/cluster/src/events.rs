@@ -251,6 +251,9 @@ catalogue! {
         "No interface of the node is in its subnet.", "Compare the address with `sanctum cluster network list`.";
     NameFailed = 506, "name-failed", Warning, "A name could not be registered.",
         "The DNS server refused the update or did not answer.", "Check server and key of the resource.";
+    UplinkDown = 507, "uplink-down", Error, "A node has no link to a network that clients use.",
+        "A cable or switch failed. Its roles move to a node with a link, and stay if there is none.", "Check the cable and the switch port.";
+    UplinkUp = 508, "uplink-up", Info, "A node has a link to a client network again.", "", "";
     DatabaseReplaced = 602, "database-replaced", Warning, "The node has a new store.",
         "The old one was lost, or damaged.", "Look at the disk of the node's data directory.";
     DatabaseFailing = 601, "database-failing", Critical, "A voter cannot write its store.",

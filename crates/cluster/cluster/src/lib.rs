@@ -67,6 +67,7 @@ mod testing;
 mod tests;
 mod timing;
 mod traffic;
+pub mod uplinks;
 mod votes;
 
 pub use agent::{Action, Agent, Job};
@@ -87,10 +88,14 @@ pub use votes::{Step, step, voters};
 /// | 1 | the first release |
 /// | 2 | virtual machines, what nodes can give to them, and the order in which roles start |
 /// | 3 | rules for their moves, moves that wait, ends that people choose, and changes that wait for a start |
-pub const FEATURE_LEVEL: u32 = 3;
+/// | 4 | the disk timeout setting, and failover when a client network loses its link |
+pub const FEATURE_LEVEL: u32 = 4;
 
 /// The level of virtual machines.
 pub const MACHINES: u32 = 2;
 
 /// The level of rules for their moves.
 pub const MOVES: u32 = 3;
+
+/// The level of the disk timeout setting and of link faults.
+pub const OUTAGES: u32 = 4;

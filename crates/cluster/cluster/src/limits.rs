@@ -116,3 +116,8 @@ pub const TRY_AGAIN: Duration = Duration::from_millis(500);
 pub const WATCH_MAX: u32 = 3600;
 /// Tries by force after which a resource is told as stuck. The tries go on.
 pub const KILLS_BEFORE_STUCK: u32 = 3;
+
+/// Default for the seconds that I/O on a cluster disk waits for its SAN: enough for a server to reboot.
+pub const DISK_TIMEOUT: u32 = 15 * 60;
+/// The values that can be set instead.
+pub const DISK_TIMEOUTS: std::ops::RangeInclusive<u32> = 10..=24 * 3600;

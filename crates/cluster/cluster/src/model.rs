@@ -72,6 +72,17 @@ pub struct Settings {
     /// The rules for moves of virtual machines.
     #[serde(skip_serializing_if = "Moves::is_default")]
     pub moves: Moves,
+    /// See [`Self::disk_timeout`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_timeout: Option<u32>,
+}
+
+impl Settings {
+    /// Seconds for which I/O on a cluster disk waits for a SAN that no node reaches.
+    #[must_use]
+    pub fn disk_timeout(&self) -> u32 {
+        self.disk_timeout.unwrap_or(crate::limits::DISK_TIMEOUT)
+    }
 }
 
 /// How soon a silent node is given up; [`consensus_types::Sensitivity`] with a name in files.

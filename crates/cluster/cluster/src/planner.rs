@@ -268,6 +268,11 @@ impl Draft<'_> {
         if (asked || drained || not_there) && has_other() {
             return Some(Cause::Moves);
         }
+        let has_link = |node| self.state.unstable_uplink(&standing.role, node).is_none();
+        if self.state.down_uplink(&standing.role, here).is_some() {
+            let other = self.choose(name, standing, Some(here));
+            return other.is_some_and(has_link).then_some(Cause::Moves);
+        }
         self.goes_back(name, standing, here).then_some(Cause::Moves)
     }
 
@@ -291,8 +296,11 @@ impl Draft<'_> {
             let mut reached = placement.reached.values();
             !placement.reached.is_empty() && reached.all(|one| *one == Reached::Running)
         });
-        // It was sent away from the node that it would go back to.
-        let avoided = |node| standing.avoid == Some(node);
+        // It was sent away from the node that it would go back to, or clients would not reach it there.
+        let avoided = |node| {
+            standing.avoid == Some(node)
+                || self.state.unstable_uplink(&standing.role, node).is_some()
+        };
         // Among all nodes, as when it is placed: else it would leave, and come back here for ever.
         now && settled
             && self
@@ -382,6 +390,7 @@ impl Draft<'_> {
             .min_by_key(|node| {
                 (
                     standing.target != Some(*node),
+                    self.state.unstable_uplink(role, *node).is_some(),
                     standing.avoid == Some(*node),
                     self.state.is_quarantined(*node),
                     crowded.contains(node),

@@ -19,6 +19,7 @@ use crate::model::{
     Kind, Life, Millis, NetworkRole, Node, NodeId, Order, Placement, Reached, Role, Wish,
 };
 use crate::state::{Standing, State};
+use crate::uplinks::Uplink;
 
 mod places;
 
@@ -137,6 +138,9 @@ pub enum Obstacle {
     /// It would be cut off.
     #[error("it has no bridge {0}")]
     Bridge(String),
+    /// Clients would not reach it.
+    #[error("it has no link on {0}")]
+    Link(Uplink),
     /// The same: nobody would reach it under its addresses.
     #[error("its {bridge} is in another network: {there}, and not {here}")]
     Subnet {
@@ -533,7 +537,8 @@ impl State {
         let usable = others.filter(|node| self.obstacle(taken, standing, *node).is_none());
         usable.min_by_key(|node| {
             let room = self.room(taken, &standing.role, *node);
-            (self.is_quarantined(*node), Reverse(room))
+            let lacks_link = self.unstable_uplink(&standing.role, *node).is_some();
+            (lacks_link, self.is_quarantined(*node), Reverse(room))
         })
     }
 

@@ -19,6 +19,7 @@ use crate::model::{
     Disk, Epoch, Helper, Kind, Life, Millis, Moving, Network, Node, NodeId, NodeWish, Order,
     Placement, Reached, Resource, Role, Settings, Threshold,
 };
+use crate::uplinks::LinkFaults;
 use crate::{check, limits};
 
 /// The role that carries the cluster's own addresses. It is there as long as the cluster has some.
@@ -70,6 +71,9 @@ pub struct State {
     /// more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub short_of_room: bool,
+    /// The nodes with uplinks that do not work.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub link_faults: BTreeMap<NodeId, LinkFaults>,
     /// What happened, oldest first.
     pub events: VecDeque<Event>,
     /// Moves of virtual machines, oldest first.
@@ -297,6 +301,7 @@ impl State {
             Command::Given { command, .. } => self.apply(at, command),
             Command::Found { .. } => Ok(Answer::Done),
             Command::Hello { .. }
+            | Command::Links { .. }
             | Command::Join { .. }
             | Command::Lose { .. }
             | Command::Release { .. }
@@ -330,6 +335,7 @@ impl State {
             | Command::TakeBack { .. }
             | Command::Arrived { .. } => self.change_moves(at, command),
             Command::Change { .. }
+            | Command::SetDiskTimeout { .. }
             | Command::SetMoves { .. }
             | Command::Upgrade
             | Command::SetHelper { .. }

@@ -366,6 +366,7 @@ fn disk_orders(
         initiator,
         tag: tag(&inner.home.cluster),
         node,
+        timeout: inner.look(|state| state.settings.disk_timeout),
         machine,
         keeper,
         chap_secret: secret.transpose()?,
@@ -393,12 +394,27 @@ async fn see_san(inner: &Inner, place: &Place, thorough: bool) -> Result<(), Fai
     }
     let silent = silent(&portals).await;
     if silent.len() == portals.len() && others_reach(inner, &portals).await {
+        // After an outage for all nodes, the switch or the SAN may answer the others a few seconds earlier.
+        let waited = told.as_ref().map(|note| note.number) == Some(Code::DiskWaits.number());
+        if waited && comes_back(&portals).await {
+            return Ok(());
+        }
         return Err(failed(
             "this node does not reach the SAN any more, and others do",
         ));
     }
     tell_paths(inner, &disk, told.as_ref(), &portals, &silent);
     Ok(())
+}
+
+/// Whether a portal answers within [`limits::SAN_RETURN_TIME`].
+async fn comes_back(portals: &[SocketAddr]) -> bool {
+    let answers = async {
+        while !reaches(portals).await {
+            sleep(limits::REACH_TIME).await;
+        }
+    };
+    timeout(limits::SAN_RETURN_TIME, answers).await.is_ok()
 }
 
 /// Whether another node reaches a SAN, and this one still does not.

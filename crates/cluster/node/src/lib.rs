@@ -18,6 +18,7 @@ pub mod node;
 mod once;
 pub mod pulse;
 mod runner;
+mod uplinks;
 pub mod wire;
 pub mod witness;
 

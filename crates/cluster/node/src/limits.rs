@@ -76,3 +76,13 @@ pub const NOTES_WAITING: usize = 64;
 pub const STORE_BYTES_MAX: u64 = 1 << 30;
 /// How often that is looked at.
 pub const STORE_LOOK: Duration = Duration::from_secs(60);
+/// After an outage of the SAN for all nodes, how much later than the others a node may reach it and keep its roles.
+pub const SAN_RETURN_TIME: Duration = Duration::from_secs(15);
+/// How often a node checks the links of its interfaces.
+pub const LINK_POLL: Duration = Duration::from_millis(500);
+/// How long a link is down before roles leave the node.
+pub const LINK_DOWN_TIME: Duration = Duration::from_secs(3);
+/// How long a link is up again before roles move to the node.
+pub const LINK_STABLE_TIME: Duration = Duration::from_secs(10);
+/// Networks and bridges without a link that a node reports.
+pub const LINK_FAULTS_MAX: usize = 128;

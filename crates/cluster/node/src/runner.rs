@@ -56,6 +56,7 @@ pub(crate) async fn run(inner: Arc<Inner>, host: Host) {
         tokio::spawn(say(Arc::clone(&inner), said)),
         tokio::spawn(deaths(host.clone(), news.clone())),
         tokio::spawn(introduce(Arc::clone(&inner), node)),
+        tokio::spawn(crate::uplinks::report(Arc::clone(&inner), node)),
         tokio::spawn(find_out(Arc::clone(&inner), host.clone())),
     ];
     let _beside = beside.map(Ending);

@@ -12,12 +12,12 @@ use cluster::Place;
 use parking_lot::Mutex;
 use secrecy::ExposeSecret;
 use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::ended::Ended;
 use crate::host::Shared;
 use crate::passed::Passed;
-use crate::{Confirm, Orders, Trouble};
+use crate::{Confirm, Orders, Trouble, limits};
 
 /// How often a disk is asked whether it is still ours.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ pub(crate) struct Disks {
     pub(crate) seen: Mutex<BTreeMap<Place, Seen>>,
     /// Who looks after the disks that are here.
     pub(crate) watchers: Mutex<BTreeMap<Place, AbortHandle>>,
+    /// When each disk was last seen waiting for its SAN.
+    pub(crate) waited: Arc<Mutex<BTreeMap<Place, Instant>>>,
 }
 
 impl Disks {
@@ -51,10 +53,14 @@ impl Disks {
             return;
         }
         let (disk, ended, watched) = (self.disk(place), self.ended.clone(), place.clone());
+        let waited = Arc::clone(&self.waited);
         let watches = async move {
             // It has just been seen, or is still on its way.
             sleep(WATCH_EVERY).await;
             while disk.look(epoch(&watched)).await.is_ok() {
+                if disk.is_waiting().await {
+                    waited.lock().insert(watched.clone(), Instant::now());
+                }
                 sleep(WATCH_EVERY).await;
             }
             ended.tell(&watched);
@@ -62,7 +68,16 @@ impl Disks {
         watchers.insert(place.clone(), tokio::spawn(watches).abort_handle());
     }
 
+    /// Whether a disk of the same role waits for its SAN, or did until a moment ago.
+    pub(crate) fn stall(&self, place: &Place) -> bool {
+        self.waited.lock().iter().any(|(disk, seen)| {
+            (&disk.role, disk.epoch) == (&place.role, place.epoch)
+                && seen.elapsed() < limits::STALL_RECOVERY_TIME
+        })
+    }
+
     fn forget(&self, place: &Place) {
+        self.waited.lock().remove(place);
         self.seen.lock().remove(place);
         if let Some(watcher) = self.watchers.lock().remove(place) {
             watcher.abort();
@@ -107,6 +122,7 @@ fn claim(orders: &Orders) -> Result<(Claim, Secrets), Trouble> {
         owner: Owner(cluster::key::key(more.tag, more.node, place.epoch)),
         machine: more.machine,
         gated: disk.gate.is_some(),
+        timeout: more.timeout.unwrap_or(cluster::limits::DISK_TIMEOUT),
     };
     Ok((claim, secrets))
 }

@@ -161,6 +161,7 @@ impl Host {
                 ended: ended.clone(),
                 seen: parking_lot::Mutex::default(),
                 watchers: parking_lot::Mutex::default(),
+                waited: Arc::default(),
             },
             net: options.net,
             lease: watch::Sender::new(None),
@@ -254,7 +255,16 @@ impl Host {
         })?;
         let bound = record.orders.patience;
         let looked = timeout(bound, self.0.look(&record.orders, thorough)).await;
-        looked.map_err(|_| late("a look at", place, bound))?
+        let looked = looked.unwrap_or_else(|_| Err(late("a look at", place, bound)));
+        let uses_disks = !matches!(record.orders.kind, Kind::Disk { .. } | Kind::Address { .. });
+        match looked {
+            // Checks hang with the disk, and so would a restart. The resource is judged when the SAN is back.
+            Err(trouble) if uses_disks && self.0.disks.stall(place) => {
+                tracing::info!(%place, %trouble, "check ignored: the role's disk waits for its SAN");
+                Ok(())
+            }
+            looked => looked,
+        }
     }
 
     /// The next place whose process has ended without being stopped. It is to be looked at. One caller at a

@@ -84,6 +84,7 @@ mod wall;
 
 pub use cluster::Place;
 pub use host::{Host, HostError, Options};
+pub use machine::is_guest_tap;
 pub use moves::Sent;
 pub use orders::{Confirm, DiskOrders, Orders, Secret};
 /// Words that moves of virtual machines are told in.

@@ -70,3 +70,6 @@ const _: () = assert!(LOG_BYTES_MAX < vm::limits::QEMU_FILE_BYTES_MAX);
 
 /// How often is looked whether memory that is to follow its guest still does.
 pub const FOLLOWS_LOOK: Duration = Duration::from_secs(1);
+
+/// Time for a resource to pass its checks again after its disk has waited for the SAN.
+pub const STALL_RECOVERY_TIME: Duration = Duration::from_secs(15);

@@ -478,6 +478,15 @@ impl<'a> Guest<'a> {
     }
 }
 
+/// Whether an interface has the name that the NICs of our virtual machines get: `vm`, the epoch, `n`, the number.
+#[must_use]
+pub fn is_guest_tap(name: &str) -> bool {
+    let numbers = name
+        .strip_prefix("vm")
+        .and_then(|rest| rest.split_once('n'));
+    numbers.is_some_and(|(epoch, nic)| epoch.parse::<u32>().is_ok() && nic.parse::<u8>().is_ok())
+}
+
 /// Whether somebody has paused its guest.
 pub(crate) fn is_paused(host: &Shared, place: &Place) -> bool {
     let record = host.records.get(place);

@@ -52,6 +52,9 @@ pub struct DiskOrders {
     pub tag: u16,
     /// This node's number.
     pub node: NodeId,
+    /// Seconds for which its I/O waits for the SAN. Records of the first release do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u32>,
     /// It is a virtual machine's.
     #[serde(default)]
     pub machine: bool,

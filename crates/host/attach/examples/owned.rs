@@ -68,6 +68,7 @@ impl Host {
             owner: Owner(wish.key),
             machine: wish.machine,
             gated: false,
+            timeout: 10,
         };
         let within = Duration::from_secs_f64(wish.within);
         self.claimed = Some(self.disk.claim(&claim, secrets, within).await?);

@@ -97,14 +97,6 @@ pub const STRANGERS_NAMED_MAX: usize = 4;
 /// Time for a claim to be given back; past it the next owner takes it away.
 pub const WITHDRAW_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long I/O on a cluster disk waits while no path answers, in seconds: longer than the cluster takes to
-/// do something about it.
-pub const OWNED_PATIENCE_SECONDS: u32 = 120;
-
-/// How long a cluster disk may be without a path before it has failed: longer than its SAN's service
-/// takes to start anew.
-pub const SILENCE_MAX: Duration = Duration::from_secs(10);
-
 /// Time for an attach process to cut its disk off; past it the process is killed.
 pub const CUT_TIME_MAX: Duration = Duration::from_secs(1);
 

@@ -40,6 +40,7 @@ use crate::owner::{Owner, Refusal};
 use crate::process::start;
 use crate::process::{clean_now, forget_cut, is_locked, left_devices, was_cut};
 use crate::remains;
+use crate::status::State;
 use crate::talk::{Talk, Word};
 use crate::until::until;
 use crate::wanted::{self, Secrets, Wanted};
@@ -68,6 +69,8 @@ pub struct Claim {
     pub machine: bool,
     /// Its SAN lets nobody write but whom the cluster names there ([`scsi::epoch`]): a registration gives no right.
     pub gated: bool,
+    /// Seconds for which I/O waits while no path works. After that the disk has failed.
+    pub timeout: u32,
 }
 
 impl Claim {
@@ -95,7 +98,7 @@ impl Claim {
                 true => Way::Nbd,
                 false => ways::of_cluster_disk()?,
             },
-            patience: limits::OWNED_PATIENCE_SECONDS,
+            patience: self.timeout,
             identity: Some(self.identity.clone()),
             owner: Some(self.owner),
             arrives,
@@ -285,6 +288,13 @@ impl Owned {
         drop(process.map_err(unstarted)?);
         start::hand_in(&input, secrets, None).map_err(unstarted)?;
         Ok(input)
+    }
+
+    /// Whether the disk has no working path at the moment, so that its I/O waits.
+    pub async fn is_waiting(&self) -> bool {
+        let directory = self.directory.clone();
+        let status = tokio::task::spawn_blocking(move || control::ask(&directory, Verb::Status));
+        matches!(status.await, Ok(Ok(status)) if status.state == State::WaitingForPaths)
     }
 
     /// How the disk of an epoch stands: its block device or socket, where it can be used or will be again by itself.

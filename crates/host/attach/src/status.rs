@@ -6,7 +6,7 @@ pub use attach_config::status::{Path, State, Status};
 
 use crate::owner::Refusal;
 
-/// The block device or socket of a cluster disk, where it can be used, or will be again by itstatus.
+/// The block device or socket of a cluster disk, where it can be used, or will be again by itself.
 pub(crate) fn usable(status: Status) -> Result<PathBuf, Refusal> {
     match (status.state, status.device.or(status.nbd)) {
         (State::Online | State::WaitingForPaths, Some(device)) => Ok(device),

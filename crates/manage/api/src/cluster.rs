@@ -135,6 +135,9 @@ pub struct ClusterChange {
     /// New sensitivity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sensitivity: Option<Sensitivity>,
+    /// New disk timeout, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_timeout: Option<u32>,
 }
 
 /// A host to take into the cluster.
@@ -316,6 +319,9 @@ pub struct ClusterView {
     pub addresses: Vec<String>,
     /// From this every time derives.
     pub sensitivity: Sensitivity,
+    /// Seconds for which I/O on a cluster disk waits for a SAN that no node reaches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_timeout: Option<u32>,
     /// How often people have changed what the cluster is. A change that names it (`if-match`) is refused once
     /// somebody else has made one.
     #[serde(default)]

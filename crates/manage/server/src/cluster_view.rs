@@ -62,6 +62,7 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
                 .map(ToString::to_string)
                 .collect(),
             sensitivity: state.settings.sensitivity,
+            disk_timeout: Some(state.settings.disk_timeout()),
             version: state.changes,
             feature_level: state.settings.feature_level,
             told_by: app.cluster().options().name,

@@ -123,7 +123,9 @@ fn nets_of<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> BTreeSet<IpNe
     nets.map(IpNet::trunc).collect()
 }
 
-fn is_link_local(address: IpAddr) -> bool {
+/// Whether an address is valid on its own link only.
+#[must_use]
+pub const fn is_link_local(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.is_unicast_link_local(),

@@ -61,7 +61,7 @@ use tracing::debug;
 
 pub use addresses::Lease;
 pub use error::NetError;
-pub use interfaces::{Interface, InterfaceKind, Mac, MacError, subnets, subnets_of};
+pub use interfaces::{Interface, InterfaceKind, Mac, MacError, is_link_local, subnets, subnets_of};
 
 /// A connection to the kernel's networks, those of the network namespace in which it was opened.
 #[derive(Clone, Debug)]

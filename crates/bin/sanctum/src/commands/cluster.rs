@@ -81,6 +81,11 @@ pub(crate) enum Command {
         #[arg(value_enum)]
         sensitivity: Pace,
     },
+    /// Sets how long I/O on cluster disks waits for a SAN that no node reaches (default: 900 seconds)
+    DiskTimeout {
+        /// From 10 to 86400, for example 1800
+        seconds: u32,
+    },
     /// Lets the cluster use what all its members can do, once all of them were upgraded
     Upgrade,
     /// Makes this node go on alone, after most voters were lost for good
@@ -210,6 +215,16 @@ impl Command {
                     ..ClusterChange::default()
                 };
                 let sentence = format!("the cluster's sensitivity is {}", word(&sensitivity));
+                change(context, &to, &sentence).await
+            }
+            Self::DiskTimeout { seconds } => {
+                let to = ClusterChange {
+                    disk_timeout: Some(seconds),
+                    ..ClusterChange::default()
+                };
+                let sentence = format!(
+                    "the disk timeout is {seconds} s for roles that start or move from now on"
+                );
                 change(context, &to, &sentence).await
             }
             Self::Upgrade => {

@@ -20,6 +20,7 @@ impl State {
                 addresses,
                 sensitivity,
             } => self.change(at, name.as_deref(), addresses.as_deref(), *sensitivity)?,
+            Command::SetDiskTimeout { seconds } => self.set_disk_timeout(at, *seconds)?,
             Command::SetMoves { moves } => self.set_moves(at, moves)?,
             Command::Upgrade => self.upgrade(at)?,
             Command::SetHelper { helper } => self.set_helper(at, helper)?,
@@ -57,6 +58,19 @@ impl State {
         }
         let about = self.settings.name.clone();
         self.note(at, Code::Changed, &about, "name, addresses or sensitivity");
+        Ok(())
+    }
+
+    fn set_disk_timeout(&mut self, at: Millis, seconds: u32) -> Result<(), Refusal> {
+        let name = self.settings.name.clone();
+        if !limits::DISK_TIMEOUTS.contains(&seconds) {
+            let (least, most) = limits::DISK_TIMEOUTS.into_inner();
+            let why = format!("the disk timeout must be between {least} and {most} seconds");
+            return Err(check::senseless(&name, why));
+        }
+        self.settings.disk_timeout = Some(seconds);
+        let detail = format!("the disk timeout is {seconds} s");
+        self.note(at, Code::Changed, &name, &detail);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use super::{Outcome, State, unknown};
 use crate::command::{Answer, Command, Hello, Refusal};
 use crate::events::Code;
 use crate::model::{Epoch, Life, Millis, Network, NetworkRole, Node, NodeId, NodeWish};
+use crate::uplinks::{LinkFaults, Uplink};
 use crate::{check, limits};
 
 impl State {
@@ -18,6 +19,7 @@ impl State {
             Command::RemoveNode { node } => self.remove_node(at, *node)?,
             Command::WishNode { node, wish } => self.wish_node(at, *node, *wish)?,
             Command::Hello { node, hello } => self.hello(at, *node, hello)?,
+            Command::Links { node, faults } => self.set_link_faults(at, *node, faults)?,
             Command::Join { node, turn, boot } => self.join(at, *node, *turn, boot)?,
             Command::Lose { node, turn, boot } => self.lose(at, *node, *turn, boot.as_deref())?,
             Command::Release { node, turn } => {
@@ -183,6 +185,7 @@ impl State {
             }
             standing.avoid.take_if(|avoid| *avoid == node);
         }
+        self.link_faults.remove(&node);
         if let Some(removed) = self.nodes.remove(&node) {
             self.bar(&[removed.certificate]);
         }
@@ -229,6 +232,34 @@ impl State {
             NodeWish::Drained => "drained: its roles move away",
         };
         self.note(at, Code::Changed, &name, told);
+        Ok(())
+    }
+
+    fn set_link_faults(
+        &mut self,
+        at: Millis,
+        id: NodeId,
+        faults: &LinkFaults,
+    ) -> Result<(), Refusal> {
+        let name = self.node_mut(id)?.name.clone();
+        check::size(&name, faults)?;
+        let before = match faults.unstable.is_empty() {
+            true => self.link_faults.remove(&id),
+            false => self.link_faults.insert(id, faults.clone()),
+        };
+        let before = before.unwrap_or_default().down;
+        let is_used = |uplink: &&Uplink| self.roles.values().any(|one| uplink.serves(&one.role));
+        let changed: Vec<_> = before
+            .symmetric_difference(&faults.down)
+            .filter(is_used)
+            .collect();
+        for uplink in changed {
+            let code = match faults.down.contains(uplink) {
+                true => Code::UplinkDown,
+                false => Code::UplinkUp,
+            };
+            self.note(at, code, &name, &uplink.to_string());
+        }
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use crate::guest::Ending;
 use crate::model::{
     Epoch, Kind, Life, Millis, NodeId, NodeWish, Order, Placement, Reached, Role, Wait, Wish,
 };
-use crate::room::Taken;
+use crate::room::{Obstacle, Taken};
 use crate::{check, limits};
 
 impl State {
@@ -214,7 +214,11 @@ impl State {
         };
         let here = placement.node;
         let taken = Taken::with_wishes(self, name);
-        let obstacle = |node: NodeId| self.obstacle(&taken, standing, node);
+        let obstacle = |node: NodeId| {
+            let down = self.down_uplink(&standing.role, node).cloned();
+            down.map(Obstacle::Link)
+                .or_else(|| self.obstacle(&taken, standing, node))
+        };
         match to {
             Some(node) if node == here => Err(check::senseless(name, "it is there already")),
             Some(node) if !standing.role.is_possible(node) => Err(check::senseless(
@@ -472,7 +476,10 @@ impl State {
         }
         let detail = match cause {
             Cause::Offline => return Ok(()),
-            Cause::Moves => format!("from {}", self.node_name(node)),
+            Cause::Moves => match self.down_uplink(&self.roles[name].role, node) {
+                Some(uplink) => format!("from {}: no link on {uplink}", self.node_name(node)),
+                None => format!("from {}", self.node_name(node)),
+            },
             Cause::Failed { what } => format!("from {}: {what}", self.node_name(node)),
         };
         self.note(at, Code::RoleMoved, name, &detail);

@@ -10,3 +10,4 @@ mod room;
 mod simulation;
 mod state;
 mod traffic;
+mod uplinks;

@@ -563,10 +563,12 @@ impl Shared {
             }
             (None, None, None) => Status::new(State::Connecting, way).because(trouble, wait),
             _ if paths.iter().any(|path| path.ready) => Status::new(State::Online, way),
-            _ if owned && silent > limits::SILENCE_MAX => Status::new(State::Failed, way).because(
-                format!("no path to it for {} s: {trouble}", silent.as_secs()),
-                "see whether this host reaches the SAN",
-            ),
+            _ if owned && silent.as_secs() > self.wanted.patience.into() => {
+                Status::new(State::Failed, way).because(
+                    format!("no path to it for {} s: {trouble}", silent.as_secs()),
+                    "see whether this host reaches the SAN",
+                )
+            }
             _ => Status::new(State::WaitingForPaths, way).because(trouble, wait),
         }
     }

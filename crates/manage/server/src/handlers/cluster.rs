@@ -191,6 +191,12 @@ async fn change(
         addresses,
         sensitivity: change.sensitivity,
     };
+    let command = match change.disk_timeout {
+        Some(seconds) => Command::Each {
+            commands: vec![command, Command::SetDiskTimeout { seconds }],
+        },
+        None => command,
+    };
     act(&app, &by, command, "cluster", "changed the cluster").await
 }
 

@@ -199,6 +199,7 @@ pub(super) mod tests {
             id: "0123abcd".to_owned(),
             addresses: vec!["10.0.0.100/24".to_owned()],
             sensitivity: Sensitivity::Normal,
+            disk_timeout: None,
             version: 0,
             feature_level: 1,
             told_by: "a".to_owned(),
