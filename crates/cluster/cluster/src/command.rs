@@ -480,6 +480,13 @@ impl Command {
     pub(crate) fn level(&self) -> u32 {
         let is_later = match self {
             Self::AddRole { role, .. } | Self::SetRole { role, .. }
+                if role
+                    .machine()
+                    .is_some_and(|machine| machine.hardware.is_some()) =>
+            {
+                return crate::OUTAGES;
+            }
+            Self::AddRole { role, .. } | Self::SetRole { role, .. }
                 if role.machine().is_some_and(|machine| machine.local_time) =>
             {
                 return crate::MOVES;

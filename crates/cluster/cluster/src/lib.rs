@@ -88,7 +88,7 @@ pub use votes::{Step, step, voters};
 /// | 1 | the first release |
 /// | 2 | virtual machines, what nodes can give to them, and the order in which roles start |
 /// | 3 | rules for their moves, moves that wait, ends that people choose, and changes that wait for a start |
-/// | 4 | the disk timeout setting, and failover when a client network loses its link |
+/// | 4 | the disk timeout setting, failover when a client network loses its link, and hardware revisions of virtual machines |
 pub const FEATURE_LEVEL: u32 = 4;
 
 /// The level of virtual machines.
@@ -97,5 +97,5 @@ pub const MACHINES: u32 = 2;
 /// The level of rules for their moves.
 pub const MOVES: u32 = 3;
 
-/// The level of the disk timeout setting and of link faults.
+/// The level of the disk timeout setting, link faults and hardware revisions.
 pub const OUTAGES: u32 = 4;

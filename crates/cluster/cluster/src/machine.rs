@@ -62,7 +62,14 @@ pub struct Machine {
     /// Its clock begins with the time of its node's zone, as Windows wants it; else with UTC.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local_time: bool,
+    /// The revision of its built-in devices. 1 adds a panic device (pvpanic) and disables sleep states (S3, S4). If it is
+    /// left out, a new machine gets the latest one and an existing machine keeps its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware: Option<u8>,
 }
+
+/// The latest revision of [`Machine::hardware`].
+pub const HARDWARE: u8 = 1;
 
 /// A disk.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]

@@ -14,7 +14,7 @@ use crate::check;
 use crate::command::Refusal;
 use crate::events::{Code, Note};
 use crate::limits::MACHINE_OVERHEAD;
-use crate::machine::{Firmware, Machine};
+use crate::machine::{Firmware, HARDWARE, Machine};
 use crate::model::{
     Kind, Life, Millis, NetworkRole, Node, NodeId, Order, Placement, Reached, Role, Wish,
 };
@@ -664,6 +664,16 @@ impl State {
         let before = self.roles.get(name).map(Standing::wanted);
         let before = before.as_deref().and_then(Role::machine);
         let before = before.filter(|before| before.identity == machine.identity);
+        let latest = (self.settings.feature_level >= crate::OUTAGES).then_some(HARDWARE);
+        machine.hardware = machine
+            .hardware
+            .or(before.map_or(latest, |before| before.hardware));
+        if machine.hardware > Some(HARDWARE) {
+            return Err(check::senseless(
+                name,
+                format!("the latest hardware revision is {HARDWARE}"),
+            ));
+        }
         let qemus = || {
             let nodes = possible.iter().filter_map(|id| self.nodes.get(id));
             nodes.filter_map(|node| node.capacity.as_ref()?.qemu.as_ref())

@@ -7,7 +7,7 @@ use qmp::command::{Continue, PowerDown, QueryKvm, QueryLines, QueryStatus, Reset
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use vm::console::{self, Connector, ConsoleError, serial_in_use};
-use vm::guest::{ANNOUNCEMENT, has_agent, state};
+use vm::guest::{ANNOUNCEMENT, has_agent, state, wake};
 use vm::moves::Stand;
 use vm::setup::sockets;
 use vm::{AgentError, agent, tray};
@@ -173,6 +173,7 @@ async fn carry_out(host: &Shared, one: One<'_>, ask: &Ask) -> Result<(Guest, boo
         }
         Ask::Resume => {
             monitor.ask(&Continue {}).await?;
+            wake(&mut monitor).await?;
             pause(false)?;
             // It may have come here since it was paused, and nobody on the network knows.
             monitor.ask(&ANNOUNCEMENT).await?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster::Place;
 use cluster::machine::{Bus, Firmware, Machine};
-use qmp::command::{PowerDown, QueryStatus, Quit, RunState, RunStatus};
+use qmp::command::{QueryStatus, Quit, RunState, RunStatus};
 use rustix::io::Errno;
 use rustix::net::netdevice::name_to_index;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use vm::capacity;
 use vm::firewall::Migration;
 use vm::firmware::Files;
-use vm::guest::{ANNOUNCEMENT, wait_for_shutdown};
+use vm::guest::{ANNOUNCEMENT, shut_down};
 use vm::limits::{QEMU_MEMORY_MAX, QEMU_THREADS_MAX};
 use vm::memory::{Back, Whose};
 use vm::moves::{MoveError, Stand};
@@ -251,7 +251,7 @@ impl<'a> Guest<'a> {
         program::alive(host, self.place).err().unwrap_or(error)
     }
 
-    /// Presses the power button, and switches it off where its guest does not heed that.
+    /// Shuts the guest down, and powers it off if that takes too long.
     pub(crate) async fn stop(self, host: &Shared) -> Result<(), Trouble> {
         let first = host.family(self.place).first();
         if let Some(first) = first.filter(|first| first.is_alive()) {
@@ -272,9 +272,10 @@ impl<'a> Guest<'a> {
                 if status.as_ref().is_ok_and(is_empty) {
                     return self.kill(host).await;
                 }
-                let runs = status.is_ok_and(|status| status.running);
-                if runs && monitor.ask(&PowerDown {}).await.is_ok() {
-                    let _ = timeout(heeds, wait_for_shutdown(&mut monitor, heeds)).await;
+                if status.is_ok_and(|status| status.running || status.status == RunState::Suspended)
+                {
+                    let agent = self.directory(host).join(sockets::AGENT);
+                    let _ = timeout(heeds, shut_down(&mut monitor, &agent)).await;
                 }
                 if first.is_alive() && monitor.ask(&Quit {}).await.is_ok() {
                     first.ended().await;
@@ -344,7 +345,7 @@ impl<'a> Guest<'a> {
             }
             RunState::IoError if !paused => return Ok(monitor.go_on().await?),
             RunState::Shutdown => return Err(Trouble::Off),
-            RunState::GuestPanicked => "its guest cannot go on: see its console",
+            RunState::GuestPanicked => "the guest's kernel has panicked",
             RunState::InternalError => "QEMU cannot go on: see the role's log",
             _ => return Ok(()),
         };

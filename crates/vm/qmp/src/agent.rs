@@ -42,6 +42,8 @@ commands! {
     "guest-get-osinfo" QuerySystem {} -> System;
     /// Its networks.
     "guest-network-get-interfaces" QueryInterfaces {} -> Vec<Interface>;
+    /// Shuts the guest down. Only a failure is answered.
+    "guest-shutdown" ShutDown {} -> Done;
     /// Its clock: nanoseconds since 1970.
     "guest-get-time" QueryTime {} -> i64;
     /// Sets it.

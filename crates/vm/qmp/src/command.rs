@@ -89,6 +89,8 @@ commands! {
     "cont" Continue {} -> Done;
     /// Asks its guest to shut down, as a power button does.
     "system_powerdown" PowerDown {} -> Done;
+    /// Wakes a guest from suspend to RAM (S3). `cont` does not.
+    "system_wakeup" WakeUp {} -> Done;
     /// Begins it anew, as a reset button does.
     "system_reset" Reset {} -> Done;
     /// Ends QEMU at once.

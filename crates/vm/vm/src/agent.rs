@@ -12,7 +12,7 @@ use cluster::guest::Inside;
 use cluster::model::Millis;
 use qmp::agent::{
     self, Answers, HostName, Interface, MARK, QueryInterfaces, QuerySystem, QueryTime, SetTime,
-    Sync,
+    ShutDown, Sync,
 };
 use qmp::command::Unexpected;
 use qmp::{Command, Malformed, Refusal};
@@ -118,6 +118,20 @@ impl Agent {
 
 fn signed(time: Millis) -> i64 {
     i64::try_from(time).unwrap_or(i64::MAX)
+}
+
+/// Asks the guest's agent to shut the guest down. The agent does not confirm that.
+///
+/// # Errors
+/// See [`AgentError`].
+pub(crate) async fn shut_down(socket: &Path) -> Result<(), AgentError> {
+    let asks = async {
+        let mut agent = Agent::connect(socket).await?;
+        agent.say(agent::line(&ShutDown {}).as_bytes()).await
+    };
+    timeout(limits::AGENT_TIME, asks)
+        .await
+        .unwrap_or(Err(AgentError::Silent))
 }
 
 /// What a guest says of itself. What it does not tell is left out.

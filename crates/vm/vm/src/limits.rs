@@ -129,3 +129,6 @@ pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A post-copy connection is dead after this long without an acknowledgement.
 pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
+
+/// Between two presses of the power button of a guest that is to shut down.
+pub const POWER_BUTTON_INTERVAL: Duration = Duration::from_secs(10);

@@ -148,6 +148,11 @@ impl Setup<'_> {
         }
         // Who shuts down, or fails, stands still until somebody has seen that: an end of QEMU would not say which it was.
         all.add("-action", "shutdown=pause,panic=pause");
+        if self.machine.hardware >= Some(1) {
+            all.device(&json!({"driver": "pvpanic", "id": "panic"}));
+            all.add("-global", "ICH9-LPC.disable_s3=1");
+            all.add("-global", "ICH9-LPC.disable_s4=1");
+        }
         all.add("-display", "none");
         all.add(
             "-sandbox",

@@ -356,6 +356,7 @@ fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
         cards: cards.collect(),
         screen: new.screen,
         local_time: new.local_time,
+        hardware: None,
     };
     let machine = Kind::Machine {
         machine: Box::new(machine),
