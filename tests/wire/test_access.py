@@ -105,7 +105,7 @@ def test_algorithm_policy(context: Context) -> None:
     """Only what the target allows is chosen, in the initiator's order; nothing in common is a failure."""
     target = serve(context, simple("policy", authentication=Authentication((_JOE,), algorithms=("sha3-256", "sha256"))))
     session = log_in(context, target, credentials=_credentials(_JOE, algorithms=(5, 6, 7, 8)))
-    expect(session.chap_algorithm in (7, 8), f"chosen {session.chap_algorithm}")
+    expect_equal(session.chap_algorithm, 7, "the first offered hash that is allowed")
     status = refused(context, options(target.name, credentials=_credentials(_JOE, algorithms=(5, 6))))
     expect_equal(status, _FAILED, "MD5 and SHA-1 only")
 

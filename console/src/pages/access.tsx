@@ -24,7 +24,7 @@ import { Listing } from "../parts/listing";
 import { useMay } from "../parts/session";
 import { Answered, Nothing, Trouble } from "../parts/trouble";
 import { View } from "../parts/view";
-import { isNetwork } from "../parts/words";
+import { isNetworkOrHost } from "../parts/words";
 
 const COLORS = { allow: "green", deny: "red", "read-only": "blue" } as const;
 
@@ -87,6 +87,7 @@ function Rules({ target }: { target: string }) {
   const operator = useMay("operator");
   const act = useAct();
   const [adding, setAdding] = useState(false);
+  const [editing, setEditing] = useState<Editing>();
   const [question, setQuestion] = useState<Question>();
   const headers = rules.data?.headers;
   const move = (position: number, to: number) =>
@@ -134,6 +135,7 @@ function Rules({ target }: { target: string }) {
             actions={(rule) =>
               operator
                 ? [
+                    { title: "Edit", onClick: () => setEditing({ view: rule, headers }) },
                     {
                       title: "Move up",
                       isDisabled: rule.position === 1,
@@ -155,7 +157,8 @@ function Rules({ target }: { target: string }) {
               Add rule
             </Button>
           )}
-          {adding && <Add target={target} count={rules.length} onClose={() => setAdding(false)} />}
+          {adding && <RuleForm target={target} count={rules.length} onClose={() => setAdding(false)} />}
+          {editing && <RuleForm target={target} count={rules.length} editing={editing} onClose={() => setEditing(undefined)} />}
           {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
         </>
       )}
@@ -163,24 +166,47 @@ function Rules({ target }: { target: string }) {
   );
 }
 
-function Add({ target, count, onClose }: { target: string; count: number; onClose: () => void }) {
-  const [initiator, setInitiator] = useState("");
-  const [network, setNetwork] = useState("");
-  const [action, setAction] = useState<Schemas["Action"]>("allow");
+/** A rule that is being edited, and the version of the settings that it was read from. */
+interface Editing {
+  view: Schemas["RuleView"];
+  headers?: Record<string, string>;
+}
+
+interface RuleFormProps {
+  target: string;
+  count: number;
+  editing?: Editing;
+  onClose: () => void;
+}
+
+function RuleForm({ target, count, editing, onClose }: RuleFormProps) {
+  const [initiator, setInitiator] = useState(editing?.view.initiator ?? "");
+  const [network, setNetwork] = useState(editing?.view.network ?? "");
+  const [action, setAction] = useState<Schemas["Action"]>(editing?.view.action ?? "allow");
   const [position, setPosition] = useState(String(count + 1));
   const place = Number(position);
   const wrongPlace = !(Number.isInteger(place) && place >= 1 && place <= count + 1) && `1 to ${count + 1}`;
-  const wrongNetwork = network !== "" && !isNetwork(network) && "such as 10.0.0.0/24";
+  const wrongNetwork = network !== "" && !isNetworkOrHost(network) && "such as 10.0.0.0/24";
   const save = () => {
     const rule = { initiator: initiator.trim() || "*", action, ...(network && { network }) };
+    if (editing) {
+      const { position, portal, luns, authentication } = editing.view;
+      return answerOf(
+        client.PUT("/api/v1/targets/{target}/access/{position}", {
+          params: { path: { target, position } },
+          body: { ...rule, portal, luns, authentication },
+          headers: editing.headers,
+        }),
+      );
+    }
     return answerOf(
       client.POST("/api/v1/targets/{target}/access", { params: { path: { target } }, body: { position: place, rule } }),
     );
   };
   return (
     <FormDialog
-      title="Add a rule"
-      save="Add rule"
+      title={editing ? `Edit rule ${editing.view.position}` : "Add a rule"}
+      save={editing ? "Save" : "Add rule"}
       wrong={Boolean(wrongPlace || wrongNetwork)}
       onSave={save}
       onClose={onClose}
@@ -190,7 +216,7 @@ function Add({ target, count, onClose }: { target: string; count: number; onClos
         value={initiator}
         onChange={setInitiator}
         placeholder="*"
-        help="Its name; * and ? stand for anything. Left empty: every one."
+        help="One name, or several with commas between them; * and ? are wildcards. Empty: every initiator."
       />
       <TextField
         label="Network"
@@ -210,7 +236,9 @@ function Add({ target, count, onClose }: { target: string; count: number; onClos
           ["deny", "It is not let in", "The target is not even shown to it."],
         ]}
       />
-      <TextField label="Place in the order" type="number" value={position} onChange={setPosition} wrong={wrongPlace} />
+      {!editing && (
+        <TextField label="Place in the order" type="number" value={position} onChange={setPosition} wrong={wrongPlace} />
+      )}
     </FormDialog>
   );
 }

@@ -19,7 +19,7 @@ export function bytes(count: number): string {
 
 /** "1.5 GiB", "20G" or "512" → bytes; undefined where it is no size. */
 export function sizeOf(text: string): number | undefined {
-  const parts = /^\s*(\d+(?:\.\d+)?)\s*([kmgtp]?)(?:i?b)?\s*$/i.exec(text);
+  const parts = /^\s*(\d+\.?\d*|\.\d+)\s*(?:([kmgtp])i?)?b?\s*$/i.exec(text);
   if (!parts) return undefined;
   const power = ["", "k", "m", "g", "t", "p"].indexOf((parts[2] ?? "").toLowerCase());
   const exact = Number(parts[1]) * 1024 ** power;
@@ -52,8 +52,11 @@ export function some(count: number, one: string, many = `${one}s`): string {
   return `${count} ${count === 1 ? one : many}`;
 }
 
-/** Whether a text is an address with the length of its network's prefix. */
-export const isNetwork = (text: string) => /^[0-9a-f:.]+\/\d{1,3}$/i.test(text.trim());
+/** Whether a text is an address with its prefix length or netmask. The service checks the values. */
+export const isNetwork = (text: string) => /^\[?[0-9a-f:.]+\]?\s*[/\s]\s*[\d.]+$/i.test(text.trim());
+
+/** Whether a text is a network or one address. */
+export const isNetworkOrHost = (text: string) => isNetwork(text) || /^\[?[0-9a-f]*[:.][0-9a-f:.]+\]?$/i.test(text.trim());
 
 /** An address, with or without its port, as the service wants it: with one, and IPv6 in brackets. */
 export function portalOf(text: string, port = 3260): string {

@@ -18,13 +18,10 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
     ),
     (
         "types",
-        &[&[
-            "san-config",
-            "attach-config",
-            "branch-config",
-            "consensus-types",
-            "user-text",
-        ]],
+        &[
+            &["user-text"],
+            &["san-config", "attach-config", "branch-config", "consensus-types"],
+        ],
     ),
     (
         "mechanism",

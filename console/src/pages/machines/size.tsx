@@ -13,7 +13,9 @@ export interface Size {
 /** Memory in MiB; nothing where it is no such size. */
 function mebibytes(text: string): number | undefined {
   const size = sizeOf(text);
-  return size !== undefined && size % MIB === 0 ? size / MIB : undefined;
+  if (size === undefined) return undefined;
+  // As on the command line, a number without a unit is in MiB.
+  return /[a-z]/i.test(text) || size % MIB === 0 ? Math.ceil(size / MIB) : size;
 }
 
 /** A number of MiB, so that it can be read back. */

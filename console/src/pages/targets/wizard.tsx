@@ -22,7 +22,7 @@ import {
 import { followed, type Task, TaskProgress } from "../../parts/task";
 import { Answered, Trouble } from "../../parts/trouble";
 import { View } from "../../parts/view";
-import { isNetwork } from "../../parts/words";
+import { isNetworkOrHost } from "../../parts/words";
 import { Guided, portalFor } from "./target";
 
 interface Wish extends Storage {
@@ -65,7 +65,7 @@ const short = (wish: Wish) => plain(wish.alias) || plain(wish.name.split(":").po
 
 /** Names begin as those that are there. */
 function nameOf(wish: Wish, targets: Schemas["TargetView"][]): string {
-  if (wish.name) return wish.name.toLowerCase();
+  if (wish.name) return wish.name.trim().toLowerCase();
   const before = targets.find((target) => target.name.startsWith("iqn."))?.name.split(":")[0];
   return `${before ?? "iqn.2026-11.local.sanctum"}:${plain(wish.alias)}`;
 }
@@ -96,8 +96,7 @@ function faults(wish: Wish, { targets }: Known) {
     name: !NAME.test(name)
       ? "such as iqn.2026-11.com.example:disks"
       : targets.some((target) => target.name === name) && "a target of this name is there",
-    initiator: wish.initiator !== "" && /\s/.test(wish.initiator) && "a name has no spaces",
-    network: wish.network !== "" && !isNetwork(wish.network) && "such as 10.0.0.0/24",
+    network: wish.network !== "" && !isNetworkOrHost(wish.network) && "such as 10.0.0.0/24",
     user: proof && !wish.user.trim() && "a name",
     secret:
       proof && (wish.secret.length < 12 || wish.secret.length > 16) && "12 to 16 characters: Windows takes no others",
@@ -171,7 +170,7 @@ function Fields(known: Known) {
         "access",
         "CHAP and access",
         <Access wish={wish} change={change} wrong={wrong} touched={touched} />,
-        Boolean(wrong.initiator || wrong.network || wrong.user || wrong.secret),
+        Boolean(wrong.network || wrong.user || wrong.secret),
       )}
       <WizardStep id="review" name="Review" footer={<span />}>
         <Review
@@ -199,12 +198,11 @@ function Access({ wish, change, wrong, touched }: AccessProps) {
   return (
     <>
       <TextField
-        label="Only this initiator"
+        label="Only these initiators"
         value={wish.initiator}
         onChange={(initiator) => change({ initiator })}
         placeholder="iqn.1991-05.com.microsoft:server1"
-        help="Its name; * stands for anything. Left empty: every initiator."
-        wrong={touched(wish.initiator, wrong.initiator)}
+        help="One name, or several with commas between them; * is a wildcard. Empty: every initiator."
       />
       <TextField
         label="Only from this network"
@@ -345,7 +343,7 @@ async function make(
       authentication: { accounts: user ? [user] : [] },
       lun: [{ number: 0, device }],
       access: [
-        { initiator: wish.initiator || "*", action: "allow" as const, ...(wish.network && { network: wish.network }) },
+        { initiator: wish.initiator.trim() || "*", action: "allow" as const, ...(wish.network && { network: wish.network }) },
       ],
     };
     await once((headers) => client.POST("/api/v1/targets", { body: target, headers }));

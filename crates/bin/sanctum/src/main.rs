@@ -15,12 +15,12 @@ mod limits;
 mod output;
 mod progress;
 mod prompt;
-mod size;
 mod unit;
 
 use std::process::ExitCode;
 
 use clap::Parser;
+use user_text::size;
 
 use crate::cli::Cli;
 use crate::failure::Failure;

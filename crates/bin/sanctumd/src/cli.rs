@@ -142,8 +142,8 @@ pub(crate) struct Init {
     /// Address and port that other machines of a cluster reach this host at; once for each network
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) listen: Vec<SocketAddr>,
-    /// Size of the first, thin image in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 8 << 30)]
+    /// Size of the first, thin image, such as 8G
+    #[arg(long, value_name = "BYTES", default_value_t = 8 << 30, value_parser = user_text::size::parse)]
     pub(crate) size: u64,
     /// How the report is written
     #[arg(long, value_enum, default_value_t)]

@@ -441,6 +441,13 @@ fn started(admin: &Admin, loaded: &Loaded) {
     admin
         .events()
         .record(Draft::info("service-started", "sanctumd", &message));
+    let (events, document) = (admin.events().clone(), loaded.document.clone());
+    // Not on the runtime: a disk that hangs must delay neither the start nor the stop.
+    std::thread::spawn(move || {
+        for warning in changes::warnings::find(&document) {
+            events.record(warning);
+        }
+    });
     tracing::info!(?portals, socket = %socket.display(), generation = loaded.generation.number, "ready");
     notify(&[NotifyState::Ready]);
     let mut out = std::io::stdout().lock();

@@ -20,6 +20,7 @@ pub struct Config {
     /// branch; 0: never.
     pub latency_ms: u32,
     /// Content of fewer bytes is fetched without the branch.
+    #[serde(deserialize_with = "user_text::de::size")]
     pub min_bytes: u64,
     /// Which content information is asked for.
     pub information: Information,
@@ -227,6 +228,7 @@ pub struct Cache {
     pub percent: u8,
     /// Its bytes, in place of a share.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "user_text::de::optional_size")]
     pub bytes: Option<u64>,
     /// Blocks that are older go.
     pub days: u16,
@@ -254,6 +256,7 @@ pub struct Hashes {
     pub percent: u8,
     /// Their bytes, in place of a share.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "user_text::de::optional_size")]
     pub bytes: Option<u64>,
 }
 
@@ -273,6 +276,7 @@ impl Default for Hashes {
 #[schemars(rename = "BranchProxy")]
 pub struct Proxy {
     /// Where it listens for programs of this host that are told of a proxy: addresses of loopback.
+    #[serde(deserialize_with = "user_text::de::sockets::<{ limits::PROXY_PORT }, _>")]
     pub listen: Vec<SocketAddr>,
     /// Addresses that stand for one server each, for programs that know no proxy.
     #[serde(rename = "origin", skip_serializing_if = "Vec::is_empty")]
@@ -294,6 +298,7 @@ impl Default for Proxy {
 #[schemars(rename = "BranchOrigin")]
 pub struct Origin {
     /// The address of this host.
+    #[serde(deserialize_with = "user_text::de::socket::<80, _>")]
     pub listen: SocketAddr,
     /// The server: `http://…` or `https://…`, with a path that goes before each request's where wanted. An
     /// administrator has named it, so it may be anywhere.
@@ -306,6 +311,7 @@ pub struct Origin {
 #[schemars(rename = "BranchPeer")]
 pub struct Peer {
     /// Where it answers other machines of its branch, or its hosted cache, while the mode asks for it.
+    #[serde(deserialize_with = "user_text::de::socket::<{ limits::PEER_PORT }, _>")]
     pub listen: SocketAddr,
     /// The interfaces whose networks it shares with; all that can unless given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -313,6 +319,7 @@ pub struct Peer {
     /// Machines that are served at once.
     pub uploads: u16,
     /// What it sends in a second at most, in bytes; 0: no bound.
+    #[serde(deserialize_with = "user_text::de::size")]
     pub bytes_per_second: u64,
 }
 
@@ -332,10 +339,12 @@ impl Default for Peer {
 #[serde(default, deny_unknown_fields)]
 pub struct Publish {
     /// Addresses for HTTP.
+    #[serde(deserialize_with = "user_text::de::sockets::<80, _>")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub listen: Vec<SocketAddr>,
     /// Addresses for HTTPS.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "user_text::de::sockets::<443, _>")]
     pub listen_tls: Vec<SocketAddr>,
 }
 
@@ -361,6 +370,7 @@ pub struct Content {
     /// Networks that may ask; all unless given.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
+    #[serde(deserialize_with = "user_text::de::networks")]
     pub networks: Vec<IpNet>,
     /// Who may ask for a directory, by user name and secret (HTTP Basic); everybody unless given. A server
     /// judges for itself.
@@ -399,14 +409,17 @@ pub struct Account {
 pub struct Hosted {
     /// Addresses for offers of version 2 and for retrieval; none: it is no hosted cache. Clients look at port
     /// 80 unless told otherwise.
+    #[serde(deserialize_with = "user_text::de::sockets::<80, _>")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub listen: Vec<SocketAddr>,
     /// Addresses for offers of version 1. Clients look at port 443.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "user_text::de::sockets::<443, _>")]
     pub listen_tls: Vec<SocketAddr>,
     /// Networks of the branch; all that reach it unless given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
+    #[serde(deserialize_with = "user_text::de::networks")]
     pub networks: Vec<IpNet>,
     /// The share of the cache that what one client offered may fill.
     pub client_percent: u8,

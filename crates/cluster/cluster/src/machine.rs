@@ -37,6 +37,7 @@ pub struct Machine {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub features: BTreeMap<String, bool>,
     /// Its memory, in MiB.
+    #[serde(deserialize_with = "user_text::de::mebibytes")]
     pub memory: u32,
     /// Its disks. It starts from the one with the lowest number that can be started from; from an optical drive only where
     /// there is no such disk.

@@ -441,6 +441,7 @@ pub enum Kind {
     /// An address that clients know.
     Address {
         /// The address.
+        #[serde(deserialize_with = "user_text::de::ip")]
         address: IpAddr,
         /// Length of its network's prefix.
         prefix: u8,
@@ -506,6 +507,7 @@ pub enum Kind {
         /// The resource of this role that is its address.
         on: String,
         /// The server that takes updates.
+        #[serde(deserialize_with = "user_text::de::socket::<53, _>")]
         server: SocketAddr,
         /// Name of the TSIG key and of its sealed secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -70,6 +70,7 @@ impl Config {
 #[serde(deny_unknown_fields)]
 pub struct DiscoveryPortal {
     /// Address and port.
+    #[serde(deserialize_with = "user_text::de::socket::<3260, _>")]
     pub address: SocketAddr,
     /// What is proven there.
     #[serde(default, skip_serializing_if = "Proof::is_none")]
@@ -163,6 +164,7 @@ pub struct Attachment {
     #[serde(default)]
     pub lun: u16,
     /// The target's portals: one path for each.
+    #[serde(deserialize_with = "user_text::de::sockets::<3260, _>")]
     pub portals: Vec<SocketAddr>,
     /// What is proven at login.
     #[serde(default, skip_serializing_if = "Proof::is_none")]

@@ -186,7 +186,7 @@ impl FromStr for Network {
             .into_iter()
             .find(|known| known.name() == purpose)
             .ok_or_else(|| format!("`{purpose}`: purposes are public, private and storage"))?;
-        let on = match on.parse::<IpNet>() {
+        let on = match user_text::address::with_prefix(on) {
             Ok(net) => Selector::Net(net.trunc()),
             Err(_) if on.contains('/') || !is_interface(on) => return Err(wrong()),
             Err(_) => Selector::Interface(on.to_owned()),

@@ -49,6 +49,7 @@ pub struct NewContent {
     /// Networks that may ask; all unless given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
+    #[serde(deserialize_with = "user_text::de::networks")]
     pub networks: Vec<IpNet>,
     /// Who may ask for a directory; everybody unless given.
     #[serde(rename = "account", skip_serializing_if = "Vec::is_empty")]

@@ -58,7 +58,7 @@ pub use trust::{Fingerprint, FingerprintError};
 pub mod config {
     pub use san_config::{
         AccessRule, AccessState, Action, Authentication, Backing, CacheMode, ChapAccount,
-        ChapAlgorithm, Device, Drain, Isns, Lun, LunMapping, Portal, PortalGroup, Provisioning,
+        ChapAlgorithm, Device, Drain, Isns, Lun, LunMapping, Naa, Portal, PortalGroup, Provisioning,
         Redirect, ReservationsBy, Target,
     };
 }

@@ -54,7 +54,7 @@ pub struct TargetChange {
     /// Whether an initiator must ask for the target's proof.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mutual_required: Option<bool>,
-    /// CHAP hashes, best first; empty means all.
+    /// CHAP hashes that are allowed; empty means all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub algorithms: Option<Vec<ChapAlgorithm>>,
     /// Where initiators are sent at login; empty: nowhere.
@@ -182,6 +182,13 @@ pub struct NewDevice {
     /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force_raw: bool,
+    /// Unit serial number, for a disk that comes from another target. Generated unless given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<String>,
+    /// NAA identifier (32 hexadecimal digits), for a disk that comes from another target. Generated unless given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub naa: Option<san_config::Naa>,
 }
 
 impl NewDevice {
@@ -197,6 +204,8 @@ impl NewDevice {
         device.spc3 = self.spc3.unwrap_or(device.spc3);
         device.space_threshold = self.space_threshold.unwrap_or(device.space_threshold);
         device.force_raw = self.force_raw;
+        device.serial.clone_from(&self.serial);
+        device.naa = self.naa;
     }
 }
 
@@ -316,12 +325,21 @@ pub struct DeviceRemoval {
     pub delete_file: bool,
 }
 
-/// What to change of a portal.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
+/// What to change of a portal; what is absent stays.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct PortalChange {
     /// Listening or not. A portal that stops listening ends its sessions.
-    pub enabled: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
+    /// New address and port. Sessions at the old address end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "user_text::de::optional_socket::<3260, _>")]
+    #[schemars(with = "Option<String>")]
+    pub address: Option<std::net::SocketAddr>,
+    /// Address and port that discovery advertises; empty: the portal's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advertise: Option<String>,
 }
 
 /// A CHAP account to add.

@@ -8,6 +8,7 @@ pub mod errors;
 pub mod limits;
 pub mod path_probe;
 pub mod removals;
+pub mod warnings;
 
 pub use admin::{
     Admin, AuditEntry, By, Changed, DiskClaim, Keys, NewSecrets, Parts, StopBounds, check,

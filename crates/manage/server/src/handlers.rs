@@ -78,6 +78,14 @@ fn named<T>(found: Option<T>, noun: &str, what: &str) -> Result<T, Problem> {
     })
 }
 
+/// The fields that a request sets, for the history: `cache = "none", size = 4096`. Not for requests with secrets.
+fn fields(request: &impl serde::Serialize) -> String {
+    let request = serde_json::to_value(request).unwrap_or_default();
+    let fields = request.as_object().into_iter().flatten();
+    let set = fields.filter(|(_, value)| !value.is_null());
+    Vec::from_iter(set.map(|(key, value)| format!("{key} = {value}"))).join(", ")
+}
+
 /// Refuses a second thing of a name.
 fn fresh(taken: bool, what: &str, next_step: &str) -> Result<(), Problem> {
     if !taken {

@@ -111,3 +111,6 @@ pub(crate) const KEPT_IN_A_SECOND: u32 = 50;
 
 /// How long a member may take to tell its log.
 pub(crate) const LOG_TIME: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// How long an answer waits for the cluster to record who made a change.
+pub(crate) const AUDIT_TIME: Duration = Duration::from_secs(2);

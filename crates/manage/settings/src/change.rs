@@ -25,6 +25,7 @@ use crate::parse;
 use crate::policy::Policy;
 use crate::problem::{CheckError, Problem, Problems};
 use crate::record::{self, Generation};
+use crate::rollback;
 use crate::storage::{ReplaceError, remove_leftover, replace};
 use crate::store::{Flaw, GenerationError, Inner, Loaded, Store, read_record};
 
@@ -143,6 +144,8 @@ pub struct Plan {
     pub checks: Vec<Problem>,
     /// The policy that speaks against it, if one does; the first checks say where.
     pub locked_by: Option<String>,
+    /// Where the plan differs from what was asked for.
+    pub notes: Vec<String>,
     /// The generation that is brought back.
     content_of: Option<u64>,
     /// What `current.toml` held when the plan was made.
@@ -195,19 +198,22 @@ impl Store {
         self.plan(document, text, self.policy().as_deref(), check)
     }
 
-    /// Plans to bring back what a kept generation held.
+    /// Plans to bring back what a kept generation held. Devices that have grown since keep their size.
     ///
     /// # Errors
     /// The generation is not kept or damaged, or the current file cannot be looked at.
     pub fn propose_rollback(&self, number: u64, check: Check<'_>) -> Result<Plan, ProposeError> {
-        let loaded = self.generation(number)?;
+        let mut loaded = self.generation(number)?;
+        let current = self.current();
+        let notes = current.map_or_else(Vec::new, |now| rollback::keep_sizes(&mut loaded, &now.document));
         let mut plan = self.plan(
             loaded.document,
             loaded.text,
             self.policy().as_deref(),
             check,
         )?;
-        plan.content_of = Some(number);
+        plan.content_of = Some(number).filter(|_| notes.is_empty());
+        plan.notes = notes;
         Ok(plan)
     }
 
@@ -337,6 +343,7 @@ impl Store {
                 .map(|error| parse::locate(&text, error))
                 .collect(),
             locked_by: locked.map(|policy| policy.name.clone()),
+            notes: Vec::new(),
             content_of: None,
             replaces: current_bytes.map(|bytes| digest(&SHA256, &bytes)),
             rescue: false,

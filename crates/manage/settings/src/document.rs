@@ -78,8 +78,10 @@ pub struct ServiceSettings {
     /// Where other machines of a cluster reach this host: an address for each network. Nowhere unless
     /// given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "user_text::de::sockets::<PORT, _>")]
     pub listen: Vec<SocketAddr>,
     /// Where people and programs reach the API and the console. Loopback unless given; empty: nowhere.
+    #[serde(deserialize_with = "user_text::de::sockets::<PORT, _>")]
     pub console: Vec<SocketAddr>,
     /// File with the certificate (PEM, with what it is signed by) that people are shown; one of this host's
     /// own unless given.

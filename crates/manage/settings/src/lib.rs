@@ -80,6 +80,7 @@ mod parse;
 mod policy;
 mod problem;
 mod record;
+mod rollback;
 mod screen;
 mod secrets;
 mod shape;

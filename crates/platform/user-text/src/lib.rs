@@ -3,8 +3,14 @@
 //! UTF-8, UTF-16 and UTF-32 are accepted, with or without a byte order mark, and with LF, CRLF or CR line
 //! endings. The result is UTF-8 with LF and no mark. Code pages such as Windows-1252 cannot be told
 //! apart, so a character outside ASCII in one of them is an error.
+//!
+//! [`size`] and [`address`] parse single values, and [`de`] applies these parsers to documents.
 
 #![forbid(unsafe_code)]
+
+pub mod address;
+pub mod de;
+pub mod size;
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, Read};
@@ -14,6 +20,14 @@ pub const MARK: char = '\u{feff}';
 
 /// The end-of-file character that `copy a+b c` appends on Windows.
 const DOS_END: char = '\u{1a}';
+
+/// Removes white space from both ends, and the invisible characters that copying from a dialog or a web page adds.
+#[must_use]
+pub fn trim(text: &str) -> &str {
+    text.trim_matches(|c: char| {
+        c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | MARK)
+    })
+}
 
 /// Bytes that are not text. The message does not quote them: they may be part of a secret.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]

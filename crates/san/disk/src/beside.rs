@@ -115,7 +115,7 @@ pub enum BesideError {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Beside {
-    /// Unit serial number: 16 hexadecimal digits.
+    /// Unit serial number: 16 hexadecimal digits, unless the settings named another one.
     pub serial: String,
     /// World-wide name, NAA type 6, with a locally assigned company id.
     #[serde(with = "identity::hex16")]

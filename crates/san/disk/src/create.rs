@@ -219,7 +219,8 @@ fn failed<'a>(path: &'a Path, step: &'static str) -> impl Fn(Errno) -> DeviceErr
 
 fn fullness(path: &Path, step: &'static str, need: u64, errno: Errno) -> DeviceError {
     match errno {
-        Errno::NOSPC | Errno::DQUOT | Errno::FBIG => DeviceError::NoSpace {
+        Errno::FBIG => DeviceError::too_large(need),
+        Errno::NOSPC | Errno::DQUOT => DeviceError::NoSpace {
             path: path.into(),
             need,
         },

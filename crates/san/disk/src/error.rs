@@ -326,3 +326,12 @@ pub enum DeviceError {
     #[error(transparent)]
     Beside(#[from] BesideError),
 }
+
+impl DeviceError {
+    /// The error for `EFBIG`.
+    pub(crate) const fn too_large(size: u64) -> Self {
+        let reason = "the file system does not allow a file this large (the limit of ext4 is 16 TiB). Put the \
+                      image on XFS or ZFS, or serve a logical volume";
+        Self::Size { size, reason }
+    }
+}

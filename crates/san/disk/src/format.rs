@@ -41,6 +41,14 @@ pub fn check_raw(path: &Path) -> Result<(), DeviceError> {
     if document_of_image(path).exists() {
         return Ok(());
     }
+    check_signature(path)
+}
+
+/// As [`check_raw`], also for a file that has been served before.
+///
+/// # Errors
+/// [`DeviceError::NotRaw`].
+pub fn check_signature(path: &Path) -> Result<(), DeviceError> {
     match signature(path) {
         None => Ok(()),
         Some((_, _, format, driver)) => Err(DeviceError::NotRaw {

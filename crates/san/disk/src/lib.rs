@@ -109,7 +109,7 @@ pub use encrypted::{Encrypted, Key, NoKey, verify_key};
 pub use error::DeviceError;
 pub use fault::Fault;
 pub use file_id::FileId;
-pub use format::check_raw;
+pub use format::{check_raw, check_signature};
 pub use kind::{Kind, same_storage};
 pub use maintenance::{CacheFigures, FileMaintenance, Space};
 pub use open::{open, open_now};

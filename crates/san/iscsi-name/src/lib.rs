@@ -79,6 +79,37 @@ pub fn normalize(name: &str) -> Result<String, NameError> {
     }
 }
 
+/// Checks the name that an initiator logs in with, and returns it in lower case.
+///
+/// This is more lenient than [`normalize`], because initiators in real use break the standard's rules. QEMU, for
+/// example, appends the VM's name with its blanks. Only the prefix is required.
+///
+/// # Errors
+/// [`NameError`] says what to change.
+pub fn normalize_initiator(name: &str) -> Result<String, NameError> {
+    let lower = name.trim_matches(' ').to_lowercase();
+    if lower.is_empty() {
+        return Err(NameError::Empty);
+    }
+    if lower.len() > NAME_BYTES_MAX {
+        return Err(NameError::Long { len: lower.len() });
+    }
+    if let Some(found) = name.chars().find(|c| !is_initiator_char(*c)) {
+        return Err(NameError::Character { found });
+    }
+    match lower.split_once('.') {
+        Some(("iqn" | "eui" | "naa", rest)) if !rest.is_empty() => Ok(lower),
+        _ => Err(NameError::Form),
+    }
+}
+
+/// Whether an initiator's name may contain `c`. A comma would be ambiguous in a SCSI port name, and control
+/// characters are unsafe in logs.
+#[must_use]
+pub fn is_initiator_char(c: char) -> bool {
+    c == ' ' || c.is_alphanumeric() || (c.is_ascii_graphic() && !matches!(c, ',' | ';'))
+}
+
 fn form(name: &str) -> bool {
     let Some((kind, rest)) = name.split_once('.') else {
         return false;
@@ -128,6 +159,16 @@ mod tests {
             ("iqn.2026-01.de.bücher:Ä", "iqn.2026-01.de.bücher:ä"),
         ] {
             assert_eq!(normalize(name).as_deref(), Ok(normal));
+        }
+    }
+
+    #[test]
+    fn initiators_may_have_malformed_names() {
+        for name in ["iqn.2008-11.org.linux-kvm:Windows 10 (test)", "iqn.2020-1.lab", "iqn.ubuntu"] {
+            assert_eq!(normalize_initiator(name), Ok(name.to_lowercase()));
+        }
+        for name in ["", "host1", "iqn.", "iqn.a\nb", "iqn.a,i,0x1", "iqn.\u{202e}a"] {
+            assert!(normalize_initiator(name).is_err(), "{name:?}");
         }
     }
 

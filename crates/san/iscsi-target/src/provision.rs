@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use disk::beside::Pin;
 use disk::{BesideStore, DeviceError, Key, Kind};
-pub use disk::{FileId, check_raw};
+pub use disk::{FileId, check_raw, check_signature};
 use zeroize::Zeroizing;
 
 use crate::config::{Device, Provisioning};

@@ -336,16 +336,15 @@ pub const fn check_challenge(challenge: &[u8]) -> Result<(), ChapError> {
     }
 }
 
-/// The first hash in `allowed` (ordered by preference) that the other side's CHAP_A list names.
+/// The first hash in the initiator's CHAP_A list that is allowed (RFC 7143, section 6.2.1).
 ///
 /// # Errors
 /// [`ChapError::NoCommonAlgorithm`].
 pub fn choose(offered: &str, allowed: &[Algorithm]) -> Result<Algorithm, ChapError> {
-    let numbers: Vec<u64> = offered.split(',').filter_map(text::number).collect();
-    allowed
-        .iter()
-        .copied()
-        .find(|algorithm| numbers.contains(&u64::from(algorithm.number())))
+    let known = |number| allowed.iter().copied().find(|algorithm| u64::from(algorithm.number()) == number);
+    let mut numbers = offered.split(',').filter_map(text::number);
+    numbers
+        .find_map(known)
         .ok_or_else(|| ChapError::NoCommonAlgorithm {
             offered: offered.to_owned(),
         })
@@ -554,9 +553,10 @@ mod tests {
     }
 
     #[test]
-    fn the_better_hash_wins() {
-        assert_eq!(choose("5,6,7,8", &Algorithm::ALL), Ok(Algorithm::Sha3_256));
-        assert_eq!(choose("5,7", &Algorithm::ALL), Ok(Algorithm::Sha256));
+    fn the_first_offered_hash_that_is_allowed_wins() {
+        assert_eq!(choose("5,6,7,8", &Algorithm::ALL), Ok(Algorithm::Md5));
+        assert_eq!(choose("99,7,8", &Algorithm::ALL), Ok(Algorithm::Sha256));
+        assert_eq!(choose("5,7", &[Algorithm::Sha256]), Ok(Algorithm::Sha256));
         assert_eq!(choose("5", &[Algorithm::Md5]), Ok(Algorithm::Md5));
         assert!(choose("5", &[Algorithm::Sha256]).is_err());
         assert!(choose("", &Algorithm::ALL).is_err());

@@ -56,6 +56,7 @@ pub fn assemble(
     };
     // The state of a device that is not open may belong to another process: it is only read.
     let changed = stack.is_ok() && take_over(device, &mut state)? || changed;
+    let changed = stack.is_ok() && set_identity(device, &mut state) || changed;
     let mut durable = Durable {
         path: store.location().to_path_buf(),
         store: stack.is_ok().then_some(store),
@@ -191,6 +192,15 @@ fn build_stack(
         stack = stack.with(Arc::new(Encryption(key)));
     }
     Ok((stack, changed))
+}
+
+/// Stores the identity that the settings name, so that it moves with the sidecar file. Returns `true` if it changed.
+fn set_identity(device: &Device, state: &mut Beside) -> bool {
+    let serial = device.serial.clone().unwrap_or_else(|| state.serial.clone());
+    let naa = device.naa.map_or(state.naa, |naa| naa.0);
+    let changed = (&serial, naa) != (&state.serial, state.naa);
+    (state.serial, state.naa) = (serial, naa);
+    changed
 }
 
 /// Updates the host-local state for this boot and process. Returns `true` if it must be saved.

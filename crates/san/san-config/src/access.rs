@@ -65,7 +65,7 @@ pub struct Decision {
 /// Asks a target's rules about an initiator that comes from an address, at each of the portals that the target
 /// answers on.
 pub fn decide(target: &Target, portals: &[Portal], initiator: &str, from: IpAddr) -> Vec<Decision> {
-    let lower = initiator.to_lowercase();
+    let lower = user_text::trim(initiator).to_lowercase();
     let answering = portals
         .iter()
         .filter(|portal| target.answers_on(&portal.name));
@@ -201,20 +201,22 @@ pub fn addresses(
     portals.iter().filter(usable).filter_map(told).collect()
 }
 
-/// The address of a portal for somebody who is reached from a local address; `None`: he does not reach it.
+/// The address of a portal for an initiator that has connected to `local`. `None` if it cannot reach the portal.
 pub fn advertised_address(portal: &Portal, local: IpAddr) -> Option<SocketAddr> {
-    let (mut address, local) = (portal.socket_address(), canonical(local));
-    // The host itself alone reaches it there.
-    if address.ip().is_loopback() && !local.is_loopback() {
-        return None;
+    if portal.advertise.is_some() {
+        return portal.advertise;
     }
-    if address.ip().is_unspecified() {
-        if address.is_ipv4() != local.is_ipv4() && address.is_ipv4() {
-            return None;
-        }
-        address.set_ip(local);
-    }
-    Some(address)
+    let (address, local) = (portal.address, canonical(local));
+    let reachable = match (address, local) {
+        // A listener on [::] accepts IPv6 only.
+        _ if address.is_unspecified() => address.is_ipv4() == local.is_ipv4(),
+        _ if address.is_loopback() => local.is_loopback(),
+        (IpAddr::V4(own), IpAddr::V4(local)) if own.is_link_local() => local.is_link_local(),
+        (IpAddr::V4(own), _) => !own.is_link_local(),
+        (IpAddr::V6(own), _) => !own.is_unicast_link_local() || address == local,
+    };
+    let address = if address.is_unspecified() { local } else { address };
+    reachable.then_some(SocketAddr::new(address, portal.port))
 }
 
 #[cfg(test)]
@@ -354,6 +356,23 @@ mod tests {
         assert_eq!(told(&narrow, &portals), [1], "not from this network");
         portals[0].enabled = false;
         assert!(told(&narrow, &portals).is_empty());
+    }
+
+    #[test]
+    fn only_reachable_addresses_are_advertised() {
+        let advertised = |own: &str, local: &str| {
+            let portal = Portal::new("p", SocketAddr::new(own.parse().unwrap(), 3260));
+            advertised_address(&portal, local.parse().unwrap()).map(|address| address.ip().to_string())
+        };
+        for (own, local) in [("::", "10.0.0.1"), ("0.0.0.0", "fd77::1"), ("fe80::1", "10.0.0.1"), ("fe80::1", "fd77::1"), ("169.254.0.1", "10.0.0.1")] {
+            assert_eq!(advertised(own, local), None, "{own} through {local}");
+        }
+        for (own, local) in [("::", "fd77::1"), ("0.0.0.0", "10.0.0.1"), ("fe80::1", "fe80::1")] {
+            assert_eq!(advertised(own, local).as_deref(), Some(local));
+        }
+        let mut behind_nat = Portal::new("p", ([10, 0, 0, 1], 3260).into());
+        behind_nat.advertise = Some(([192, 0, 2, 1], 13260).into());
+        assert_eq!(advertised_address(&behind_nat, behind_nat.address), behind_nat.advertise);
     }
 
     #[test]

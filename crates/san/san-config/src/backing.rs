@@ -17,6 +17,7 @@ pub enum Backing {
         /// The file.
         path: PathBuf,
         /// Size in bytes; raising it grows the device online, lowering it is refused.
+        #[serde(deserialize_with = "user_text::de::size")]
         size: u64,
         /// Thin, or all space reserved at creation.
         #[serde(default)]
@@ -42,6 +43,7 @@ pub enum Backing {
     /// Memory: contents end with the process.
     Ram {
         /// Size in bytes.
+        #[serde(deserialize_with = "user_text::de::size")]
         size: u64,
         /// Logical block size in bytes: 512 or 4096.
         #[serde(default = "default_block_size")]

@@ -28,7 +28,7 @@ pub struct Authentication {
     pub mutual: Option<String>,
     /// An initiator that does not ask for the target's proof is refused.
     pub mutual_required: bool,
-    /// Hashes allowed, best first. Empty: all, SHA3-256 first.
+    /// Hashes allowed; empty: all. The first of them that the initiator offers is used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub algorithms: Vec<ChapAlgorithm>,
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backing::{Backing, CacheMode};
 use crate::defaults::{is_default, is_yes, yes};
+use crate::identity::{Naa, check_identity};
 use crate::limits;
 use crate::validate::{ConfigError, fail, no_longer};
 
@@ -29,6 +30,7 @@ pub struct Device {
         default = "Device::default_cache_limit",
         skip_serializing_if = "Device::is_default_cache_limit"
     )]
+    #[serde(deserialize_with = "user_text::de::size")]
     pub cache_limit: u64,
     /// Told to initiators as RMB; the medium can be ejected and loaded.
     #[serde(default)]
@@ -55,10 +57,18 @@ pub struct Device {
     /// Of an image that gets its space as it is written: initiators and the operator are warned when its file system
     /// has less than so many bytes to give. 0: never.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "user_text::de::size")]
     pub space_threshold: u64,
     /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force_raw: bool,
+    /// Unit serial number, for a disk that comes from another target. Generated unless given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<String>,
+    /// NAA identifier (32 hexadecimal digits), for a disk that comes from another target. Generated unless given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub naa: Option<Naa>,
 }
 
 /// Whom persistent reservations belong to.
@@ -114,6 +124,8 @@ impl Device {
             spc3: false,
             space_threshold: 0,
             force_raw: false,
+            serial: None,
+            naa: None,
         }
     }
 }
@@ -144,6 +156,7 @@ pub(crate) fn check_device<'a>(
         return fail(at("cache_limit"), reason);
     }
     check_encryption(&at("encryption"), device, before)?;
+    check_identity(n, device, before)?;
     if device.space_threshold > 0 && !matches!(device.backing, Backing::Image { .. }) {
         let reason = "only an image gets its space from a file system";
         return fail(at("space_threshold"), reason);
@@ -154,13 +167,18 @@ pub(crate) fn check_device<'a>(
         }
         | Backing::Ram { size, block_size } => {
             check_block_size(&at("block_size"), *block_size)?;
-            if *size == 0 || size % u64::from(*block_size) != 0 {
-                return fail(
-                    at("size"),
-                    format!(
-                        "{size} bytes: must be a multiple of the block size, {block_size}, and not zero"
+            if *size == 0 {
+                return fail(at("size"), "must be greater than 0");
+            }
+            if size % u64::from(*block_size) != 0 {
+                let remedy = match device.backing {
+                    Backing::Image { .. } => format!(
+                        ". To pad an existing image file with zeros, run `truncate -s %{block_size} FILE`"
                     ),
-                );
+                    _ => String::new(),
+                };
+                let reason = format!("{size} bytes: must be a multiple of the block size, {block_size}{remedy}");
+                return fail(at("size"), reason);
             }
             if *size > limits::DEVICE_BYTES_MAX {
                 let most = limits::DEVICE_BYTES_MAX >> 60;

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | root | [`Config`] and its parts; [`check()`] validates a configuration |
 //! | [`access`] | evaluation of access rules |
+//! | [`pattern`] | initiator patterns as users type them |
 //! | [`redirect`] | login redirection |
 //! | [`info`] | status of sessions, devices and portals |
 //! | [`limits`] | limits and defaults of settings |
@@ -17,6 +18,7 @@
 pub mod access;
 pub mod info;
 pub mod limits;
+pub mod pattern;
 pub mod redirect;
 
 mod backing;
@@ -25,6 +27,7 @@ mod check;
 mod config;
 mod defaults;
 mod device;
+mod identity;
 mod portal;
 mod target;
 mod validate;
@@ -35,6 +38,7 @@ pub use chap::{Authentication, ChapAccount, ChapAlgorithm};
 pub use check::check;
 pub use config::Config;
 pub use device::{Device, ReservationsBy};
+pub use identity::Naa;
 pub use portal::{Drain, Isns, Portal};
 pub use target::{AccessRule, AccessState, Action, Lun, LunMapping, PortalGroup, Redirect, Target};
 pub use validate::ConfigError;

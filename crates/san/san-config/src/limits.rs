@@ -57,6 +57,9 @@ pub const CACHE_LIMIT_MIN: u64 = 32 << 20;
 pub const CACHE_LIMIT_MAX: u64 = 64 << 30;
 
 const _: () = assert!(LUNS_PER_TARGET_MAX <= LUN_NUMBERS as usize);
+/// Longest serial number of a device, in bytes.
+pub const SERIAL_BYTES_MAX: usize = 64;
+
 const _: () = assert!(PATTERN_BYTES_MAX == iscsi_name::NAME_BYTES_MAX);
 const _: () =
     assert!(CACHE_LIMIT_MIN <= CACHE_LIMIT_DEFAULT && CACHE_LIMIT_DEFAULT <= CACHE_LIMIT_MAX);

@@ -16,10 +16,16 @@ pub struct Portal {
     /// Name used by targets and rules.
     pub name: String,
     /// Address listened on; IPv4 or IPv6. With `interface`, the interface must hold it.
+    #[serde(deserialize_with = "user_text::de::ip")]
     pub address: IpAddr,
     /// TCP port; 3260 unless told otherwise.
     #[serde(default = "Portal::default_port")]
     pub port: u16,
+    /// Address and port that discovery advertises instead of the portal's own, such as the outer address behind NAT.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "user_text::de::optional_socket::<3260, _>")]
+    #[schemars(with = "Option<String>")]
+    pub advertise: Option<SocketAddr>,
     /// Binds to one network interface (SO_BINDTODEVICE) when given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
@@ -42,6 +48,7 @@ pub struct Drain {
     /// their other paths.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
+    #[serde(deserialize_with = "user_text::de::optional_socket::<3260, _>")]
     pub to: Option<SocketAddr>,
     /// Time that initiators have to log out, in seconds, 1 to 3600; then they are dropped.
     #[serde(skip_serializing_if = "Drain::is_usual")]
@@ -75,6 +82,7 @@ impl Default for Drain {
 pub struct Isns {
     /// Address and port; 3205 is the protocol's own.
     #[schemars(with = "String")]
+    #[serde(deserialize_with = "user_text::de::socket::<3205, _>")]
     pub server: SocketAddr,
     /// What this host is called there, 1 to 255 bytes; its host name unless given. No other host may have the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,6 +96,7 @@ impl Portal {
             name: name.into(),
             address: address.ip(),
             port: address.port(),
+            advertise: None,
             interface: None,
             group: Self::default_group(),
             enabled: true,
@@ -124,6 +133,9 @@ pub(crate) fn check_portal(
     }
     if portal.address.is_multicast() {
         return fail(format!("portal[{n}].address"), "is a multicast address");
+    }
+    if let Some(address) = portal.advertise {
+        check_peer(&format!("portal[{n}].advertise"), address)?;
     }
     if let Some(drain) = &portal.drain {
         let most = limits::LOGOUT_TIME_MAX.as_secs();

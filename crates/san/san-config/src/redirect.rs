@@ -63,9 +63,10 @@ fn is_at(portal: &Portal, address: SocketAddr, local: SocketAddr) -> bool {
 
 /// What one portal says, without a look at where that leads.
 fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) -> Route {
-    let drain = portals.iter().find(|own| own.name == portal);
-    if let Some(drain) = drain.and_then(|own| own.drain) {
-        let elsewhere = drain.to.filter(|to| *to != local);
+    let own = portals.iter().find(|own| own.name == portal);
+    let is_elsewhere = |to: SocketAddr| to != local && own.is_none_or(|own| own.advertise != Some(to));
+    if let Some(drain) = own.and_then(|own| own.drain) {
+        let elsewhere = drain.to.filter(|to| is_elsewhere(*to));
         return elsewhere.map_or(Route::Closed, |address| Route::Redirect {
             address,
             permanent: false,
@@ -73,7 +74,7 @@ fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) ->
     }
     let meant = |from: &Option<String>| from.as_ref().is_none_or(|from| from == portal);
     let redirect = target.redirects.iter().find(|it| meant(&it.portal));
-    match redirect.filter(|it| it.to != local) {
+    match redirect.filter(|it| is_elsewhere(it.to)) {
         Some(redirect) => Route::Redirect {
             address: redirect.to,
             permanent: redirect.permanent,

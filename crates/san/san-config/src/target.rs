@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::chap::{Authentication, check_authentication};
 use crate::defaults::{any, is_default, is_one, one, yes};
@@ -18,6 +18,7 @@ use crate::validate::{ConfigError, Known, check_peer, fail, no_longer, no_more, 
 #[serde(deny_unknown_fields)]
 pub struct Target {
     /// The iSCSI name (iqn., eui. or naa.), normalized to lower case.
+    #[serde(deserialize_with = "lower_case")]
     pub name: String,
     /// A word for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -52,6 +53,10 @@ pub struct Target {
     /// Ordered; the first that matches decides. No match: denied.
     #[serde(default, rename = "access", skip_serializing_if = "Vec::is_empty")]
     pub access: Vec<AccessRule>,
+}
+
+fn lower_case<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    String::deserialize(from).map(|name| user_text::trim(&name).to_lowercase())
 }
 
 impl Target {
@@ -93,6 +98,7 @@ pub struct Redirect {
     pub portal: Option<String>,
     /// Address and port where they go. Who has come there already is let in.
     #[schemars(with = "String")]
+    #[serde(deserialize_with = "user_text::de::socket::<3260, _>")]
     pub to: SocketAddr,
     /// They are told to remember it; otherwise they ask here again the next time.
     #[serde(default)]
@@ -155,6 +161,7 @@ pub struct AccessRule {
     /// Where it comes from; any network unless given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
+    #[serde(deserialize_with = "user_text::de::optional_network")]
     pub network: Option<IpNet>,
     /// Portal (by name) it comes in through; any unless given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -167,6 +174,28 @@ pub struct AccessRule {
     /// Proof asked of these initiators in place of the target's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<Authentication>,
+}
+
+/// The whole rule in one line, such as `allow * from 10.0.0.0/24`.
+impl fmt::Display for AccessRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.action, self.initiator)?;
+        if let Some(network) = self.network {
+            write!(f, " from {network}")?;
+        }
+        if let Some(portal) = &self.portal {
+            write!(f, " through portal {portal}")?;
+        }
+        if let Some(luns) = &self.luns {
+            let luns = luns.iter().map(|map| format!("{}={}", map.seen, map.lun));
+            write!(f, ", LUNs [{}]", Vec::from_iter(luns).join(", "))?;
+        }
+        match &self.authentication {
+            Some(own) if own.accounts.is_empty() => f.write_str(", without CHAP"),
+            Some(own) => write!(f, ", with CHAP as {}", own.accounts.join(" or ")),
+            None => Ok(()),
+        }
+    }
 }
 
 /// One line of a per-initiator LUN map.

@@ -7,6 +7,7 @@ use api::config::{AccessRule, Action, Authentication, LunMapping};
 use api::request::{MoveRule, NewRule, Visitor};
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
+use user_text::address;
 
 use crate::cli::Context;
 use crate::commands::listed;
@@ -27,11 +28,13 @@ pub(crate) enum Command {
         /// Its iSCSI name
         initiator: String,
         /// The address that it comes from
-        #[arg(long, value_name = "ADDRESS")]
+        #[arg(long, value_name = "ADDRESS", value_parser = address::ip)]
         from: IpAddr,
     },
     /// Adds a rule
     Add(Box<Add>),
+    /// Changes a rule; sessions that no rule allows any more end
+    Update(Box<Update>),
     /// Removes a rule; sessions that no rule allows any more end
     Remove {
         /// Target by name
@@ -56,11 +59,11 @@ pub(crate) struct Add {
     target: String,
     /// What follows when the rule matches
     action: Decision,
-    /// Initiator name; `*` and `?` stand for anything
+    /// Initiator name; `*` and `?` are wildcards. Repeat it to add one rule for each name
     #[arg(long, value_name = "PATTERN", default_value = "*")]
-    initiator: String,
+    initiator: Vec<String>,
     /// Network that it comes from, such as 10.0.0.0/24 (default: any)
-    #[arg(long, value_name = "NETWORK", value_parser = network)]
+    #[arg(long, value_name = "NETWORK", value_parser = address::network)]
     network: Option<IpNet>,
     /// Portal by name that it comes in through (default: any)
     #[arg(long, value_name = "NAME")]
@@ -71,6 +74,32 @@ pub(crate) struct Add {
     /// Position that the rule takes, from 1 (default: last)
     #[arg(long, value_name = "N")]
     position: Option<usize>,
+    #[command(flatten)]
+    proof: Proof,
+}
+
+/// What is not given stays as it is.
+#[derive(Args, Debug)]
+pub(crate) struct Update {
+    /// Target by name
+    target: String,
+    /// Position, from 1
+    position: usize,
+    /// What follows when the rule matches
+    #[arg(long)]
+    action: Option<Decision>,
+    /// Initiator name; `*` and `?` are wildcards
+    #[arg(long, value_name = "PATTERN")]
+    initiator: Option<String>,
+    /// Network that it comes from; empty: any
+    #[arg(long, value_name = "NETWORK", value_parser = network_or_any)]
+    network: Option<AnyOr>,
+    /// Portal by name that it comes in through; empty: any
+    #[arg(long, value_name = "NAME")]
+    portal: Option<String>,
+    /// LUN that it sees as SEEN=LUN, or just LUN; repeat for several
+    #[arg(long = "lun", value_name = "SEEN=LUN", value_parser = mapping)]
+    luns: Vec<LunMapping>,
     #[command(flatten)]
     proof: Proof,
 }
@@ -96,11 +125,15 @@ impl From<Decision> for Action {
     }
 }
 
-/// `10.0.0.0/24`, or an address alone.
-fn network(text: &str) -> Result<IpNet, String> {
-    text.parse()
-        .or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from))
-        .map_err(|_| "a network such as 10.0.0.0/24 or fd00::/64, or one address".to_owned())
+/// A network, or `None` for the empty text.
+#[derive(Clone, Copy, Debug)]
+struct AnyOr(Option<IpNet>);
+
+fn network_or_any(text: &str) -> Result<AnyOr, String> {
+    match text.trim() {
+        "" => Ok(AnyOr(None)),
+        text => address::network(text).map(Some).map(AnyOr),
+    }
 }
 
 /// `SEEN=LUN`, or one number for both.
@@ -139,6 +172,7 @@ impl Command {
                 context.output.list(&decisions, &header, rows)
             }
             Self::Add(add) => add.run(context).await,
+            Self::Update(update) => update.run(context).await,
             Self::Remove { target, position } => {
                 let applied = client.remove_rule(&target, position).await?;
                 context
@@ -186,7 +220,7 @@ fn decided(decision: &api::view::Decision) -> Vec<String> {
 impl Add {
     async fn run(self, context: &Context) -> Result<(), Failure> {
         let rule = AccessRule {
-            initiator: self.initiator,
+            initiator: self.initiator.join(", "),
             network: self.network,
             portal: self.portal,
             action: self.action.into(),
@@ -198,15 +232,33 @@ impl Add {
             rule,
         };
         let applied = context.client.add_rule(&self.target, &new).await?;
-        let from = new.rule.network.map(|network| format!(" from {network}"));
-        let sentence = format!(
-            "rule added to {}: {} {}{}",
-            self.target,
-            new.rule.action,
-            new.rule.initiator,
-            from.unwrap_or_default()
-        );
+        let sentence = format!("rule added to {}: {}", self.target, new.rule);
         context.output.done(&applied, &sentence)
+    }
+}
+
+impl Update {
+    async fn run(self, context: &Context) -> Result<(), Failure> {
+        let (target, position) = (&self.target, self.position);
+        // Rules are named by position, so the change is refused if the settings change in between.
+        let generation = context.client.settings().await?.generation;
+        let rules = context.client.rules(target).await?;
+        let found = rules.into_iter().find(|view| view.position == position);
+        let old = found.map(|view| view.rule).ok_or_else(|| {
+            let what = format!("target {target} has no access rule {position}");
+            Failure::usage(what, format!("list them: sanctum access list {target}"))
+        })?;
+        let rule = AccessRule {
+            initiator: self.initiator.unwrap_or(old.initiator),
+            network: self.network.map_or(old.network, |network| network.0),
+            portal: self.portal.or(old.portal).filter(|name| !name.is_empty()),
+            action: self.action.map_or(old.action, Action::from),
+            luns: (!self.luns.is_empty()).then_some(self.luns).or(old.luns),
+            authentication: (!self.proof.is_silent()).then(|| self.proof.into()).or(old.authentication),
+        };
+        let client = super::settings::expecting(context, Some(generation));
+        let applied = client.set_rule(target, position, &rule).await?;
+        context.output.done(&applied, &format!("rule {position} of {target} changed: {rule}"))
     }
 }
 
@@ -267,14 +319,6 @@ fn mutual(proof: &Authentication) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn networks_and_addresses() {
-        assert_eq!(network("10.0.0.0/24").unwrap().to_string(), "10.0.0.0/24");
-        assert_eq!(network("10.0.0.7").unwrap().to_string(), "10.0.0.7/32");
-        assert_eq!(network("fd00::1").unwrap().to_string(), "fd00::1/128");
-        assert!(network("10.0.0.0/33").is_err());
-    }
 
     #[test]
     fn lun_maps() {

@@ -56,7 +56,7 @@ pub(crate) struct Measure {
     #[arg(long, value_enum, default_value_t = Access::Random)]
     access: Access,
     /// Bytes of one command, such as 4K
-    #[arg(long, default_value = "4K", value_name = "SIZE", value_parser = size::parse)]
+    #[arg(long, default_value = "4K", value_name = "SIZE", value_parser = size::positive)]
     block_size: u64,
     /// Commands of each session in flight
     #[arg(long, default_value_t = 32)]
@@ -73,7 +73,7 @@ pub(crate) struct Measure {
           value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
     /// How much of the LUN to use, from its start (default: all)
-    #[arg(long, value_parser = size::parse)]
+    #[arg(long, value_parser = size::positive)]
     size: Option<u64>,
     /// Lets it write: what is on the LUN is lost
     #[arg(long)]

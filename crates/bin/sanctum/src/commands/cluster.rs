@@ -19,6 +19,8 @@ use api::{Code, Problem, Secret};
 use clap::{Subcommand, ValueEnum};
 use ipnet::IpNet;
 
+use user_text::address::with_prefix as address;
+
 use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
 use crate::commands::nothing_done;
@@ -39,7 +41,7 @@ pub(crate) enum Command {
     /// The cluster on one screen; what is wrong stands first
     Status {
         /// Asks at an address of the cluster, from any of its hosts, a SAN as well
-        #[arg(long, value_name = "ADDRESS")]
+        #[arg(long, value_name = "ADDRESS", value_parser = user_text::address::ip)]
         at: Option<std::net::IpAddr>,
     },
     /// Hosts that roles run on
@@ -147,12 +149,6 @@ impl From<Pace> for Sensitivity {
             Pace::Wide => Self::Wide,
         }
     }
-}
-
-/// An address with the length of its network's prefix.
-fn address(text: &str) -> Result<IpNet, String> {
-    text.parse()
-        .map_err(|_| "an address with its network's prefix, such as 10.0.0.100/24".to_owned())
 }
 
 /// As [`address`], or nothing.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::config::{Backing, CacheMode, Device, Provisioning, ReservationsBy};
+use api::config::{Backing, CacheMode, Device, Naa, Provisioning, ReservationsBy};
 use api::request::{DeviceChange, DeviceRemoval, NewBacking, NewDevice, NewImage};
 use api::view::{ClusterInfo, DeviceInfo, DeviceState, DeviceView};
 use clap::builder::RangedI64ValueParser;
@@ -41,7 +41,7 @@ pub(crate) enum Command {
         /// The mode
         mode: Option<Mode>,
         /// What write-back may have in memory alone, such as 1G; from half of it on writes are slowed
-        #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+        #[arg(long, value_name = "SIZE", value_parser = size::positive)]
         cache_limit: Option<u64>,
     },
     /// Sets how many operations run at once
@@ -72,7 +72,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "BOOL")]
         spc3: Option<bool>,
         /// Warns initiators, and you, when the file system beneath an image has less than this, such as 50G; 0: never
-        #[arg(long, value_name = "SIZE", value_parser = threshold)]
+        #[arg(long, value_name = "SIZE", value_parser = size::parse)]
         space_threshold: Option<u64>,
     },
     /// Loads the medium of a removable device, retries one that failed, accepts an empty RAM disk,
@@ -134,7 +134,7 @@ pub(crate) enum Create {
         /// Name
         name: String,
         /// Size, such as 512M
-        #[arg(long, value_parser = size::parse)]
+        #[arg(long, value_parser = size::positive)]
         size: u64,
         #[arg(long, value_parser = block_size, help = block_size_help())]
         block_size: Option<u32>,
@@ -157,7 +157,7 @@ pub(crate) struct Image {
     /// Name
     name: String,
     /// Size, such as 10G; with --existing the file's own unless given
-    #[arg(long, value_parser = size::parse, required_unless_present = "existing")]
+    #[arg(long, value_parser = size::positive, required_unless_present = "existing")]
     size: Option<u64>,
     /// The file (default: NAME.img in the service's image directory)
     #[arg(long)]
@@ -186,7 +186,7 @@ pub(crate) struct Common {
     /// Cache mode (default: none)
     #[arg(long, value_enum)]
     cache: Option<Mode>,
-    #[arg(long, value_name = "SIZE", value_parser = size::parse, help = cache_limit_help())]
+    #[arg(long, value_name = "SIZE", value_parser = size::positive, help = cache_limit_help())]
     cache_limit: Option<u64>,
     /// The medium can be ejected (true) or not (default: false)
     #[arg(long, value_name = "BOOL")]
@@ -209,8 +209,14 @@ pub(crate) struct Common {
     #[arg(long, value_name = "BOOL")]
     spc3: Option<bool>,
     /// Warns when the file system beneath an image has less than this; 0: never (default: 0)
-    #[arg(long, value_name = "SIZE", value_parser = threshold)]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     space_threshold: Option<u64>,
+    /// Serial number that the disk had on another target (default: generated)
+    #[arg(long)]
+    serial: Option<String>,
+    /// NAA identifier that the disk had on another target, such as naa.6001405… (default: generated)
+    #[arg(long)]
+    naa: Option<Naa>,
 }
 
 /// Owners of persistent reservations by the names of the settings.
@@ -278,9 +284,9 @@ pub(crate) enum Growth {
 }
 
 fn growth(text: &str) -> Result<Growth, String> {
-    match text.strip_prefix('+') {
-        Some(more) => size::parse(more).map(Growth::By),
-        None => size::parse(text).map(Growth::To),
+    match text.trim().strip_prefix('+') {
+        Some(more) => size::positive(more).map(Growth::By),
+        None => size::positive(text).map(Growth::To),
     }
 }
 
@@ -291,14 +297,6 @@ fn depth() -> RangedI64ValueParser<u16> {
 fn depth_help() -> String {
     let usual = api::limits::QUEUE_DEPTH_DEFAULT;
     format!("Operations at once, 1 to 1024 (default: {usual})")
-}
-
-/// A size, or 0 for none.
-fn threshold(text: &str) -> Result<u64, String> {
-    match text {
-        "0" => Ok(0),
-        _ => size::parse(text),
-    }
 }
 
 fn cache_limit_help() -> String {
@@ -312,9 +310,9 @@ fn block_size_help() -> String {
 }
 
 fn block_size(text: &str) -> Result<u32, String> {
-    match text {
-        "512" => Ok(512),
-        "4096" | "4K" | "4k" => Ok(4096),
+    match size::parse(text) {
+        Ok(512) => Ok(512),
+        Ok(4096) => Ok(4096),
         _ => Err("512 or 4096".to_owned()),
     }
 }
@@ -496,6 +494,8 @@ impl Common {
             spc3: self.spc3,
             space_threshold: self.space_threshold,
             force_raw: false,
+            serial: self.serial,
+            naa: self.naa,
         }
     }
 }

@@ -75,7 +75,7 @@ pub(crate) struct Confirm {
     #[arg(long, value_name = "SERIAL")]
     destroy_data: Option<String>,
     /// Only where it has exactly this size, such as 10G
-    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    #[arg(long, value_name = "SIZE", value_parser = size::positive)]
     expect_size: Option<u64>,
 }
 

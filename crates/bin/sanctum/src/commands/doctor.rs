@@ -78,7 +78,7 @@ fn probe_size(text: &str) -> Result<u64, String> {
         return Ok(0);
     }
     let most = ::doctor::limits::DISK_PROBE_BYTES_MAX;
-    let bytes = size::parse(text)?;
+    let bytes = size::positive(text)?;
     if bytes > most {
         return Err(format!("at most {}", size::show(most)));
     }

@@ -1,11 +1,13 @@
 //! `sanctum portal`: addresses that accept connections.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::config::{Drain, Portal};
 use api::request::PortalChange;
 use clap::{ArgAction, Subcommand};
+
+pub(crate) use user_text::address::socket as address_or;
 
 use crate::cli::Context;
 use crate::commands::count;
@@ -26,6 +28,9 @@ pub(crate) enum Command {
         /// ADDRESS or ADDRESS:PORT; an IPv6 address with a port stands in brackets
         #[arg(value_parser = address)]
         address: SocketAddr,
+        /// Address that discovery advertises instead, such as the outer address behind NAT
+        #[arg(long, value_name = "ADDRESS", value_parser = address)]
+        advertise: Option<SocketAddr>,
         /// Binds to one network interface
         #[arg(long, value_name = "NAME")]
         interface: Option<String>,
@@ -40,6 +45,18 @@ pub(crate) enum Command {
         /// Listens on it (true) or only adds it (false)
         #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
         enabled: bool,
+    },
+    /// Changes the address of a portal, or the address that discovery advertises for it
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Update {
+        /// Name
+        name: String,
+        /// New ADDRESS or ADDRESS:PORT; sessions at the old address end
+        #[arg(long, value_parser = address, group = "change")]
+        address: Option<SocketAddr>,
+        /// Address that discovery advertises instead; empty: the portal's own
+        #[arg(long, value_name = "ADDRESS", group = "change")]
+        advertise: Option<String>,
     },
     /// Removes a portal; sessions through it end
     Remove {
@@ -82,21 +99,9 @@ pub(crate) enum Command {
     },
 }
 
-/// `127.0.0.1`, `127.0.0.1:3261`, `::1`, `[::1]:3261`.
+/// An IP address with an optional port.
 pub(crate) fn address(text: &str) -> Result<SocketAddr, String> {
     address_or(text, PORT)
-}
-
-/// As [`address`], with another port where none is said.
-pub(crate) fn address_or(text: &str, port: u16) -> Result<SocketAddr, String> {
-    if let Ok(ip) = text.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, port));
-    }
-    match text.parse::<SocketAddr>() {
-        Ok(address) if address.port() == 0 => Err("the port must be 1 to 65535".to_owned()),
-        Ok(address) => Ok(address),
-        Err(_) => Err("an IP address, or ADDRESS:PORT ([ADDRESS]:PORT for IPv6)".to_owned()),
-    }
 }
 
 impl Command {
@@ -107,11 +112,13 @@ impl Command {
             Self::Add {
                 name,
                 address,
+                advertise,
                 interface,
                 group,
                 enabled,
             } => {
                 let portal = Portal {
+                    advertise,
                     interface,
                     group,
                     enabled,
@@ -122,6 +129,11 @@ impl Command {
                 let sentence = format!("portal {} {listens} {address}", portal.name);
                 context.output.done(&applied, &sentence)
             }
+            Self::Update { name, address, advertise } => {
+                let to = PortalChange { enabled: None, address, advertise };
+                let applied = client.change_portal(&name, &to).await?;
+                context.output.done(&applied, &format!("portal {name} changed"))
+            }
             Self::Remove { name } => {
                 let applied = client.remove_portal(&name).await?;
                 context
@@ -130,7 +142,7 @@ impl Command {
             }
             Self::Enable { name } => {
                 let applied = client
-                    .change_portal(&name, &PortalChange { enabled: true })
+                    .change_portal(&name, &PortalChange { enabled: Some(true), ..PortalChange::default() })
                     .await?;
                 context
                     .output
@@ -138,7 +150,7 @@ impl Command {
             }
             Self::Disable { name } => {
                 let applied = client
-                    .change_portal(&name, &PortalChange { enabled: false })
+                    .change_portal(&name, &PortalChange { enabled: Some(false), ..PortalChange::default() })
                     .await?;
                 context
                     .output

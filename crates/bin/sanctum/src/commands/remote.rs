@@ -58,6 +58,7 @@ pub(crate) fn address(text: &str) -> Result<String, String> {
     if let Ok(address) = crate::commands::portal::address_or(text, PORT) {
         return Ok(address.to_string());
     }
+    let text = user_text::trim(text);
     let (host, port) = text.split_once(':').unwrap_or((text, ""));
     let right = !host.is_empty()
         && host

@@ -45,7 +45,7 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "NAME", value_parser = interface)]
     interface: Option<String>,
     /// Size of the first, thin image (san)
-    #[arg(long, default_value = "8G", value_parser = size::parse)]
+    #[arg(long, default_value = "8G", value_parser = size::positive)]
     size: u64,
     /// Takes defaults in place of questions
     #[arg(long)]

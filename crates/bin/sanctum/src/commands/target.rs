@@ -115,7 +115,7 @@ pub(crate) struct Proof {
     /// Whether initiators must ask for the target's proof
     #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
     mutual_required: bool,
-    /// CHAP hash that is allowed; repeat for several, best first (default: all)
+    /// CHAP hash that is allowed; repeat for several (default: all)
     #[arg(long = "algorithm", value_name = "HASH", value_parser = algorithm)]
     algorithms: Vec<ChapAlgorithm>,
 }
@@ -169,7 +169,7 @@ pub(crate) struct Update {
     /// Whether initiators must ask for the target's proof
     #[arg(long, value_name = "BOOL")]
     mutual_required: Option<bool>,
-    /// CHAP hash that is allowed; repeat for several, best first; empty means all
+    /// CHAP hash that is allowed; repeat for several; empty means all
     #[arg(long = "algorithm", value_name = "HASH", value_parser = algorithm_or_empty)]
     algorithms: Option<Vec<Option<ChapAlgorithm>>>,
     #[command(flatten)]

@@ -39,7 +39,7 @@ pub(crate) struct Trace {
     #[arg(long, alias = "port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     target_port: Vec<u16>,
     /// Only connections of this host
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = user_text::address::ip)]
     host: Option<IpAddr>,
     /// Only what belongs to this LUN
     #[arg(long)]

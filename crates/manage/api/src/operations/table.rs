@@ -27,7 +27,7 @@ use crate::cluster::{
     ProcessReport, Removal, RoleText, TokenMade, ValidationEntry, ValidationQuery,
     ValidationStarted, ValidationView,
 };
-use crate::config::{Authentication, Drain, Isns, Portal, Target};
+use crate::config::{AccessRule, Authentication, Drain, Isns, Portal, Target};
 use crate::initiator::{
     AttachmentChange, AttachmentView, Connect, Connected, Discover, Discovered, Disk, DiskQuery,
     Initialize, InitiatorView, NewDiscoveryPortal, NewName, Rescanned, Wipe,
@@ -98,6 +98,9 @@ operations! {
     add_rule(target: &str) body(NewRule) -> Applied = operate(Post, "/targets/{target}/access");
     /// What the rules say to an initiator, portal by portal
     decisions(target: &str) query(Visitor) -> Vec<Decision> = get("/targets/{target}/access/decision");
+    /// Replaces an access rule
+    set_rule(target: &str, position: usize) body(AccessRule) -> Applied
+        = operate(Put, "/targets/{target}/access/{position}");
     /// Removes an access rule
     remove_rule(target: &str, position: usize) -> Applied = operate(Delete, "/targets/{target}/access/{position}");
     /// Moves an access rule

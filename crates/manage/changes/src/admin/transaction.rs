@@ -52,7 +52,7 @@ impl Admin {
             diff: plan.diff.clone(),
             secrets: names(&secrets.set),
             secrets_removed: Vec::new(),
-            notes: Vec::new(),
+            notes: plan.notes.clone(),
             overdue: None,
             value: (),
         };

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use auth::peer::group_id;
 use iscsi_target::provision;
-use san_config::{Backing, Device};
+use san_config::info::DeviceInfo;
+use san_config::{Backing, Device, pattern};
 use settings::{CheckError, Document, Ring};
 
 use super::{Admin, NewSecrets};
@@ -36,6 +37,8 @@ impl Admin {
         check(document, &|name| {
             stored.contains(name) || secrets.iter().any(|(other, _)| other == name)
         })?;
+        check_new_rules(document, now)?;
+        self.check_identities(document)?;
         new_folders(document, now).try_for_each(|(place, path)| {
             let dir = self.data_dir().clone();
             let look = self.paths().look(path, move |path| apart(&dir, path));
@@ -53,6 +56,32 @@ impl Admin {
 }
 
 impl Admin {
+    /// A served device keeps its serial number and NAA identifier, and no other device gets them.
+    fn check_identities(&self, document: &Document) -> Result<(), CheckError> {
+        let devices = &document.iscsi.devices;
+        if devices.iter().all(|device| device.serial.is_none() && device.naa.is_none()) {
+            return Ok(());
+        }
+        let names: HashSet<&str> = devices.iter().map(|device| device.name.as_str()).collect();
+        let mut served = self.san().devices();
+        served.retain(|live| !live.serial.is_empty() && names.contains(live.name.as_str()));
+        for (n, device) in devices.iter().enumerate() {
+            let wanted = [("serial", device.serial.clone()), ("naa", device.naa.map(String::from))];
+            for (key, wanted) in wanted.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+                let has_it = |live: &DeviceInfo| wanted == *if key == "naa" { &live.naa } else { &live.serial };
+                let reason = match served.iter().find(|live| (live.name == device.name) != has_it(live)) {
+                    None => continue,
+                    Some(live) if has_it(live) => format!("device `{}` has this identity", live.name),
+                    Some(_) => "the identity of a device cannot change: delete the device (its file stays) and \
+                                create it again"
+                        .to_owned(),
+                };
+                return Err(CheckError::new(format!("device[{n}].{key}"), reason));
+            }
+        }
+        Ok(())
+    }
+
     /// What the next start could not do is refused now, while somebody looks.
     fn check_ring(&self, document: &Document, now: Option<&Document>) -> Result<(), CheckError> {
         let wanted = document.service.ring;
@@ -89,11 +118,30 @@ pub fn check_new(
     new_images(document, &[])
         .try_for_each(|(n, path)| check_raw(path).map_err(|reason| refused(n, reason)))?;
     check(document, has_secret)?;
+    check_new_rules(document, None)?;
     new_folders(document, None).try_for_each(|(place, path)| {
         apart(dir, path).map_err(|reason| CheckError::new(place, reason))
     })?;
     new_paths(document, &[])
         .try_for_each(|(n, path)| may_back(dir, path).map_err(|reason| refused(n, reason)))
+}
+
+/// Refuses new access rules that can never match. Stored ones are kept; see [`crate::warnings`].
+fn check_new_rules(document: &Document, now: Option<&Document>) -> Result<(), CheckError> {
+    let targets = now.iter().flat_map(|now| &now.iscsi.targets);
+    let stored: HashSet<(&str, &str)> = targets
+        .flat_map(|target| target.access.iter().map(|rule| (&*target.name, &*rule.initiator)))
+        .collect();
+    for (t, target) in document.iscsi.targets.iter().enumerate() {
+        for (r, rule) in target.access.iter().enumerate() {
+            if !stored.contains(&(&*target.name, &*rule.initiator))
+                && let Some(reason) = pattern::fault(&rule.initiator)
+            {
+                return Err(CheckError::new(format!("target[{t}].access[{r}].initiator"), reason));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn refused(device: usize, reason: String) -> CheckError {

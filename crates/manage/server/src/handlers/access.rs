@@ -19,6 +19,7 @@ pub(super) fn routes() -> Routes {
         .on(op::rules(), list)
         .on(op::add_rule(), add)
         .on(op::decisions(), decide)
+        .on(op::set_rule(), replace)
         .on(op::remove_rule(), remove)
         .on(op::move_rule(), shift)
 }
@@ -53,14 +54,45 @@ async fn add(
     by: By,
     Body(new): Body<NewRule>,
 ) -> Answer<Applied> {
-    let what = format!(
-        "add an access rule to target {target}: {} {}",
-        new.rule.action, new.rule.initiator
-    );
+    let rules = as_meant(&new.rule)?;
+    let what = format!("add an access rule to target {target}: {}", listed(&rules));
     let changed = admin.edit(by, what, move |document| {
-        insert(find(document, &target)?, new.position, new.rule)
+        insert_all(find(document, &target)?, new.position, rules)
     });
     Ok(Json(changed.await?.applied()))
+}
+
+async fn replace(
+    State(admin): State<Admin>,
+    Names((target, position)): Names<(String, usize)>,
+    by: By,
+    Body(rule): Body<AccessRule>,
+) -> Answer<Applied> {
+    let rules = as_meant(&rule)?;
+    let what = format!("change access rule {position} of target {target} to: {}", listed(&rules));
+    let changed = admin.edit(by, what, move |document| {
+        let target = find(document, &target)?;
+        take(target, position)?;
+        insert_all(target, Some(position), rules)
+    });
+    Ok(Json(changed.await?.applied()))
+}
+
+/// One rule for each initiator that `rule` names.
+pub(super) fn as_meant(rule: &AccessRule) -> Result<Vec<AccessRule>, Problem> {
+    san_config::pattern::expand(rule).map_err(|reason| {
+        Problem::new(Code::InvalidSettings, format!("invalid access rule: {reason}"))
+            .next("`sanctum session list` and refused logins in `sanctum event list` show initiator names")
+    })
+}
+
+fn listed(rules: &[AccessRule]) -> String {
+    Vec::from_iter(rules.iter().map(ToString::to_string)).join("; ")
+}
+
+fn insert_all(target: &mut Target, position: Option<usize>, rules: Vec<AccessRule>) -> Result<(), Problem> {
+    let mut rules = rules.into_iter().enumerate();
+    rules.try_for_each(|(n, rule)| insert(target, position.map(|first| first.saturating_add(n)), rule))
 }
 
 async fn remove(

@@ -20,6 +20,7 @@ use axum::response::AppendHeaders;
 use changes::By;
 use cluster::State as Database;
 use cluster::command::{Answer as Answered, Command};
+use cluster::events::Note;
 use cluster::model::{Network, NodeId, NodeWish, Role, Wish};
 use cluster_ops::members::{self, look};
 use events::Draft;
@@ -89,14 +90,14 @@ async fn act(app: &App, by: &By, command: Command, about: &str, what: &str) -> A
         None => command,
     };
     ask(&node, command).await?;
-    let seen = seen(app, &node).await;
+    let _ = node.member().voter().read().await;
     let difference = settings::unified(&before, &defined(), "before", "after");
-    tell(app, by, about, what, &difference);
-    seen
+    tell(app, by, about, what, &difference).await;
+    seen(app, &node).await
 }
 
-/// Notes who has done something with the cluster, whose own events do not know people.
-fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
+/// Records who did what: in this host's events, and in the cluster's, which every node shows.
+async fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
     let who = &by.caller.name;
     let draft = Draft::info("cluster-changed", about, &format!("{who} {what}")).by(who);
     let draft = match difference {
@@ -108,6 +109,11 @@ fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
         Some(why) => draft.cause(why),
         None => draft,
     });
+    if let Some(node) = app.cluster().node() {
+        let note = Note::new(cluster::events::Code::Changed, about, &format!("{who} {what}"));
+        // The change is made. Without quorum, only this host's event names the user.
+        let _ = tokio::time::timeout(limits::AUDIT_TIME, ask(&node, Command::Note { note })).await;
+    }
 }
 
 /// The cluster as it stands after a change.
@@ -182,6 +188,7 @@ async fn change(
     by: By,
     Body(change): Body<ClusterChange>,
 ) -> Answer<ClusterView> {
+    let what = format!("changed the cluster: {}", super::fields(&change));
     let addresses = change
         .addresses
         .map(|list| cluster_ops::lifecycle::parse_addresses(&list))
@@ -197,7 +204,7 @@ async fn change(
         },
         None => command,
     };
-    act(&app, &by, command, "cluster", "changed the cluster").await
+    act(&app, &by, command, "cluster", &what).await
 }
 
 async fn upgrade(State(app): State<App>, by: By) -> Answer<ClusterView> {
@@ -227,8 +234,8 @@ async fn change_network(
     by: By,
     Body(change): Body<NetworkChange>,
 ) -> Answer<ClusterView> {
-    let subnet = change.subnet.parse().map_err(|_| {
-        let what = format!("{} is no network", change.subnet);
+    let subnet = user_text::address::with_prefix(&change.subnet).map_err(|reason| {
+        let what = format!("invalid network {:?}: {reason}", change.subnet);
         Problem::new(Code::InvalidRequest, what).next("write it like 10.0.1.0/24")
     })?;
     let network = Network {
@@ -236,7 +243,7 @@ async fn change_network(
         role: change.role,
     };
     let command = Command::SetNetwork { network };
-    let what = format!("said what the network {} is for", change.subnet);
+    let what = format!("changed a network: {}", super::fields(&change));
     act(&app, &by, command, &change.subnet, &what).await
 }
 

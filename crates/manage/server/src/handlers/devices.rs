@@ -25,7 +25,7 @@ use tasks::{Running, blocking};
 
 use self::deletion::{Deleting, delete, recognised, remove_unused, user_of};
 use super::chap::free_name;
-use super::{fresh, named, needs};
+use super::{fields, fresh, named, needs};
 use crate::extract::{Body, Names, Params};
 use crate::paging::{Part, part};
 use crate::response::{Answer, Failed};
@@ -296,7 +296,7 @@ async fn change(
     by: By,
     Body(to): Body<DeviceChange>,
 ) -> Answer<Applied> {
-    let what = format!("change device {name}");
+    let what = format!("change device {name}: {}", fields(&to));
     let changed = admin.edit(by, what, move |document| merge(find(document, &name)?, &to));
     Ok(Json(changed.await?.applied()))
 }

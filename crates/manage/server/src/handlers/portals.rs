@@ -10,7 +10,7 @@ use axum::extract::State;
 use changes::{Admin, By};
 use settings::Document;
 
-use super::{fresh, named};
+use super::{fields, fresh, named};
 use crate::extract::{Body, Names};
 use crate::response::Answer;
 use crate::routes::Routes;
@@ -58,14 +58,28 @@ async fn change(
     State(admin): State<Admin>,
     Names(name): Names<String>,
     by: By,
-    Body(PortalChange { enabled }): Body<PortalChange>,
+    Body(to): Body<PortalChange>,
 ) -> Answer<Applied> {
-    let what = format!(
-        "{} portal {name}",
-        if enabled { "enable" } else { "disable" }
-    );
+    let advertise = to.advertise.as_deref().map(|text| match user_text::trim(text) {
+        "" => Ok(None),
+        text => user_text::address::socket(text, 3260).map(Some),
+    });
+    let advertise = advertise.transpose().map_err(|reason| {
+        Problem::new(Code::InvalidRequest, format!("invalid advertised address: {reason}"))
+            .next("give an address such as 192.0.2.1:3260")
+    })?;
+    let what = match (to.enabled, to.address, advertise) {
+        (Some(true), None, None) => format!("enable portal {name}"),
+        (Some(false), None, None) => format!("disable portal {name}"),
+        _ => format!("change portal {name}: {}", fields(&to)),
+    };
     let changed = admin.edit(by, what, move |document| {
-        find(document, &name)?.enabled = enabled;
+        let portal = find(document, &name)?;
+        portal.enabled = to.enabled.unwrap_or(portal.enabled);
+        portal.advertise = advertise.unwrap_or(portal.advertise);
+        if let Some(address) = to.address {
+            (portal.address, portal.port) = (address.ip(), address.port());
+        }
         Ok(())
     });
     Ok(Json(changed.await?.applied()))

@@ -58,7 +58,8 @@ async fn add(
     by: By,
     Body(mut target): Body<Target>,
 ) -> Answer<Applied> {
-    target.name = target.name.to_lowercase();
+    let rules: Result<Vec<_>, _> = target.access.iter().map(super::access::as_meant).collect();
+    target.access = rules?.concat();
     let what = format!("add target {}", target.name);
     let changed = admin.edit(by, what, |document| {
         let targets = &document.iscsi.targets;
@@ -79,7 +80,7 @@ async fn change(
     by: By,
     Body(to): Body<TargetChange>,
 ) -> Answer<Applied> {
-    let what = format!("change target {name}");
+    let what = format!("change target {name}: {}", super::fields(&to));
     let changed = admin.edit(by, what, move |document| {
         if let Some(PortalGroup { tag, .. }) = to.group {
             let mut portals = document.iscsi.portals.iter();
@@ -104,7 +105,7 @@ async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) 
 
 /// A target by its name; iSCSI names compare in lower case.
 pub(super) fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Target, Problem> {
-    let lower = name.to_lowercase();
+    let lower = user_text::trim(name).to_lowercase();
     let mut targets = document.iscsi.targets.iter_mut();
     let found = targets.find(|target| target.name == lower);
     named(found, "target", &format!("target {name}"))

@@ -72,7 +72,7 @@ impl Kind {
 
     /// Checks the type of one value, by deserializing a device in which only this value can be wrong.
     pub(super) fn check(&self, key: &Key, value: &Spanned<DeValue<'_>>) -> Result<(), Error> {
-        if key.schema["format"] == "uint64" {
+        if key.schema["format"] == "uint64" && value.get_ref().is_integer() {
             // A size has to fit TOML's signed numbers, or it could be read and not be written.
             let size = deserialize::<u64>(value.get_ref().clone())?;
             i64::try_from(size).map_err(|_| Error::custom("a size is less than 2^63 bytes"))?;

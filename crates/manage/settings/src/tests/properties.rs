@@ -47,6 +47,7 @@ fn portal() -> impl Strategy<Value = Portal> {
                 name,
                 address,
                 port,
+                advertise: None,
                 interface,
                 group,
                 enabled,

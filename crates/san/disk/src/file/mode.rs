@@ -292,7 +292,8 @@ impl Core {
             // Best effort: a file longer than the device is allowed and told in a note.
             rustix::fs::ftruncate(&self.file, length).ok();
             return Err(match errno {
-                Errno::NOSPC | Errno::DQUOT | Errno::FBIG => DeviceError::NoSpace {
+                Errno::FBIG => DeviceError::too_large(want),
+                Errno::NOSPC | Errno::DQUOT => DeviceError::NoSpace {
                     path: path.clone(),
                     need: want - length.min(want),
                 },

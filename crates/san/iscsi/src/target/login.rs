@@ -499,7 +499,14 @@ impl Login {
 }
 
 fn normalized(key: &str, value: &str) -> Result<String, Refusal> {
-    name::normalize(value).map_err(|error| Refusal::initiator(format!("{key}: {error}")))
+    let name = match key {
+        "InitiatorName" => name::normalize_initiator(value),
+        _ => name::normalize(value),
+    };
+    name.map_err(|error| {
+        let shown: String = value.chars().take(name::NAME_BYTES_MAX).collect();
+        Refusal::initiator(format!("{key} {shown:?}: {error}"))
+    })
 }
 
 fn session_type(value: &str) -> Result<SessionType, Refusal> {

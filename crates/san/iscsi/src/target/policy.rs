@@ -65,7 +65,7 @@ impl fmt::Debug for Account {
 pub struct ChapPolicy {
     /// Who may come in.
     pub accounts: Vec<Account>,
-    /// Hashes allowed, best first; empty: all, best first.
+    /// Hashes allowed; empty: all.
     pub algorithms: Vec<Algorithm>,
     /// Our challenge: fresh bytes of the operating system's randomness, 16 to 1024 with their mark ([`crate::chap::marked`]).
     pub challenge: Vec<u8>,

@@ -137,7 +137,7 @@ pub(crate) enum Size {
 
 pub(super) fn size(text: &str) -> Result<Size, String> {
     let Some(percent) = text.strip_suffix('%') else {
-        let bytes = crate::size::parse(text)?;
+        let bytes = crate::size::positive(text)?;
         if bytes < limits::CACHE_BYTES_MIN {
             let (is, least) = (
                 crate::size::show(bytes),

@@ -49,7 +49,7 @@ pub(crate) struct Serve {
     #[arg(long = "tag", value_name = "PATTERN")]
     tags: Vec<String>,
     /// Network that may ask, such as 10.0.0.0/8; repeat for several (default: all)
-    #[arg(long = "network", value_name = "NETWORK")]
+    #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
     networks: Vec<IpNet>,
     /// Somebody who may ask, by name and password; everybody else may not (default: everybody may)
     #[arg(long, value_name = "NAME")]

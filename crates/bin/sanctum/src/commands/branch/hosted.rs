@@ -22,7 +22,7 @@ pub(crate) struct Cache {
     #[arg(long = "tls-at", value_name = "ADDRESS", value_parser = listens_tls)]
     tls_at: Vec<SocketAddr>,
     /// Network of the branch, such as 10.1.0.0/16; repeat for several (default: as set before, else all)
-    #[arg(long = "network", value_name = "NETWORK")]
+    #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
     networks: Vec<IpNet>,
     /// It is no hosted cache any more
     #[arg(long, conflicts_with_all = ["at", "tls_at", "networks"])]

@@ -15,7 +15,7 @@ use crate::prompt;
 #[derive(Args, Debug)]
 pub(super) struct Through {
     /// The proxy of a branch cache; that of this host unless given
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| user_text::address::socket(text, branch::limits::PROXY_PORT))]
     proxy: Option<SocketAddr>,
     /// Signs in to the server under this name
     #[arg(long, value_name = "NAME")]

@@ -17,6 +17,7 @@ pub(crate) enum Command {
     /// Sets what a network is for; heartbeats go over all of them
     Set {
         /// Its subnet, such as 10.0.1.0/24
+        #[arg(value_parser = user_text::address::with_prefix)]
         subnet: IpNet,
         /// What it is for
         #[arg(value_enum)]

@@ -162,7 +162,7 @@ async fn ask(
         Ask::Eject { number } => format!("ejected what was in drive {number} of {name}"),
         Ask::Insert { number } => format!("put its disk into drive {number} of {name}"),
     };
-    tell(&app, &by, &name, &done, "");
+    tell(&app, &by, &name, &done, "").await;
     Ok(Json(guest))
 }
 

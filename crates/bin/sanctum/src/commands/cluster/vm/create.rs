@@ -45,7 +45,7 @@ struct Parts {
     #[arg(long, value_enum)]
     bus: Option<Reach>,
     /// Its memory (default: 2G)
-    #[arg(long, value_name = "SIZE", value_parser = mebibytes)]
+    #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
     /// Its processors (default: 2)
     #[arg(long, value_name = "COUNT")]
@@ -103,14 +103,6 @@ pub(super) fn card(text: &str) -> Result<NewCard, String> {
     };
     let bridge = bridge.to_owned();
     Ok(NewCard { bridge, address })
-}
-
-/// A size in whole MiB.
-pub(super) fn mebibytes(text: &str) -> Result<u32, String> {
-    let bytes = size::parse(text)?;
-    let whole = bytes.is_multiple_of(1 << 20).then_some(bytes >> 20);
-    let whole = whole.and_then(|count| u32::try_from(count).ok());
-    whole.ok_or_else(|| "whole MiB, such as 512M or 4G".to_owned())
 }
 
 impl Create {
@@ -216,15 +208,6 @@ fn doubts(new: &NewMachine, nodes: &[NodeView]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn memory_is_whole_mebibytes() {
-        assert_eq!(mebibytes("4G"), Ok(4096));
-        assert_eq!(mebibytes("1.5G"), Ok(1536));
-        for text in ["1000", "512K", "much", "16384P", "8P"] {
-            assert!(mebibytes(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_machine_without_a_network_is_no_surprise() {

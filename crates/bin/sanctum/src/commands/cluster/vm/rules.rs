@@ -21,7 +21,7 @@ pub(crate) struct Rules {
     #[arg(long, value_name = "COUNT")]
     in_all: Option<u8>,
     /// The most that each takes of the network in a second, such as 100MB; 0: as much as it can
-    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     rate: Option<u64>,
     /// Connections that the memory of a machine goes over: several fill a fast network
     #[arg(long, value_name = "COUNT")]
@@ -35,14 +35,6 @@ pub(crate) struct Rules {
     /// Whether a guest is slowed down that changes its memory faster than it can be copied
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
     slows_down: Option<bool>,
-}
-
-/// A size, or 0 for no bound.
-fn rate(text: &str) -> Result<u64, String> {
-    match text.trim() {
-        "0" => Ok(0),
-        text => size::parse(text),
-    }
 }
 
 impl Rules {

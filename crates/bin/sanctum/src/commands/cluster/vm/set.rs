@@ -11,7 +11,7 @@ use clap::builder::BoolishValueParser;
 
 use super::super::role;
 use super::super::role::define::Place;
-use super::create::{Reach, card, mebibytes};
+use super::create::{Reach, card};
 use super::has::{disk_of, machine_of};
 use crate::cli::Context;
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ pub(crate) struct Set {
 #[command(next_help_heading = "What it has")]
 struct Changes {
     /// Its memory
-    #[arg(long, value_name = "SIZE", value_parser = mebibytes)]
+    #[arg(long, value_name = "SIZE", value_parser = user_text::size::mebibytes)]
     memory: Option<u32>,
     /// Its processors
     #[arg(long, value_name = "COUNT")]
