@@ -16,8 +16,7 @@ name = "admins"
 severity = "info"
 codes = ["settings-changed"]
 [alert.mail]
-server = "{DESK}"
-port = 2525
+server = "{DESK}:2525"
 tls = "never"
 from = "san@example.com"
 to = ["a@example.com", "b@example.com"]
@@ -51,6 +50,7 @@ def test_people_are_told(context: Context) -> None:
         web = next(line for line in told.splitlines() if line.startswith("web"))
         expect("scratch" in mail or "settings" in mail, f"the mail: {mail}")
         expect("To: a@example.com" in mail and "Subject: [" in mail, f"its head: {mail}")
+        expect("Message-ID: <" in mail and "MIME-Version: 1.0" in mail, f"headers that Gmail requires: {mail}")
         expect(web.startswith("web Bearer a token") and '"code":"settings-changed"' in web, f"the request: {web}")
         expect("unasked" not in told, "of other events nobody is told")
         # Within the minute after a message nothing is sent; the service does not live to its end.

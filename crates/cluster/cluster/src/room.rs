@@ -86,6 +86,9 @@ pub struct Qemu {
     pub without_logins: bool,
 }
 
+/// CPU features that a guest needs against speculative execution attacks. QEMU's named models lack most of them.
+pub const MITIGATIONS: [&str; 7] = ["md-clear", "spec-ctrl", "ssbd", "stibp", "ibpb", "amd-ssbd", "virt-ssbd"];
+
 /// Whether machines may be plugged into a bridge of this name. Those of container engines, which come and go, are theirs.
 #[must_use]
 pub fn is_for_machines(bridge: &str) -> bool {
@@ -700,6 +703,14 @@ impl State {
                 .map(|before| before.model.clone())
                 .or_else(|| best_model(qemus()));
             machine.model = model.ok_or_else(|| nothing("model of processors"))?;
+            for name in MITIGATIONS {
+                // Nodes below this feature level do not report that they lack these.
+                let common = latest.is_some() && qemus().all(|qemu| qemu.accelerated && !qemu.lacks.contains(name));
+                let wanted = before.map_or(common.then_some(true), |before| before.features.get(name).copied());
+                if let Some(on) = wanted {
+                    machine.features.entry(name.to_owned()).or_insert(on);
+                }
+            }
         }
         Ok(())
     }

@@ -1,36 +1,50 @@
 //! What this host can give to virtual machines.
 
+use std::path::Path;
+
 use cluster::room::Capacity;
 use vm::capacity::{self, Installed};
-use vm::trial;
+use vm::{Accelerator, trial};
 
+use crate::host::Shared;
 use crate::{Host, Trouble};
 
 /// What was found out last, and of which QEMU.
-pub(crate) type Found = Option<(Option<Installed>, Capacity)>;
+pub(crate) type Found = Option<((Option<Installed>, Option<Vec<u32>>), Capacity)>;
+
+impl Shared {
+    /// What runs guests on this host, and the groups that QEMU needs for that. KVM is tested once, when it is usable.
+    pub(crate) async fn accelerator(&self, qemu: &Path) -> Result<(Accelerator, Vec<u32>), Trouble> {
+        let Some(groups) = trial::kvm_groups() else {
+            tracing::info!("/dev/kvm is missing or has no group, so virtual machines are emulated");
+            return Ok((Accelerator::Tcg, Vec::new()));
+        };
+        let directory = self.directory.join("machines");
+        let tried = self.accelerator.get_or_try_init(|| trial::accelerator(qemu, &directory));
+        Ok(match tried.await.map_err(Trouble::Record)? {
+            Accelerator::Kvm => (Accelerator::Kvm, groups),
+            Accelerator::Tcg => (Accelerator::Tcg, Vec::new()),
+        })
+    }
+}
 
 impl Host {
-    /// Finds out what this host can give to virtual machines: at the first call, and when its QEMU is another one than before.
+    /// Finds out what this host can give to virtual machines: at the first call, and when its QEMU or `/dev/kvm` has changed.
     ///
     /// # Errors
     /// QEMU is there, and does not say what it can do.
     pub async fn capacity(&self) -> Result<Capacity, Trouble> {
-        let installed = capacity::installed().await;
+        let installed = (capacity::installed().await, trial::kvm_groups());
         let found = &mut *self.0.capacity.lock().await;
         if let Some((last, capacity)) = found
             && *last == installed
         {
             return Ok(capacity.clone());
         }
-        let qemu = match &installed {
+        let qemu = match &installed.0 {
             None => None,
             Some(Installed { path, .. }) => {
-                let directory = self.0.directory.join("machines");
-                let tried = self
-                    .0
-                    .accelerator
-                    .get_or_try_init(|| trial::accelerator(path, &directory));
-                let accelerator = *tried.await.map_err(Trouble::Record)?;
+                let (accelerator, _) = self.0.accelerator(path).await?;
                 Some(capacity::ask(path, accelerator).await?)
             }
         };

@@ -22,8 +22,8 @@ use vm::limits::{QEMU_MEMORY_MAX, QEMU_THREADS_MAX};
 use vm::memory::{Back, Whose};
 use vm::moves::{MoveError, Stand};
 use vm::setup::sockets;
-use vm::user::{User, groups_for, prlimit_arguments};
-use vm::{Accelerator, Monitor, Served, Setup, Uefi, growth, memory, moves, trial};
+use vm::user::{User, prlimit_arguments};
+use vm::{Accelerator, Monitor, Served, Setup, Uefi, growth, memory, moves};
 
 use crate::host::Shared;
 use crate::moves::stir;
@@ -38,8 +38,6 @@ fn disk_socket(number: u8) -> String {
     format!("disk{number}.sock")
 }
 
-/// The processor's virtualization.
-const KVM: &str = "/dev/kvm";
 
 /// A virtual machine of a role.
 #[derive(Clone, Copy, Debug)]
@@ -200,7 +198,7 @@ impl<'a> Guest<'a> {
             let owned = made.and_then(|()| user.own(&directory));
             owned.map_err(|error| unusable(&directory, &error))?;
             let (taps, ()) = tokio::try_join!(self.plug(), disks)?;
-            let (accelerator, groups) = self.accelerator(host, &qemu).await?;
+            let (accelerator, groups) = host.accelerator(&qemu).await?;
             let uefi = match self.machine.firmware {
                 Firmware::Bios => None,
                 Firmware::Uefi => Some(self.uefi(host, &directory, arrives).await?),
@@ -375,29 +373,6 @@ impl<'a> Guest<'a> {
 
     pub(crate) const fn user(self) -> User {
         User::of(self.place.epoch)
-    }
-
-    /// Who carries out its guest's instructions, and the groups that QEMU has to be in for that.
-    async fn accelerator(
-        self,
-        host: &Shared,
-        qemu: &Path,
-    ) -> Result<(Accelerator, Vec<u32>), Trouble> {
-        let directory = self.directory(host);
-        let tried = host
-            .accelerator
-            .get_or_try_init(|| trial::accelerator(qemu, &directory));
-        let found = tried.await.map_err(|error| unusable(&directory, &error))?;
-        if *found == Accelerator::Tcg {
-            return Ok((Accelerator::Tcg, Vec::new()));
-        }
-        let Some(groups) = groups_for(Path::new(KVM)) else {
-            tracing::warn!(
-                "{KVM} is root's alone, so virtual machines do without: give it a group"
-            );
-            return Ok((Accelerator::Tcg, Vec::new()));
-        };
-        Ok((Accelerator::Kvm, groups))
     }
 
     /// The sockets of its disks, under names in its directory: to those that they have only root gets.

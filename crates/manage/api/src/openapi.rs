@@ -75,8 +75,48 @@ pub fn document() -> Value {
             },
         },
     });
+    for_generators(&mut document);
     for_readers(&mut document);
     document
+}
+
+/// Rewrites valid schemas that client generators cannot read: `true`, and a choice between constants.
+fn for_generators(value: &mut Value) {
+    match value {
+        Value::Object(object) => {
+            if object.get("schema") == Some(&Value::Bool(true)) {
+                object.insert("schema".to_owned(), json!({}));
+            }
+            if let Some(Value::Array(choices)) = object.get_mut("oneOf") {
+                let (constants, others): (Vec<_>, Vec<_>) =
+                    choices.drain(..).partition(|choice| choice["const"].is_string());
+                *choices = others;
+                if !constants.is_empty() {
+                    add_enum(object, &constants);
+                }
+            }
+            object.values_mut().for_each(for_generators);
+        }
+        Value::Array(list) => list.iter_mut().for_each(for_generators),
+        _ => {}
+    }
+}
+
+/// Adds constants to the choices of `schema` as one `enum`, and their descriptions to that of the schema.
+fn add_enum(schema: &mut Map<String, Value>, constants: &[Value]) {
+    let values: Vec<&Value> = constants.iter().map(|constant| &constant["const"]).collect();
+    let meaning = |constant: &Value| Some(format!("{}: {}", constant["const"], constant["description"].as_str()?));
+    let own = schema.get("description").and_then(Value::as_str).map(str::to_owned);
+    let description: Vec<String> = own.into_iter().chain(constants.iter().filter_map(meaning)).collect();
+    schema.insert("description".to_owned(), json!(description.join(" ")));
+    match schema.get_mut("oneOf") {
+        Some(Value::Array(others)) if !others.is_empty() => others.push(json!({ "type": "string", "enum": values })),
+        _ => {
+            schema.remove("oneOf");
+            schema.insert("type".to_owned(), json!("string"));
+            schema.insert("enum".to_owned(), json!(values));
+        }
+    }
 }
 
 /// Descriptions are those of the code, whose links lead nowhere here.

@@ -2,7 +2,7 @@
 
 mod branch;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use api::Problem;
@@ -24,6 +24,21 @@ pub fn render(admin: &Admin, cluster: Option<ClusterView>) -> Result<String, Pro
     let mut text = String::new();
     encode(&mut text, &registry).map_err(|error| tasks::internal(&error))?;
     Ok(text)
+}
+
+/// Converts OpenMetrics text into Prometheus' text format 0.0.4, which declares a counter under the name of its samples.
+#[must_use]
+pub fn to_prometheus(open_metrics: &str) -> String {
+    let counters: HashSet<&str> = open_metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
+        .collect();
+    let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+        ["#", "EOF"] => String::new(),
+        ["#", kind, name, rest] if counters.contains(name) => format!("# {kind} {name}_total {rest}\n"),
+        _ => format!("{line}\n"),
+    };
+    open_metrics.lines().map(convert).collect()
 }
 
 /// A snapshot of the service.
@@ -202,15 +217,6 @@ impl Metrics {
             "cluster_node_up",
             "1 where a node is up",
             &nodes.collect::<Vec<_>>(),
-        )?;
-        let placed = cluster.roles.iter().filter_map(|role| {
-            let labels = vec![name.clone(), ("role", role.name.clone())];
-            Some((labels, f64::from(role.epoch?)))
-        });
-        to.gauge(
-            "cluster_role_epoch",
-            "Number of a role's placement: it grows with each move and restart",
-            &placed.collect::<Vec<_>>(),
         )?;
         let roles = cluster.roles.iter().map(|role| {
             let node = role.node.clone().unwrap_or_default();

@@ -47,7 +47,7 @@ pub enum Severity {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mail {
-    /// The server's name.
+    /// The server's name or address, with an optional `:PORT`.
     pub server: String,
     /// Its port; 587, 465 or 25 unless given, as the way to it has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,6 +65,19 @@ pub struct Mail {
     /// A file with the password in its first line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
+}
+
+impl Mail {
+    /// The server's host and port. `port` overrides a port in `server`.
+    #[must_use]
+    pub fn endpoint(&self) -> (&str, Option<u16>) {
+        let server = user_text::trim(&self.server);
+        // The colons of an IPv6 address without brackets do not introduce a port.
+        let parts = server.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
+        let parts = parts.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
+        let (host, port) = parts.unwrap_or((server, None));
+        (host.trim_matches(['[', ']']), self.port.or(port))
+    }
 }
 
 /// How the way to a mail server is protected.
@@ -165,6 +178,18 @@ mod tests {
         let document: toml::Table = toml::from_str(text).unwrap();
         let alerts: Vec<Alert> = document["alert"].clone().try_into().unwrap();
         check(&alerts).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_mail_server_may_name_its_port() {
+        for (server, host, port) in [
+            ("mail.example.com:2525 ", "mail.example.com", Some(2525)),
+            ("[fd77::1]:25", "fd77::1", Some(25)),
+            ("fd77::1", "fd77::1", None),
+        ] {
+            let mail: Mail = toml::from_str(&format!("server = {server:?}\nfrom = 'a@b'\nto = []")).unwrap();
+            assert_eq!(mail.endpoint(), (host, port));
+        }
     }
 
     #[test]

@@ -68,6 +68,10 @@ pub(crate) fn certificate(
             Err(_) => SanType::DnsName(name.as_str().try_into()?),
         });
     }
+    // The default is derived from the key. Firefox refuses a second certificate with the same issuer and serial number.
+    let mut serial = [0; 16];
+    aws_lc_rs::rand::fill(&mut serial)?;
+    params.serial_number = Some(rcgen::SerialNumber::from_slice(&serial));
     let certificate: CertificateDer<'static> = params.self_signed(&key)?.into();
     let shown = Shown {
         names: names.to_vec(),

@@ -52,6 +52,7 @@ pub(crate) fn open(
         read_only,
         rotational: queue.as_ref().is_some_and(Queue::rotational),
         padding: 0,
+        on_zfs: false,
         zero_alignment: logical,
         direct_alignment: Some(logical),
     };

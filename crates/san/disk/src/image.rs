@@ -67,6 +67,7 @@ pub(crate) fn open(spec: &Spec<'_>) -> Result<FileDisk, DeviceError> {
         unmap_granularity: file_block.max(spec.block_size),
         read_only: spec.read_only,
         rotational: sysfs::Queue::under(stat.st_dev).is_some_and(|queue| queue.rotational()),
+        on_zfs: crate::file::zfs::holds(&file),
         padding: 0,
         zero_alignment: 1,
         direct_alignment: spec.direct_alignment,

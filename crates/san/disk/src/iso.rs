@@ -41,6 +41,7 @@ pub(crate) fn open(path: &Path, mode: CacheMode) -> Result<FileDisk, DeviceError
         read_only: true,
         rotational: true,
         padding: bytes - length,
+        on_zfs: false,
         zero_alignment: 1,
         direct_alignment: None,
     };

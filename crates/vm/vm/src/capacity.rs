@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::SystemTime;
 
-use cluster::room::{Capacity, Qemu};
+use cluster::room::{Capacity, MITIGATIONS, Qemu};
 use procfs::{CpuInfo, Current as _, Meminfo};
 use qmp::command::{
     ExpandProcessor, Expansion, Named, Processor, QueryKvm, QueryMachines, QueryProcessors, Quit,
@@ -187,6 +187,7 @@ async fn lacks(
     let all = features(monitor, ALL).await?;
     let nested = NESTED
         .iter()
+        .chain(&MITIGATIONS)
         .filter(|name| all.get(**name) != Some(&Value::Bool(true)));
     let mut missing: BTreeSet<&str> = nested.copied().collect();
     for model in models {

@@ -47,8 +47,12 @@ pub const MEMORY_KEPT_PART: u64 = 16;
 /// Kinds of machines, and models and missing features of processors, that are told; QEMU 10 has 60, 150 and up to 200.
 pub const NAMES_MAX: usize = 512;
 
-/// How long the trial of the processor's virtualization may take; where it works it takes a tenth of a second.
-pub const TRIAL_TIME: Duration = Duration::from_secs(2);
+/// Processor time for the test of KVM, which needs a tenth of a second where KVM works. Unlike elapsed time, it does
+/// not depend on the host's load.
+pub const TRIAL_CPU_TIME: Duration = Duration::from_secs(2);
+
+/// Elapsed time after which a test of KVM that hangs is ended.
+pub const TRIAL_TIME: Duration = Duration::from_secs(30);
 
 /// How long a guest's agent may take for all that it is asked at once.
 pub const AGENT_TIME: Duration = Duration::from_secs(3);

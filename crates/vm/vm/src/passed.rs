@@ -28,6 +28,12 @@ pub fn secret_file(number: u8) -> String {
     format!("disk{number}.secret")
 }
 
+/// QEMU's initiator sends its `lun` unchanged as the first two bytes of the LUN field. From 256 on, these need the
+/// flat addressing method.
+const fn lun_field(number: u16) -> u16 {
+    if number < 256 { number } else { 0x4000 | number }
+}
+
 /// What QEMU is told of them. Each has a controller of its own, in the place that any disk with its number has.
 pub(crate) fn arguments(
     disks: &BTreeMap<u8, Passed>,
@@ -37,7 +43,7 @@ pub(crate) fn arguments(
     for (number, disk) in disks {
         let (node, controller) = (format!("disk{number}"), format!("controller{number}"));
         let mut file = json!({"driver": "iscsi", "node-name": node, "transport": "tcp", "portal": disk.portal.to_string(),
-                              "target": disk.target, "lun": disk.lun, "initiator-name": disk.initiator,
+                              "target": disk.target, "lun": lun_field(disk.lun), "initiator-name": disk.initiator,
                               "cache": {"direct": true, "no-flush": false}});
         if let Some(user) = &disk.user {
             let id = format!("secret{number}");
@@ -57,4 +63,14 @@ pub(crate) fn arguments(
         all.push(("-device", device.to_string()));
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn high_lun_numbers_use_flat_addressing() {
+        assert_eq!([0, 255, 256, 16383].map(lun_field), [0, 255, 0x4100, 0x7fff]);
+    }
 }

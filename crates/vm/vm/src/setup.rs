@@ -247,10 +247,23 @@ impl Setup<'_> {
             let netdev = json!({"type": "tap", "id": plug, "ifname": tap, "script": "no", "downscript": "no"});
             all.add("-netdev", netdev.to_string());
             // Without a ROM: its size would be part of the machine, and releases of QEMU have others.
-            all.device(&json!({"driver": "virtio-net-pci", "id": format!("card{number}"), "netdev": plug, "romfile": "",
-                               "mac": card.address.to_string(), "addr": at(places::CARDS, number)}));
+            let mut device = json!({"driver": "virtio-net-pci", "id": format!("card{number}"), "netdev": plug, "romfile": "",
+                                    "mac": card.address.to_string(), "addr": at(places::CARDS, number)});
+            // A guest that uses UDP segmentation offload cannot migrate to a host before Linux 6.2.
+            if self.machine.hardware >= Some(1) && offers_uso(&self.machine.kind) {
+                for feature in ["host_uso", "guest_uso4", "guest_uso6"] {
+                    device[feature] = false.into();
+                }
+            }
+            all.device(&device);
         }
     }
+}
+
+/// Whether NICs of a machine type, such as `pc-q35-8.2`, offer UDP segmentation offload by default.
+fn offers_uso(kind: &str) -> bool {
+    let version = kind.rsplit('-').next().unwrap_or_default().split('.');
+    version.map(|number| number.parse::<u32>().unwrap_or(0)).ge([8, 2])
 }
 
 pub(crate) fn nbd(served: &Served) -> Value {
@@ -299,6 +312,12 @@ impl Words {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn machine_types_offer_uso_from_8_2() {
+        let kinds = ["pc-q35-7.2", "pc-q35-8.1", "pc-q35-8.2", "pc-i440fx-10.0"];
+        assert_eq!(kinds.map(offers_uso), [false, false, true, true]);
+    }
 
     #[test]
     fn the_clock_has_local_time_where_that_is_wanted() {

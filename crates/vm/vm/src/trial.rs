@@ -16,6 +16,7 @@ use crate::setup::Accelerator;
 /// Ends a program after a time, also where this process has ended before: a QEMU that hangs would keep a processor busy for
 /// ever.
 const TIMEOUT: &str = "/usr/bin/timeout";
+const PRLIMIT: &str = "/usr/bin/prlimit";
 /// The firmware's bytes; the processor begins 16 bytes before their end.
 const SIZE: usize = 0x1_0000;
 /// In 16-bit code: `mov ecx, 100000000`; `dec ecx`, `jnz` back to it; `mov dx, 0x501`, `mov al, 21`, `out dx, al`; `hlt`.
@@ -36,6 +37,12 @@ fn firmware() -> Vec<u8> {
     bytes
 }
 
+/// The groups that QEMU needs for `/dev/kvm`. `None` if the device is missing, or only root may use it.
+#[must_use]
+pub fn kvm_groups() -> Option<Vec<u32>> {
+    crate::user::groups_for(Path::new("/dev/kvm"))
+}
+
 /// Whether the processor says that it can run guests.
 fn is_capable() -> bool {
     let processors = CpuInfo::current().ok();
@@ -48,7 +55,7 @@ fn is_capable() -> bool {
 /// # Errors
 /// The file cannot be written. Whatever else goes wrong says that virtualization is not to be used.
 pub async fn accelerator(program: &Path, directory: &Path) -> std::io::Result<Accelerator> {
-    if !is_capable() {
+    if !is_capable() || kvm_groups().is_none() {
         return Ok(Accelerator::Tcg);
     }
     let path = directory.join("trial.rom");
@@ -57,6 +64,8 @@ pub async fn accelerator(program: &Path, directory: &Path) -> std::io::Result<Ac
     command
         .arg("--signal=KILL")
         .arg(limits::TRIAL_TIME.as_secs_f64().to_string())
+        .arg(PRLIMIT)
+        .args([format!("--cpu={}", limits::TRIAL_CPU_TIME.as_secs()), "--core=0".to_owned()])
         .arg(program)
         .args(["-machine", "pc,accel=kvm", "-nodefaults", "-no-user-config"])
         .args(["-display", "none", "-m", "16", "-bios"])

@@ -173,7 +173,7 @@ operations! {
     performance() query(PerformanceQuery) -> Performance = get("/performance");
     /// What went over each device in the last step
     device_performance() -> BTreeMap<String, Rates> = get("/performance/devices");
-    /// All figures, for Prometheus (OpenMetrics)
+    /// All metrics: OpenMetrics, or the Prometheus text format with `Accept: text/plain`
     metrics() = get("/metrics").answers_text();
     /// Work that takes long, with what has ended lately
     tasks() -> Vec<Task> = get("/tasks");

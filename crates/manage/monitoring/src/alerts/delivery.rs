@@ -6,8 +6,9 @@ use std::io::BufReader;
 use std::path::Path;
 
 use events::Event;
-use lettre::message::header::ContentType;
+use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
 use serde_json::json;
 use settings::{Alert, Mail, MailTls, Webhook};
@@ -90,28 +91,44 @@ fn secret(file: &Path) -> Result<String, Failed> {
 }
 
 async fn by_mail(mail: Mail, told: &Told) -> Result<(), Failed> {
+    let from: Mailbox = mail.from.parse()?;
+    let domain = from.email.domain().to_owned();
+    let now = jiff::Timestamp::now().as_nanosecond();
     let mut message = Message::builder()
-        .from(mail.from.parse()?)
-        .subject(told.subject())
-        .header(ContentType::TEXT_PLAIN);
+        .from(from)
+        .message_id(Some(format!("<{now}.{}@{domain}>", std::process::id())))
+        .subject(told.subject());
     for to in &mail.to {
         message = message.to(to.parse()?);
     }
-    let message = message.body(told.text())?;
+    let message = message.singlepart(SinglePart::plain(told.text()))?;
     // It reads the authorities of this host, and the password.
-    let transport = blocking(move || mail_server(&mail)).await??;
+    let transport = blocking(move || mail_server(&mail, &domain)).await??;
     transport.send(message).await?;
     Ok(())
 }
 
-fn mail_server(mail: &Mail) -> Result<AsyncSmtpTransport<Tokio1Executor>, Failed> {
-    let server = &mail.server;
+/// The name for EHLO. Mail servers want a fully qualified one, so a bare host name gets the sender's domain.
+fn hello_name(domain: &str) -> ClientId {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = host.trim();
+    let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
+    ClientId::Domain(match (is_name, host.contains('.')) {
+        (true, true) => host.to_owned(),
+        (true, false) => format!("{host}.{domain}"),
+        (false, _) => domain.to_owned(),
+    })
+}
+
+fn mail_server(mail: &Mail, domain: &str) -> Result<AsyncSmtpTransport<Tokio1Executor>, Failed> {
+    let (server, port) = mail.endpoint();
     let mut transport = match mail.tls {
         MailTls::Starttls => AsyncSmtpTransport::<Tokio1Executor>::starttls_relay(server)?,
         MailTls::Always => AsyncSmtpTransport::<Tokio1Executor>::relay(server)?,
         MailTls::Never => AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server),
     };
-    if let Some(port) = mail.port {
+    transport = transport.hello_name(hello_name(domain));
+    if let Some(port) = port {
         transport = transport.port(port);
     }
     if let (Some(user), Some(file)) = (&mail.user, &mail.password_file) {

@@ -12,7 +12,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 
-use super::{Kind, Traits};
+use super::{Kind, Traits, zfs};
 use crate::error::DeviceError;
 use crate::limits::{DIRECT_ALIGNMENT_ASSUMED, DIRECT_ALIGNMENT_MAX};
 use crate::request::CacheMode;
@@ -191,6 +191,7 @@ fn direct_alignment(plan: Plan<'_>) -> Result<Result<u32, &'static str>, DeviceE
     };
     let alignment = match told {
         Some(0) => return Ok(Err("the file system does not offer it for this file")),
+        Some(alignment) if zfs::holds(&file) => alignment.min(zfs::DIRECT_ALIGNMENT),
         Some(alignment) => alignment,
         None => DIRECT_ALIGNMENT_ASSUMED.max(plan.block_size),
     };

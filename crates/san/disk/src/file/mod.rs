@@ -60,6 +60,7 @@ mod space;
 mod sync;
 mod transfer;
 mod zero;
+pub(crate) mod zfs;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -97,6 +98,7 @@ pub(crate) struct Traits {
     pub(crate) unmap_granularity: u32,
     pub(crate) read_only: bool,
     pub(crate) rotational: bool,
+    pub(crate) on_zfs: bool,
     /// Zero bytes told behind the file's own end (an ISO image that ends inside a block).
     pub(crate) padding: u64,
     /// Zeroing by the kernel wants multiples of this many bytes.
@@ -310,6 +312,11 @@ impl Core {
                 mapped: true,
                 len: rest,
             });
+        }
+        // "Mapped" is always a safe answer.
+        if self.traits.on_zfs && zfs::is_uncommitted(&*self.file) {
+            let len = rest.min(zfs::UNSEEN_BYTES);
+            return Ok(Reply::Status { mapped: true, len });
         }
         let outcome = io
             .run(Op::Extent {
