@@ -99,7 +99,7 @@ export function AddRole({ cluster, onClose }: { cluster: Schemas["ClusterView"];
       <TextField
         label="Service"
         {...field("unit")}
-        placeholder="postgresql.service"
+        placeholder="postgresql@15-db.service"
         help="A unit of systemd that all nodes have."
       />
     </FormDialog>

@@ -190,6 +190,8 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
 
     let cause = signals.wait().await;
     tracing::info!(cause, "stopping");
+    // A second signal ends the wait.
+    let _ = unless_stopped(&mut signals, drain_for_shutdown(app.cluster())).await;
     notify(&[NotifyState::Stopping]);
     // From here on the manager has a bound for the stop.
     if let Some(watchdog) = watchdog {
@@ -230,6 +232,20 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     ticker.abort();
     record_last(&events, last_words(cause, stopped.as_ref().err()));
     stopped
+}
+
+/// Moves the roles away if the host shuts down. A restart of the service alone leaves them running.
+async fn drain_for_shutdown(host: &ClusterHost) {
+    let Some(node) = host.node_to_drain().await else {
+        return;
+    };
+    tracing::info!("the host shuts down: draining this node");
+    let time = cluster_ops::SHUTDOWN_TIME_MAX + limits::LEAVE_TIME_MAX;
+    notify(&[
+        NotifyState::Status("Moving roles to other nodes"),
+        NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX)),
+    ]);
+    let _ = host.runtime().spawn(async move { node.drain_for_shutdown().await }).await;
 }
 
 /// Does `work` unless a signal ends the service before; gives the signal then.

@@ -292,6 +292,10 @@ impl ClusterHost {
                     return;
                 };
                 let _changing = inner.changing.lock().await;
+                // First, so that status has the reason while the node stops.
+                if let Some(failure) = &failure {
+                    *inner.trouble.write() = Some(failure.to_string());
+                }
                 inner.node.write().take();
                 if let Some(node) = node.take() {
                     node.stop().await;
@@ -299,7 +303,6 @@ impl ClusterHost {
                 let options = inner.options.read().clone();
                 if let Some(failure) = failure {
                     tracing::error!(%failure, "{NO_PART}");
-                    *inner.trouble.write() = Some(failure.to_string());
                     end_all(&options).await;
                     // The others would say the same again.
                     if failure == Failure::Restored {
@@ -329,6 +332,12 @@ impl ClusterHost {
         if let Some(before) = self.0.keeper.lock().replace(keeper) {
             before.abort();
         }
+    }
+
+    /// The node that has to be drained before the service stops: only if the whole host shuts down.
+    pub async fn node_to_drain(&self) -> Option<Node> {
+        let node = self.node()?;
+        node::is_host_stopping().await.then_some(node)
     }
 
     /// Ends this service's part; roles go on, for the next start to find.

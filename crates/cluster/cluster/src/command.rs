@@ -306,6 +306,13 @@ pub enum Command {
         /// All its faults; none when every uplink works.
         faults: LinkFaults,
     },
+    /// A node reports the roles whose disks are still in use on it, although they have left.
+    Leftovers {
+        /// The node.
+        node: NodeId,
+        /// All such roles, each with what uses its disk.
+        roles: BTreeMap<String, String>,
+    },
     /// A node says how its resources stand.
     Report {
         /// Which.
@@ -499,7 +506,7 @@ impl Command {
             Self::Hello { hello, .. } => hello.capacity.is_some(),
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,
             Self::HandOver { paused, .. } if *paused => return crate::MOVES,
-            Self::SetDiskTimeout { .. } | Self::Links { .. } => return crate::OUTAGES,
+            Self::SetDiskTimeout { .. } | Self::Links { .. } | Self::Leftovers { .. } => return crate::OUTAGES,
             Self::SetMoves { .. }
             | Self::Recall { .. }
             | Self::Off { .. }

@@ -240,6 +240,13 @@ catalogue! {
     PathLost = 406, "path-lost", Warning, "A path of a cluster disk is lost; others carry on.",
         "A portal or the network to it is down.", "Look at the storage network.";
     PathsBack = 407, "paths-back", Info, "All portals of a cluster disk answer again.", "", "";
+    ProcessesKilled = 408, "processes-killed", Warning, "Processes were killed to unmount a role's file system.",
+        "They had files open there when the role had to stop.", "Make them part of the role, or end them before it moves.";
+    DiskLeftover = 409, "disk-leftover", Warning, "A node cannot take the role again: its disk is still in use there.",
+        "A bind mount, a container or a process still holds the disk.", "Unmount it or end the process on that node.";
+    FileSystemGrown = 410, "file-system-grown", Info, "A file system was grown to the size of its disk.", "", "";
+    FileSystemNotGrown = 411, "file-system-not-grown", Warning, "A file system could not be grown to the size of its disk.",
+        "It is on a partition, or the tool failed.", "Follow the detail. Sanctum tries again when the size changes or the role starts.";
     InterfaceFailed = 500, "interface-failed", Warning, "An interface of a node failed.",
         "No carrier, or it was taken down.", "Look at cable and switch.";
     NetworkSplit = 501, "network-split", Warning, "A network is split: some nodes do not hear others.",

@@ -141,6 +141,9 @@ pub enum Obstacle {
     /// It would be cut off.
     #[error("it has no bridge {0}")]
     Bridge(String),
+    /// The role was there before, and something still holds its disk.
+    #[error("the role's disk is still in use there: {0}")]
+    Leftover(String),
     /// Clients would not reach it.
     #[error("it has no link on {0}")]
     Link(Uplink),
@@ -380,6 +383,17 @@ impl State {
         standing: &Standing,
         id: NodeId,
     ) -> Option<Obstacle> {
+        // A role has no name of its own, so it is recognized by its disks, which no other role has.
+        let disks = |role: &Role| {
+            let disks = role.resources.values().filter(|one| matches!(one.kind, Kind::Disk { .. }));
+            disks.map(|one| one.kind.clone()).collect::<Vec<_>>()
+        };
+        for (name, user) in self.leftovers.get(&id).into_iter().flatten() {
+            let left = self.roles.get(name).map(|left| disks(&left.role));
+            if left.is_some_and(|left| !left.is_empty() && left == disks(&standing.role)) {
+                return Some(Obstacle::Leftover(user.clone()));
+            }
+        }
         let is_ended = |at: &Placement| at.order == Order::Stop;
         let role = match standing.at.as_ref().is_some_and(is_ended) {
             true => standing.afterwards(),

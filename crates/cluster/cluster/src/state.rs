@@ -74,6 +74,9 @@ pub struct State {
     /// The nodes with uplinks that do not work.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub link_faults: BTreeMap<NodeId, LinkFaults>,
+    /// For each node, the roles that it cannot take because their disks are still in use on it, and by what.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub leftovers: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// What happened, oldest first.
     pub events: VecDeque<Event>,
     /// Moves of virtual machines, oldest first.
@@ -302,6 +305,7 @@ impl State {
             Command::Found { .. } => Ok(Answer::Done),
             Command::Hello { .. }
             | Command::Links { .. }
+            | Command::Leftovers { .. }
             | Command::Join { .. }
             | Command::Lose { .. }
             | Command::Release { .. }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cluster::model::Sensitivity;
+use cluster::model::{NodeWish, Sensitivity};
 use consensus::{Identity, Store, StoreError};
 use serde::{Deserialize, Serialize};
 use trust::{Keyring, TrustError, files};
@@ -37,6 +37,8 @@ pub struct Notes {
     /// From this every time derives.
     pub sensitivity: Sensitivity,
 }
+
+const AFTER_BOOT: &str = "after-boot.json";
 
 /// The files of one membership.
 #[derive(Clone, Debug)]
@@ -136,6 +138,16 @@ impl Home {
         // Plain words always have a JSON form.
         let bytes = serde_json::to_vec(&notes).unwrap_or_default();
         Ok(files::write(&self.path.join("member.json"), &bytes)?)
+    }
+
+    /// The state that the node returns to after a shutdown has drained it.
+    pub(crate) fn wish_after_boot(&self) -> Option<NodeWish> {
+        serde_json::from_slice(&files::read(&self.path.join(AFTER_BOOT)).ok()?).ok()?
+    }
+
+    pub(crate) fn set_wish_after_boot(&self, wish: Option<NodeWish>) -> Result<(), HomeError> {
+        let bytes = serde_json::to_vec(&wish).unwrap_or_default();
+        Ok(files::write(&self.path.join(AFTER_BOOT), &bytes)?)
     }
 
     /// Removes everything. What says that it is a membership goes first.

@@ -67,6 +67,7 @@ pub(crate) async fn carry_out(
         Job::Look => {
             stay_paused(&inner, &host, &place)?;
             host.look(&place, thorough).await?;
+            follow_portals(&inner, &host, &place).await?;
             see_san(&inner, &place, thorough).await?;
         }
         Job::Stop => {
@@ -405,6 +406,20 @@ async fn see_san(inner: &Inner, place: &Place, thorough: bool) -> Result<(), Fai
     }
     tell_paths(inner, &disk, told.as_ref(), &portals, &silent);
     Ok(())
+}
+
+/// An attached disk keeps its portals. If it waits for portals that the SAN has given up, and a new one answers, the
+/// role has to start again.
+async fn follow_portals(inner: &Inner, host: &Host, place: &Place) -> Result<(), Failed> {
+    let Some((name, attached)) = host.waiting_disk(place) else {
+        return Ok(());
+    };
+    let portals = inner.look(|state| Some(state.disks.get(&name)?.portals.clone()));
+    let portals = portals.unwrap_or_default();
+    match portals.iter().all(|portal| !attached.contains(portal)) && reaches(&portals).await {
+        true => Err(failed("all portals of its SAN have new addresses")),
+        false => Ok(()),
+    }
 }
 
 /// Whether a portal answers within [`limits::SAN_RETURN_TIME`].

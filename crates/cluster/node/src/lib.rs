@@ -9,6 +9,7 @@ pub mod guests;
 pub mod home;
 pub mod jobs;
 mod leader;
+mod leftovers;
 pub mod limits;
 pub mod links;
 pub mod member;
@@ -16,13 +17,16 @@ mod moves;
 mod networks;
 pub mod node;
 mod once;
+mod portals;
 pub mod pulse;
 mod runner;
+mod shutdown;
 mod uplinks;
 pub mod wire;
 pub mod witness;
 
 pub use once::Once;
+pub use resource::is_host_stopping;
 /// Words that whoever wires a node needs.
 pub use {consensus, net, trust};
 

@@ -86,3 +86,21 @@ pub const LINK_DOWN_TIME: Duration = Duration::from_secs(3);
 pub const LINK_STABLE_TIME: Duration = Duration::from_secs(10);
 /// Networks and bridges without a link that a node reports.
 pub const LINK_FAULTS_MAX: usize = 128;
+
+/// Interval at which a node asks the SANs for their portals.
+pub const PORTALS_POLL: Duration = Duration::from_secs(10);
+
+/// Interval at which a node checks whether disks of former roles are still in use.
+pub const LEFTOVERS_POLL: Duration = Duration::from_secs(1);
+
+/// Interval at which a node checks the progress of its drain at a shutdown.
+pub const SHUTDOWN_POLL: Duration = Duration::from_millis(250);
+
+/// At a shutdown, the remaining roles are stopped when no VM has been migrating for this long.
+pub const SHUTDOWN_IDLE_TIME: Duration = Duration::from_secs(10);
+
+/// At a shutdown, the remaining roles are stopped after this time, even if they are migrating.
+pub const SHUTDOWN_MOVE_TIME: Duration = Duration::from_secs(600);
+
+/// Longest delay of a host's shutdown.
+pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(900);

@@ -51,7 +51,10 @@ pub(crate) async fn run(inner: Arc<Inner>, host: Host) {
         }
     };
     // What is to go on follows from a state that is not older than this service.
-    while inner.member.voter().read().await.is_err() {}
+    while inner.member.voter().read().await.is_err() {
+        // A failed voter answers at once. Without a pause this task could never be stopped.
+        tokio::time::sleep(inner.timing.beat).await;
+    }
     let mut mover = Mover::new(own, host.found());
     let (news, mut heard) = mpsc::channel(limits::JOBS_MAX);
     let mut tasks: BTreeMap<Key, Task> = BTreeMap::new();

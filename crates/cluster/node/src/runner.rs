@@ -57,6 +57,9 @@ pub(crate) async fn run(inner: Arc<Inner>, host: Host) {
         tokio::spawn(deaths(host.clone(), news.clone())),
         tokio::spawn(introduce(Arc::clone(&inner), node)),
         tokio::spawn(crate::uplinks::report(Arc::clone(&inner), node)),
+        tokio::spawn(crate::leftovers::report(Arc::clone(&inner), host.clone(), node)),
+        tokio::spawn(crate::portals::follow(Arc::clone(&inner))),
+        tokio::spawn(crate::shutdown::resume(Arc::clone(&inner), node)),
         tokio::spawn(find_out(Arc::clone(&inner), host.clone())),
     ];
     let _beside = beside.map(Ending);
@@ -176,6 +179,9 @@ impl Runner {
                 self.step();
                 self.renew(asked).await;
             }
+        }
+        for note in self.host.take_notes() {
+            self.inner.member.tell(note);
         }
         self.jobs.retain(|_, job| !job.is_finished());
         let here = |place: &Place| self.agent.places().any(|one| one == place);

@@ -106,6 +106,24 @@ pub struct DiskGrant {
     pub lun: u16,
 }
 
+/// The portals of a target, as the cluster knows them.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct TargetPortals {
+    /// TargetName.
+    pub target: String,
+    /// Its portals.
+    pub portals: Vec<SocketAddr>,
+}
+
+/// A SAN's answer to a list of [`TargetPortals`].
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct SanAddresses {
+    /// Where other hosts reach the SAN.
+    pub listen: Vec<SocketAddr>,
+    /// The current portals of each target, in the order of the request.
+    pub portals: Vec<Vec<SocketAddr>>,
+}
+
 /// A LUN that a cluster may use.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct DiskGranted {

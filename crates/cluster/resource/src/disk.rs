@@ -1,7 +1,8 @@
 //! Cluster disks, through `attach`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use attach::owned::{Claim, Owned, Seen};
 use attach::wanted::Secrets;
 use attach::{Owner, Refusal};
 use cluster::Place;
+use cluster::model::Kind;
 use parking_lot::Mutex;
 use secrecy::ExposeSecret;
 use tokio::task::AbortHandle;
@@ -17,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::ended::Ended;
 use crate::host::Shared;
 use crate::passed::Passed;
-use crate::{Confirm, Orders, Trouble, limits};
+use crate::{Confirm, Host, Orders, Trouble, limits};
 
 /// How often a disk is asked whether it is still ours.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -82,6 +84,43 @@ impl Disks {
         if let Some(watcher) = self.watchers.lock().remove(place) {
             watcher.abort();
         }
+    }
+}
+
+impl Host {
+    /// The roles that have left this host while something still uses their disk, each with that user.
+    pub async fn leftovers(&self) -> BTreeMap<String, String> {
+        let disks = &self.0.disks;
+        let names = |directory: &Path| {
+            let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+            Vec::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok()))
+        };
+        let is_here = |role: &str| self.found().iter().any(|place| place.role == role);
+        let mut leftovers = BTreeMap::new();
+        for role in names(&disks.directory) {
+            let directory = disks.directory.join(&role);
+            for resource in names(&directory) {
+                let disk = Owned::new(directory.join(resource), disks.program.clone());
+                if !is_here(&role)
+                    && let Some(user) = disk.user().await
+                    && !is_here(&role)
+                {
+                    leftovers.insert(role.clone(), user.chars().take(limits::LEFTOVER_CHARS_MAX).collect());
+                }
+            }
+        }
+        leftovers
+    }
+
+    /// The name of a disk that waits for its SAN, and the portals that it was attached with.
+    #[must_use]
+    pub fn waiting_disk(&self, place: &Place) -> Option<(String, Vec<SocketAddr>)> {
+        let waited = self.0.disks.waited.lock().get(place).copied()?;
+        let orders = self.0.records.get(place)?.orders;
+        let Kind::Disk { disk } = orders.kind else {
+            return None;
+        };
+        (waited.elapsed() < 3 * WATCH_EVERY).then_some((disk, orders.disk?.disk.portals))
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Place;
+use cluster::events::Note;
 use cluster::model::Kind;
 use net::{Lease, Net};
 use tokio::sync::{Mutex, OnceCell, watch};
@@ -19,6 +20,7 @@ use vm::queue::RequestQueues;
 use crate::disk::Disks;
 use crate::ended::Ended;
 use crate::family::{Families, Family};
+use crate::growth::Growth;
 use crate::records::{self, Records};
 use crate::{Confirm, Orders, Trouble, address, agent, capacity};
 
@@ -93,6 +95,21 @@ pub(crate) struct Shared {
     pub(crate) asking: RequestQueues,
     /// Those who ask what runs in their guests.
     pub(crate) agents: RequestQueues,
+    pub(crate) growth: Growth,
+    pub(crate) notes: Arc<Notes>,
+}
+
+/// Events for the cluster that are not the result of a job.
+#[derive(Debug, Default)]
+pub(crate) struct Notes(parking_lot::Mutex<Vec<Note>>);
+
+impl Notes {
+    pub(crate) fn add(&self, note: Note) {
+        let mut notes = self.0.lock();
+        if notes.len() < crate::limits::NOTES_MAX {
+            notes.push(note);
+        }
+    }
 }
 
 impl Shared {
@@ -170,6 +187,8 @@ impl Host {
             capacity: Mutex::default(),
             asking: RequestQueues::default(),
             agents: RequestQueues::default(),
+            growth: Growth::default(),
+            notes: Arc::default(),
             directory,
             records,
             ended,
@@ -265,6 +284,12 @@ impl Host {
             }
             looked => looked,
         }
+    }
+
+    /// Takes the events that have accumulated.
+    #[must_use]
+    pub fn take_notes(&self) -> Vec<Note> {
+        std::mem::take(&mut self.0.notes.0.lock())
     }
 
     /// The next place whose process has ended without being stopped. It is to be looked at. One caller at a

@@ -58,6 +58,7 @@ mod disk;
 mod dns;
 mod ended;
 mod family;
+mod growth;
 mod guests;
 mod host;
 mod kinds;
@@ -90,4 +91,5 @@ pub use orders::{Confirm, DiskOrders, Orders, Secret};
 /// Words that moves of virtual machines are told in.
 pub use qmp;
 pub use trouble::Trouble;
+pub use unit::is_host_stopping;
 pub use vm::console::Connector;

@@ -73,3 +73,15 @@ pub const FOLLOWS_LOOK: Duration = Duration::from_secs(1);
 
 /// Time for a resource to pass its checks again after its disk has waited for the SAN.
 pub const STALL_RECOVERY_TIME: Duration = Duration::from_secs(15);
+
+/// Time for growing a file system.
+pub const GROW_TIME_MAX: Duration = Duration::from_secs(3600);
+
+/// Space behind a partition that does not count as unused, in bytes: alignment and the backup partition table.
+pub const PARTITION_SLACK_BYTES: u64 = 16 << 20;
+
+/// Events that wait for the node to pass them on; further ones are dropped.
+pub const NOTES_MAX: usize = 64;
+
+/// Characters of the report of what still uses a disk.
+pub const LEFTOVER_CHARS_MAX: usize = 200;

@@ -7,12 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::Place;
+use cluster::events::{Code, Note};
 use procfs::process::{MountInfo, Process as Entry, all_processes};
 use rustix::fs::{major, minor};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::family::{Process, named};
+use crate::growth::Mounted;
 use crate::host::Shared;
 use crate::tool::Tool;
 use crate::{Trouble, disk, limits, trusted};
@@ -76,6 +78,7 @@ impl Mount<'_> {
         let Some(device) = self.device(host) else {
             return Ok(());
         };
+        host.growth.forget(self.place);
         let end = Instant::now() + limits::BUSY_TIME;
         while is_mounted(self.at, &device) {
             match unmount(self.at, &[], self.patience).await {
@@ -99,6 +102,15 @@ impl Mount<'_> {
         let Some(device) = self.device(host) else {
             return Ok(());
         };
+        host.growth.forget(self.place);
+        let victims = match is_mounted(self.at, &device) {
+            true => users(self.at),
+            false => Vec::new(),
+        };
+        if !victims.is_empty() {
+            let detail = format!("{}: {}", self.at.display(), named(&victims));
+            host.notes.add(Note::new(Code::ProcessesKilled, &self.place.role, &detail));
+        }
         if force(self.at, &device, limits::FLUSH_TIME).await {
             return Ok(());
         }
@@ -138,6 +150,10 @@ impl Mount<'_> {
                 .arg(self.at)
                 .run(limits::LOOK_TIME)
                 .await?;
+        }
+        if !read_only && let Ok(disk) = host.records.device(self.place, self.on) {
+            let (at, is_xfs) = (self.at.to_owned(), mount.fs_type == "xfs");
+            host.growth.check(self.place, Mounted { disk, device, at, is_xfs }, &host.notes);
         }
         Ok(())
     }

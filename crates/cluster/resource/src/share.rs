@@ -11,7 +11,7 @@
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt, chown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use cluster::Place;
@@ -145,13 +145,23 @@ impl Share<'_> {
         };
         let name = self.name;
         Ok(format!(
-            "[{name}]\n    path = {path}\n    {writers}\n    force user = nobody\n    veto files = /{KEPT}/\n"
+            "[{name}]\n    path = {path}\n    {writers}\n    force user = nobody\n    veto files = /{KEPT}/lost+found/\n"
         ))
     }
 
-    /// Sees to it that there is a folder.
+    /// Creates the folder if it is missing. Clients get write access to a new folder, and to the root of an empty
+    /// file system.
     fn make(self) -> io::Result<()> {
-        if self.path.is_dir() {
+        if let Ok(folder) = fs::metadata(self.path) {
+            let is_ours = |entry: io::Result<fs::DirEntry>| {
+                entry.is_ok_and(|entry| entry.file_name() == KEPT || entry.file_name() == "lost+found")
+            };
+            let is_root = self.path.join(KEPT).is_dir();
+            if is_root && (folder.uid(), folder.gid()) == (0, 0) && fs::read_dir(self.path)?.all(is_ours) {
+                // The sticky bit protects the server's own folder.
+                chown(self.path, None, Some(NOBODY))?;
+                fs::set_permissions(self.path, fs::Permissions::from_mode(0o1775))?;
+            }
             return Ok(());
         }
         fs::create_dir_all(self.path)?;

@@ -94,6 +94,15 @@ impl Unit<'_> {
     }
 }
 
+/// Whether systemd is shutting the host down or restarting it.
+pub async fn is_host_stopping() -> bool {
+    let Ok(systemctl) = Tool::new("systemctl", "systemd") else {
+        return false;
+    };
+    let said = systemctl.arg("is-system-running").status(limits::LOOK_TIME).await;
+    said.is_ok_and(|said| said.out.trim() == "stopping")
+}
+
 /// What systemd says of a unit.
 #[derive(Debug)]
 struct State {

@@ -290,6 +290,12 @@ impl Owned {
         Ok(input)
     }
 
+    /// What uses the disk's block device, if anything does. May wait for a device that nobody serves.
+    pub async fn user(&self) -> Option<String> {
+        let directory = self.directory.clone();
+        tokio::task::spawn_blocking(move || remains::used(&directory)).await.ok()?
+    }
+
     /// Whether the disk has no working path at the moment, so that its I/O waits.
     pub async fn is_waiting(&self) -> bool {
         let directory = self.directory.clone();

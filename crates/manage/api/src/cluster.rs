@@ -386,6 +386,12 @@ pub struct NodeView {
     /// What it has for virtual machines; absent: it has not told yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machines: Option<NodeRoom>,
+    /// Networks and bridges of roles on which it has no link.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links_down: Vec<String>,
+    /// Roles that it cannot take because their disk is still in use there, each with the user of the disk.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub leftovers: BTreeMap<String, String>,
 }
 
 /// What a node has for virtual machines.
@@ -437,6 +443,9 @@ pub struct ClusterDiskView {
     /// The SAN that keeps its epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub san: Option<String>,
+    /// The portals through which nodes attach it.
+    #[serde(default)]
+    pub portals: Vec<SocketAddr>,
 }
 
 /// A role.

@@ -115,6 +115,8 @@ fn node_view(state: &State, id: NodeId, node: &Known, free: Option<&u64>) -> Nod
         version: node.version.clone(),
         addresses: node.addresses.clone(),
         roles: roles.map(|(name, _)| name.clone()).collect(),
+        links_down: state.down_uplinks(id).map(ToString::to_string).collect(),
+        leftovers: state.leftovers.get(&id).cloned().unwrap_or_default(),
         machines: node.capacity.as_ref().map(|capacity| NodeRoom {
             memory: capacity.memory,
             free: free.copied().unwrap_or_default(),
@@ -172,6 +174,7 @@ fn disks(state: &State) -> Vec<ClusterDiskView> {
             role: role.map(ToOwned::to_owned),
             owner: at.map(|at| state.node_name(at.node)),
             san: disk.gate.clone(),
+            portals: disk.portals.clone(),
         }
     };
     state.disks.iter().map(view).collect()

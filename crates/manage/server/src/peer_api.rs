@@ -54,6 +54,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/validation", post(test))
         .route("/clusters/{cluster}/message", post(message))
         .route("/clusters/{cluster}/advance", post(disk_grant::advance))
+        .route("/clusters/{cluster}/portals", post(disk_grant::portals))
         .route("/clusters/{cluster}/leave", post(leave))
         .route("/clusters/{cluster}/reach", post(reach))
         .route("/clusters/{cluster}/heard", post(heard))

@@ -2,6 +2,8 @@
 
 use consensus_types::VoterId;
 
+use std::collections::BTreeMap;
+
 use super::{Outcome, State, unknown};
 use crate::command::{Answer, Command, Hello, Refusal};
 use crate::events::Code;
@@ -20,6 +22,7 @@ impl State {
             Command::WishNode { node, wish } => self.wish_node(at, *node, *wish)?,
             Command::Hello { node, hello } => self.hello(at, *node, hello)?,
             Command::Links { node, faults } => self.set_link_faults(at, *node, faults)?,
+            Command::Leftovers { node, roles } => self.set_leftovers(at, *node, roles)?,
             Command::Join { node, turn, boot } => self.join(at, *node, *turn, boot)?,
             Command::Lose { node, turn, boot } => self.lose(at, *node, *turn, boot.as_deref())?,
             Command::Release { node, turn } => {
@@ -186,6 +189,7 @@ impl State {
             standing.avoid.take_if(|avoid| *avoid == node);
         }
         self.link_faults.remove(&node);
+        self.leftovers.remove(&node);
         if let Some(removed) = self.nodes.remove(&node) {
             self.bar(&[removed.certificate]);
         }
@@ -232,6 +236,20 @@ impl State {
             NodeWish::Drained => "drained: its roles move away",
         };
         self.note(at, Code::Changed, &name, told);
+        Ok(())
+    }
+
+    fn set_leftovers(&mut self, at: Millis, id: NodeId, roles: &BTreeMap<String, String>) -> Result<(), Refusal> {
+        let name = self.node_mut(id)?.name.clone();
+        check::size(&name, roles)?;
+        let before = match roles.is_empty() {
+            true => self.leftovers.remove(&id),
+            false => self.leftovers.insert(id, roles.clone()),
+        };
+        let before = before.unwrap_or_default();
+        for (role, user) in roles.iter().filter(|(role, _)| !before.contains_key(*role)) {
+            self.note(at, Code::DiskLeftover, role, &format!("on {name}: {user}"));
+        }
         Ok(())
     }
 

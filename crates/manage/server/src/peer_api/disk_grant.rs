@@ -1,6 +1,7 @@
 //! The SAN's side of a cluster disk: grants a LUN to a cluster and accepts changes of its owner.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use api::config::{AccessRule, Action, Authentication, ChapAccount, LunMapping};
 use api::{Code, Problem};
@@ -12,7 +13,8 @@ use changes::{By, errors};
 use iscsi_target::{Enrolment, Signed};
 use node::node::{initiator_prefix, machine_names};
 use node::trust::{Caller, Purpose};
-use node::wire::{DiskGrant, DiskGranted, Sealed};
+use node::wire::{DiskGrant, DiskGranted, SanAddresses, Sealed, TargetPortals};
+use san_config::access::advertised_address;
 use secrecy::{ExposeSecret, SecretString};
 use settings::Document;
 
@@ -54,19 +56,56 @@ pub(super) async fn disk(
             .join(grant.membership.clone())
             .map_err(|error| tasks::internal(&error))?;
     }
-    let portals = app.san().portals().into_iter();
-    let portals = portals
-        .filter(|portal| portal.listening)
-        .map(|portal| portal.address);
+    let portals = portals_of(app, &grant.target, &[])?;
     let told = |secret: &SecretString| Sealed(secret.expose_secret().as_bytes().to_vec().into());
     Ok(Json(DiskGranted {
         identity,
-        portals: portals.collect(),
+        portals,
         chap_secret: Some(told(&nodes.1)),
         chap_user: Some(nodes.0),
         guests_secret: Some(told(&guests.1)),
         guests_user: Some(guests.0),
     }))
+}
+
+/// Tells a cluster's node the current addresses of this SAN.
+pub(super) async fn portals(
+    State(machine): State<PeerState>,
+    Extension(caller): Extension<Caller>,
+    body: Bytes,
+) -> Result<Json<SanAddresses>, Failed> {
+    if !super::is_member(&machine, &caller) {
+        return Err(super::refused("only members of a cluster may ask for this"));
+    }
+    let known: Vec<TargetPortals> = parsed(&body)?;
+    let known = known.iter().take(cluster::limits::DISKS_MAX);
+    let portals = known.map(|one| portals_of(&machine.app, &one.target, &one.portals));
+    Ok(Json(SanAddresses {
+        listen: machine.clustered.options().listen,
+        portals: portals.collect::<Result<_, _>>()?,
+    }))
+}
+
+/// The addresses at which nodes reach a target. A portal that is down for now stays in the list if it is `known`.
+fn portals_of(app: &App, target: &str, known: &[SocketAddr]) -> Result<Vec<SocketAddr>, Problem> {
+    let current = app.current()?;
+    let (iscsi, listen) = (&current.document.iscsi, &current.document.service.listen);
+    let target = iscsi.targets.iter().find(|one| one.name.eq_ignore_ascii_case(target));
+    let live = app.san().portals();
+    let portals = iscsi.portals.iter().filter(|portal| target.is_some_and(|target| target.answers_on(&portal.name)));
+    let (mut reachable, mut local) = (Vec::new(), Vec::new());
+    for portal in portals {
+        let listens = live.iter().any(|live| live.name == portal.name && live.listening);
+        // A portal on all addresses is reached at those that other hosts use for this one.
+        for address in listen.iter().filter_map(|own| advertised_address(portal, own.ip())) {
+            if (listens || known.contains(&address)) && !reachable.contains(&address) {
+                reachable.push(address);
+            }
+        }
+        local.extend(listens.then(|| portal.socket_address()));
+    }
+    // Loopback portals serve a cluster whose only node is this host.
+    Ok(if reachable.is_empty() && known.is_empty() { local } else { reachable })
 }
 
 fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {

@@ -158,6 +158,7 @@ fn fields(disk: &ClusterDiskView) -> Vec<(&'static str, String)> {
         ("name", disk.name.clone()),
         ("unit", disk.unit.clone()),
         ("identity", disk.identity.clone()),
+        ("portals", Vec::from_iter(disk.portals.iter().map(ToString::to_string)).join(", ")),
         ("role", or(&disk.role, "none uses it")),
         ("owner", or(&disk.owner, "nobody may write to it now")),
         ("fenced by", fence),
@@ -178,11 +179,13 @@ mod tests {
             role: Some("db".to_owned()),
             owner: None,
             san: Some("san1".to_owned()),
+            portals: vec![([10, 0, 2, 10], 3260).into()],
         };
         insta::assert_snapshot!(output::block(fields(&disk)), @r"
         name       data
         unit       iqn.2026-11.local.sanctum:san1 LUN 0
         identity   naa.6001
+        portals    10.0.2.10:3260
         role       db
         owner      nobody may write to it now
         fenced by  reservations, and the epoch that san1 keeps

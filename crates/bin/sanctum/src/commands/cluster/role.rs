@@ -106,7 +106,7 @@ impl Command {
                 let goal = Goal::Moved {
                     before: before.epoch,
                 };
-                settle::wait(context, &role, goal, patience).await
+                settle::wait_on(context, (&role, wanted.to.as_deref()), goal, patience).await
             }
             Self::Fail { role, resource } => {
                 let what = FailResource { resource };

@@ -175,6 +175,8 @@ pub(super) mod tests {
             ],
             roles: roles.iter().map(|role| (*role).to_owned()).collect(),
             machines: None,
+            links_down: Vec::new(),
+            leftovers: std::collections::BTreeMap::new(),
         }
     }
 
@@ -218,6 +220,7 @@ pub(super) mod tests {
                 role: Some("db".to_owned()),
                 owner: Some("a".to_owned()),
                 san: Some("san1".to_owned()),
+                portals: Vec::new(),
             }],
             roles: vec![RoleView {
                 name: "db".to_owned(),

@@ -31,6 +31,7 @@ pub(super) fn find(view: &ClusterView) -> Vec<Trouble> {
     troubles.extend(quorum(view));
     troubles.extend(view.roles.iter().filter_map(role));
     troubles.extend(view.nodes.iter().filter_map(|each| node(view, each)));
+    troubles.extend(view.nodes.iter().flat_map(obstacles));
     troubles.extend(witness(view));
     troubles.extend(view.shortage.as_ref().map(|lost| {
         let next = "add memory or a node, or stop what is not needed";
@@ -158,6 +159,19 @@ fn node(view: &ClusterView, node: &NodeView) -> Option<Trouble> {
         )),
         _ => None,
     }
+}
+
+/// What keeps roles away from a node that is up.
+fn obstacles(node: &NodeView) -> Vec<Trouble> {
+    let name = &node.name;
+    let links = node.links_down.iter().map(|link| {
+        bad(format!("node {name} has no link on {link}"), "check the cable and the switch port".to_owned())
+    });
+    let leftovers = node.leftovers.iter().map(|(role, user)| {
+        let what = format!("node {name} cannot take role {role}: its disk is still in use there ({user})");
+        care(what, format!("on {name}, unmount it or end the process"))
+    });
+    links.chain(leftovers).filter(|_| node.state != "down").collect()
 }
 
 fn witness(view: &ClusterView) -> Option<Trouble> {

@@ -100,6 +100,16 @@ pub(in super::super) async fn wait(
     goal: Goal,
     patience: Patience,
 ) -> Result<(), Failure> {
+    wait_on(context, (name, None), goal, patience).await
+}
+
+/// As [`wait`], and fails if the role ends up on another node than `to`.
+pub(in super::super) async fn wait_on(
+    context: &Context,
+    (name, to): (&str, Option<&str>),
+    goal: Goal,
+    patience: Patience,
+) -> Result<(), Failure> {
     let began = Instant::now();
     let bar = progress::spinner(&format!("role {name}"));
     let mut looks = tokio::time::interval(limits::ROLE_LOOK);
@@ -126,6 +136,7 @@ pub(in super::super) async fn wait(
     };
     bar.finish_and_clear();
     if goal.is_reached(&role) {
+        check_arrival(name, role.node.as_deref(), to)?;
         return context.output.done(&role, &told(&role, began.elapsed()));
     }
     if patience.is_zero() {
@@ -136,6 +147,17 @@ pub(in super::super) async fn wait(
         Some(why) => stayed(name, Some(why.clone())),
         None => not_reached(&role, goal),
     })
+}
+
+/// Fails if a role runs on another node than the one it was sent to.
+pub(in super::super) fn check_arrival(name: &str, node: Option<&str>, to: Option<&str>) -> Result<(), Failure> {
+    match node.zip(to) {
+        Some((node, to)) if !node.eq_ignore_ascii_case(to.trim()) => {
+            let what = format!("role {name} did not reach {to}: it runs on {node}");
+            Err(Problem::new(Code::Refused, what).next("see why: sanctum cluster events").into())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A virtual machine that has not moved.

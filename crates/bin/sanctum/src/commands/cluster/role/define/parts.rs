@@ -23,7 +23,7 @@ pub(super) struct Parts {
     /// Folder where the file system of that disk is mounted
     #[arg(long, value_name = "FOLDER", requires = "disk")]
     mount: Option<PathBuf>,
-    /// Service: a unit of systemd, such as postgresql.service
+    /// Service: a unit of systemd, such as postgresql@15-db.service
     #[arg(long, group = "service")]
     unit: Option<String>,
     /// Service: an OCF resource agent, such as heartbeat:nginx
@@ -130,7 +130,7 @@ impl Parts {
     /// The one service, with a name for it.
     fn service(&self) -> Option<(String, Kind)> {
         if let Some(unit) = &self.unit {
-            let name = unit.split('.').next().unwrap_or(unit);
+            let name = unit.split(['.', '@']).next().unwrap_or(unit);
             let unit = unit.clone();
             return Some((name.to_owned(), Kind::Unit { unit }));
         }

@@ -1,0 +1,114 @@
+//! Drains a node whose host shuts down, and resumes it after the next start.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use cluster::command::Cause;
+use cluster::model::{NodeId, NodeWish, Order};
+use cluster::{Command, State};
+use tokio::time::{sleep, timeout};
+
+use crate::limits;
+use crate::node::{Inner, Node};
+
+impl Node {
+    /// Moves this node's roles to other nodes, and stops in order those that cannot move.
+    /// Returns within [`limits::SHUTDOWN_TIME_MAX`].
+    pub async fn drain_for_shutdown(&self) {
+        let inner = &self.inner;
+        let Some(node) = inner.id() else { return };
+        if timeout(limits::SHUTDOWN_TIME_MAX, drain(inner, node)).await.is_err() {
+            tracing::error!("the host shuts down although roles have not stopped");
+        }
+    }
+}
+
+async fn drain(inner: &Inner, node: NodeId) {
+    let before = inner.look(|state| wish(state, node));
+    if let Some(before) = before.filter(|wish| *wish != NodeWish::Drained)
+        && let Err(error) = inner.home.set_wish_after_boot(Some(before))
+    {
+        tracing::warn!(%error, "this node stays drained after its next start");
+    }
+    let began = crate::now();
+    let (mut last_quorum, mut last_move): (Instant, Instant) = (began, began);
+    loop {
+        let now = crate::now();
+        if inner.member.voter().read().await.is_ok() {
+            last_quorum = now;
+            let (is_busy, is_here) = inner.look(|state| progress(state, node));
+            if is_busy {
+                last_move = now;
+            }
+            let gives_up = now - last_move >= limits::SHUTDOWN_IDLE_TIME || now - began >= limits::SHUTDOWN_MOVE_TIME;
+            let commands = inner.look(|state| next(state, node, gives_up));
+            if commands.is_empty() && !is_here {
+                return;
+            }
+            for command in commands {
+                // A command that fails is repeated in the next round.
+                let _ = inner.member.ask(command).await;
+            }
+        } else if now - last_quorum > inner.timing.clear {
+            // Without quorum the agent has ended all roles by now.
+            return;
+        }
+        sleep(limits::SHUTDOWN_POLL).await;
+    }
+}
+
+fn wish(state: &State, node: NodeId) -> Option<NodeWish> {
+    state.nodes.get(&node).map(|node| node.wish)
+}
+
+/// Whether a role is leaving the node, and whether the node is still needed.
+///
+/// It is also needed while roles stop on another drained node: when a whole site shuts down, they need its vote.
+fn progress(state: &State, node: NodeId) -> (bool, bool) {
+    let (mut is_busy, mut is_needed) = (false, false);
+    for standing in state.roles.values() {
+        let Some(at) = &standing.at else { continue };
+        let stops = at.order == Order::Stop;
+        is_busy |= at.node == node && standing.moving.is_some();
+        is_needed |= at.node == node
+            || standing.follows_from == Some(node)
+            || stops && wish(state, at.node) == Some(NodeWish::Drained);
+    }
+    (is_busy, is_needed)
+}
+
+fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
+    if wish(state, node).is_some_and(|wish| wish != NodeWish::Drained) {
+        let wish = NodeWish::Drained;
+        return vec![Command::WishNode { node, wish }];
+    }
+    let stop = |(name, standing): (&String, &cluster::Standing)| {
+        let at = standing.at.as_ref()?;
+        (gives_up && at.node == node && at.order == Order::Run).then(|| Command::Stop {
+            name: name.clone(),
+            epoch: at.epoch,
+            cause: Cause::Moves,
+        })
+    };
+    state.roles.iter().filter_map(stop).collect()
+}
+
+/// Lets the node take roles again, if a shutdown drained it.
+pub(crate) async fn resume(inner: Arc<Inner>, node: NodeId) {
+    let Some(before) = inner.home.wish_after_boot() else {
+        return;
+    };
+    loop {
+        if inner.member.voter().read().await.is_ok() {
+            let is_drained = inner.look(|state| wish(state, node)) == Some(NodeWish::Drained);
+            let command = Command::WishNode { node, wish: before };
+            if !is_drained || inner.member.ask(command).await.is_ok() {
+                break;
+            }
+        }
+        sleep(limits::SHUTDOWN_POLL).await;
+    }
+    if let Err(error) = inner.home.set_wish_after_boot(None) {
+        tracing::warn!(%error, "this node will also be resumed after its next start");
+    }
+}
