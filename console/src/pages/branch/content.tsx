@@ -5,7 +5,7 @@ import { client, type Schemas } from "../../api/client";
 import { answerOf } from "../../parts/act";
 import { FormDialog } from "../../parts/dialog";
 import { useEdit } from "../../parts/edit";
-import { ChoiceField, TextField } from "../../parts/fields";
+import { CheckField, ChoiceField, TextField } from "../../parts/fields";
 import { wrongPassword } from "../../parts/password";
 import { Rows } from "../../parts/rows";
 import { Theirs } from "../../parts/theirs";
@@ -20,6 +20,7 @@ interface Values {
   origin: string;
   hashes: Schemas["Hashed"];
   tagged: string;
+  ignoreCase: boolean;
   networks: string;
   /** Without a password: the one that they have. */
   accounts: { user: string; password: string }[];
@@ -34,6 +35,7 @@ const valuesOf = (content?: Content): Values => ({
   origin: content?.origin ?? "",
   hashes: content?.hashes ?? "all",
   tagged: content?.tagged?.join(", ") ?? "",
+  ignoreCase: content?.ignore_case ?? false,
   networks: content?.networks?.join(", ") ?? "",
   accounts: (content?.account ?? []).map(({ user }) => ({ user, password: "" })),
   listen: "",
@@ -78,6 +80,7 @@ const requestOf = (values: Values): Schemas["NewContent"] => ({
   ...(values.from === "directory"
     ? {
         directory: values.directory,
+        ...(values.ignoreCase && { ignore_case: true }),
         account: values.accounts.map(({ user, password }) => ({ user, ...(password && { password }) })),
       }
     : { origin: values.origin }),
@@ -239,6 +242,14 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
         wrong={wrong.networks}
         help="Left empty: all."
       />
+      {values.from === "directory" && (
+        <CheckField
+          label="Ignore letter case in file names"
+          value={values.ignoreCase}
+          onChange={(ignoreCase) => change({ ignoreCase })}
+          help="For Windows clients, and for files copied from a Windows server."
+        />
+      )}
       {values.from === "directory" && (
         <Rows
           one="Account"

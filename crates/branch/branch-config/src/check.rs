@@ -6,8 +6,9 @@ use std::path::{Component, Path};
 
 use http::Uri;
 use http::uri::{Authority, Scheme};
+use ipnet::IpNet;
 
-use crate::config::{Account, Config, Content, Hashed, Server};
+use crate::config::{Account, Config, Content, Hashed, Server, Upstream};
 use crate::limits;
 
 /// Something in the settings cannot be.
@@ -38,6 +39,12 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
         let reason = format!("at most {} ms; 0 is never", limits::LATENCY_MS_MAX);
         return fail("latency_ms", reason);
     }
+    let seconds = config.answer_seconds.unwrap_or(limits::ANSWER_SECONDS);
+    if !(1..=limits::ANSWER_SECONDS_MAX).contains(&seconds) {
+        let reason = format!("must be 1 to {}", limits::ANSWER_SECONDS_MAX);
+        return fail("answer_seconds", reason);
+    }
+    config.upstream.as_ref().map_or(Ok(()), upstream)?;
     servers(&config.servers)?;
     stores(config)?;
     if config.peer.uploads == 0 {
@@ -80,6 +87,30 @@ pub fn host_and_port(address: &str, usual: u16) -> Option<(String, u16)> {
     let host = parts.host().trim_start_matches('[').trim_end_matches(']');
     let fits = !host.is_empty() && !parts.as_str().contains('@') && port != 0;
     fits.then(|| (host.to_owned(), port))
+}
+
+fn upstream(upstream: &Upstream) -> Checked {
+    let authority = upstream.url.strip_prefix("http://");
+    let authority = authority.and_then(|rest| rest.trim_end_matches('/').parse::<Authority>().ok());
+    if authority.is_none_or(|at| host_and_port(at.as_str(), 80).is_none()) {
+        // The value may hold a password, so it is not repeated.
+        let reason = "must be http://HOST:PORT, without a user name, password or path";
+        return fail("upstream.url", reason);
+    }
+    let direct = &upstream.direct;
+    no_more("upstream.direct", direct.len(), limits::NETWORKS_MAX)?;
+    let is_valid = |entry: &&String| {
+        let in_domain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        let is_domain = !entry.is_empty() && entry.bytes().all(in_domain);
+        is_domain || entry.parse::<IpNet>().is_ok() || entry.parse::<IpAddr>().is_ok()
+    };
+    direct.iter().find(|entry| !is_valid(entry)).map_or(Ok(()), |entry| {
+        let reason = format!(
+            "{entry:?} is not a domain, address or network: write one per entry, such as \"hq.example\" (which \
+             includes its subdomains) or \"10.0.0.0/8\""
+        );
+        fail("upstream.direct", reason)
+    })
 }
 
 fn servers(servers: &[Server]) -> Checked {
@@ -392,6 +423,7 @@ mod tests {
             origin: None,
             hashes: Hashed::All,
             tagged: Vec::new(),
+            ignore_case: false,
             networks: Vec::new(),
             accounts: Vec::new(),
         }
@@ -612,6 +644,30 @@ mod tests {
         // What stands for one server may be for all.
         config.proxy.origins[0].listen = at("0.0.0.0:8001");
         assert_eq!(check(&config, &|_| true), Ok(()));
+    }
+
+    #[test]
+    fn an_upstream_proxy_is_an_http_address_with_exceptions() {
+        let with = |url: &str, direct: &str| {
+            let mut config = good();
+            config.upstream = Some(Upstream {
+                url: url.to_owned(),
+                direct: vec![direct.to_owned()],
+            });
+            check(&config, &|_| true).map_err(|error| error.path)
+        };
+        for direct in ["hq.example", ".hq.example", "10.0.0.0/8", "fd00::1"] {
+            assert_eq!(with("http://proxy:3128/", direct), Ok(()), "{direct}");
+        }
+        for url in ["proxy:3128", "socks5://proxy", "http://a:b@proxy", "http://proxy/x.pac"] {
+            assert_eq!(with(url, "a"), Err("upstream.url".to_owned()), "{url}");
+        }
+        for direct in ["", "*.example", "a,b", "a b", "a\""] {
+            let refused = with("http://proxy", direct);
+            assert_eq!(refused, Err("upstream.direct".to_owned()), "{direct}");
+        }
+        let path = refused(|config| config.answer_seconds = Some(0));
+        assert_eq!(path, "answer_seconds");
     }
 
     #[test]

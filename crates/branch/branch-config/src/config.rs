@@ -26,6 +26,12 @@ pub struct Config {
     pub information: Information,
     /// Serves other machines also while this one runs on its battery.
     pub serve_on_battery: bool,
+    /// Seconds that a web server may take to begin or continue a response. Default: 60.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answer_seconds: Option<u32>,
+    /// The HTTP proxy through which this host reaches web servers. Default: direct connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
     /// The hosted caches of this branch, best first; none: found in the network (DNS-SD).
     #[serde(rename = "server", skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<Server>,
@@ -54,6 +60,8 @@ impl Default for Config {
             min_bytes: limits::CONTENT_BYTES_MIN,
             information: Information::Newest,
             serve_on_battery: false,
+            answer_seconds: None,
+            upstream: None,
             servers: Vec::new(),
             cache: Cache::default(),
             hashes: Hashes::default(),
@@ -292,6 +300,18 @@ impl Default for Proxy {
     }
 }
 
+/// An HTTP proxy between this host and web servers.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "BranchUpstream")]
+pub struct Upstream {
+    /// Its address, such as `http://proxy.example:3128`.
+    pub url: String,
+    /// Domains, addresses and networks that are reached without the proxy, such as `hq.example` or `10.0.0.0/8`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub direct: Vec<String>,
+}
+
 /// An address that stands for a server.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -367,6 +387,9 @@ pub struct Content {
     /// Names of files that are tagged, `*` for anything: `*.iso`, `updates/*`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tagged: Vec<String>,
+    /// Match names whatever their letter case and Unicode normal form, as a Windows server does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_case: bool,
     /// Networks that may ask; all unless given.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]

@@ -18,6 +18,10 @@ pub const HOSTED_UPLOADS: u32 = 1024;
 pub const DISK_FREE_PERCENT: u64 = 5;
 /// The highest threshold of latency that counts, in milliseconds.
 pub const LATENCY_MS_MAX: u32 = 60_000;
+/// Default for the seconds that a web server may take to begin or continue a response.
+pub const ANSWER_SECONDS: u32 = 60;
+/// The largest value of that setting.
+pub const ANSWER_SECONDS_MAX: u32 = 86_400;
 /// Hosted caches that are named.
 pub const SERVERS_MAX: usize = 32;
 /// Addresses that are listened at for one thing.

@@ -24,6 +24,7 @@ mod files;
 mod hashes;
 mod hashing;
 mod listing;
+mod mapping;
 mod missing;
 mod negotiation;
 mod package;
@@ -42,9 +43,10 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
-use hyper::{Request, StatusCode};
+use hyper::{Request, StatusCode, Uri};
 use parking_lot::RwLock;
 use peerdist::ServerKey;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use self::hashes::{Hashes, Secrets};
@@ -118,6 +120,7 @@ impl Server {
         Self(Arc::new(Shared {
             ways: Ways {
                 origins: setup.origins,
+                sockets: Arc::new(Semaphore::new(limits::TUNNELS_MAX)),
                 name: HeaderValue::from_str(&name)
                     .unwrap_or(HeaderValue::from_static("1.1 sanctum")),
             },
@@ -193,6 +196,15 @@ impl Server {
         guard(&self.0.sites()).await;
     }
 
+    /// Forgets the hashes if a web server is published: unlike those of files, they cannot be verified.
+    pub(crate) async fn flush(&self) {
+        let is_server = |site: &Site| matches!(site.source, Source::Server(_));
+        if self.0.sites().iter().any(is_server) {
+            let hashes = self.0.workshop.hashes();
+            let _ = tokio::task::spawn_blocking(move || hashes.clear()).await;
+        }
+    }
+
     /// Makes everything with another key from now on.
     pub(crate) fn set_key(&self, key: &ServerKey) {
         *self.0.secrets.write() = Arc::new(Secrets::new(key));
@@ -247,7 +259,10 @@ impl Handler for Server {
             let deeper = sites
                 .iter()
                 .take_while(|other| other.depth() > site.depth());
-            if deeper.into_iter().any(|other| other.could_mean(path)) {
+            let destination = mapping::destination(request.headers());
+            let paths = [Some(path), destination.as_ref().map(Uri::path)];
+            let is_meant = |other: &Site| paths.iter().flatten().any(|path| other.could_mean(path));
+            if deeper.into_iter().any(is_meant) {
                 return text(StatusCode::BAD_REQUEST, "this address leads elsewhere");
             }
         }

@@ -173,7 +173,8 @@ impl Transfer {
             index: None,
             stretch: None,
         };
-        let given = self.figures.clone();
+        let (given, transfer) = (self.figures.clone(), Arc::clone(&self));
+        let mut cached = false;
         let reader = Reader(self);
         stream::iter(slots)
             .map(move |slot| {
@@ -183,7 +184,7 @@ impl Transfer {
                 let mut fetching = JoinSet::new();
                 fetching.spawn(async move {
                     let (data, from) = transfer.block(&slot).await?;
-                    Ok((transfer.trimmed(&slot, data), from))
+                    Ok((transfer.trimmed(&slot, data), from, slot))
                 });
                 async move {
                     let fetched = fetching.join_next().await;
@@ -194,7 +195,13 @@ impl Transfer {
             })
             .buffered(limits::BLOCKS_AHEAD)
             .map(move |block| {
-                let (data, from) = block?;
+                let (data, from, slot) = block?;
+                cached |= matches!(from, Of::Cache);
+                // The hosted cache may be new, or may have dropped blocks that this host still has.
+                if transfer.ends_stretch(&slot) && std::mem::take(&mut cached) {
+                    let offered = transfer.offered(slot.stretch.segments.clone());
+                    transfer.engine.branch.offer(&offered);
+                }
                 match from {
                     // It counted for the whole when it came, whoever was to have it.
                     Of::Server => given.add_here(from, data.len() as u64),
@@ -202,6 +209,11 @@ impl Transfer {
                 }
                 Ok(data)
             })
+    }
+
+    fn ends_stretch(&self, slot: &Slot) -> bool {
+        let is_last = |segment| self.information.blocks_of(segment).end == slot.index + 1;
+        slot.segment + 1 == slot.stretch.segments.end && self.segment(slot.segment).is_some_and(is_last)
     }
 
     fn segment(&self, number: usize) -> Option<&Segment> {
@@ -615,7 +627,9 @@ impl Transfer {
     }
 
     async fn carry_out(self: &Arc<Self>, run: Vec<Coming>) {
-        let offered = self.offered(&run);
+        let mut segments: Vec<usize> = run.iter().map(|coming| coming.slot.segment).collect();
+        segments.dedup();
+        let offered = self.offered(segments);
         self.engine.branch.offer(&offered);
         if let Err(error) = self.receive(run).await {
             tracing::debug!(%error, uri = shown(&self.source.uri), "missing data");
@@ -626,14 +640,12 @@ impl Transfer {
         self.engine.branch.offer(&offered);
     }
 
-    /// The segments of a run, for a hosted cache.
-    fn offered(&self, run: &[Coming]) -> Vec<Arc<ContentInformation>> {
-        let mut numbers: Vec<usize> = run.iter().map(|coming| coming.slot.segment).collect();
-        numbers.dedup();
+    /// Describes the segments with these numbers for an offer to a hosted cache.
+    fn offered(&self, numbers: impl IntoIterator<Item = usize>) -> Vec<Arc<ContentInformation>> {
         if !self.engine.branch.takes_offers() {
             return Vec::new();
         }
-        let segments = numbers.iter().filter_map(|number| self.segment(*number));
+        let segments = numbers.into_iter().filter_map(|number| self.segment(number));
         let places = segments.map(|segment| {
             let place = segment.place();
             let wanted = self.information.range();

@@ -15,6 +15,8 @@
 //! Reads in order go on with one request, whose part grows each time; a read elsewhere begins a small one. What the
 //! kernel asks of one file is answered in its order.
 
+mod listings;
+
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -26,18 +28,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
     Forget, Generation, INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, Request,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, Request, SessionACL,
 };
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
+use self::listings::{Entries, Entry, Kind, Listings};
 use crate::limits;
 use crate::visit::{Part, Visit, VisitError, Visitor};
 
@@ -53,27 +55,6 @@ const NAME: &AsciiSet = &NON_ALPHANUMERIC
 pub struct Folder {
     session: Option<BackgroundSession>,
     here: watch::Receiver<()>,
-}
-
-/// A file or directory of a listing.
-#[derive(Clone, Debug, Deserialize)]
-struct Entry {
-    name: String,
-    #[serde(rename = "type")]
-    kind: Kind,
-    #[serde(default)]
-    size: u64,
-    #[serde(default)]
-    mtime: String,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    File,
-    Directory,
-    #[serde(other)]
-    Other,
 }
 
 impl From<Kind> for FileType {
@@ -103,6 +84,7 @@ struct Node {
     /// Its address; that of a directory ends with a stroke.
     address: String,
     kind: Kind,
+    executable: bool,
     size: u64,
     changed: SystemTime,
     /// Size and time by the listing that it was last seen in.
@@ -127,7 +109,8 @@ struct Nodes {
     by_number: HashMap<u64, Node>,
     by_address: HashMap<String, u64>,
     next: u64,
-    listings: HashMap<String, (Instant, Arc<Vec<Entry>>)>,
+    /// Entries of the directories that are being read, by handle.
+    directories: HashMap<u64, Entries>,
     /// States that were found in place of others, by address: for the lookup that follows.
     found: HashMap<String, (Instant, State)>,
     files: HashMap<u64, mpsc::Sender<Read>>,
@@ -145,6 +128,7 @@ impl Nodes {
             let same = node.listed == listed && (state.is_none() || node.state == state);
             if same || entry.kind == Kind::Directory {
                 (node.listed, node.changed) = (listed, changed);
+                node.executable = entry.executable;
                 node.lookups += 1;
                 return (number, node.clone());
             }
@@ -154,6 +138,7 @@ impl Nodes {
         let node = Node {
             address: address.clone(),
             kind: entry.kind,
+            executable: entry.executable,
             size: state.as_ref().map_or(entry.size, |state| state.size),
             changed,
             listed,
@@ -179,9 +164,6 @@ impl Nodes {
             return true;
         }
         let address = node.address.clone();
-        // The listing is as old.
-        let directory = address.rfind('/').map_or(0, |stroke| stroke + 1);
-        self.listings.remove(&address[..directory]);
         self.found.retain(|_, (at, _)| is_fresh(*at));
         self.found.insert(address, (Instant::now(), state));
         false
@@ -204,6 +186,7 @@ struct Remote {
     visitor: Visitor,
     runtime: Handle,
     nodes: Arc<Mutex<Nodes>>,
+    listings: Arc<Listings>,
     owner: (u32, u32),
     _here: Arc<watch::Sender<()>>,
 }
@@ -218,6 +201,7 @@ impl Folder {
         let root = Node {
             address: address.clone(),
             kind: Kind::Directory,
+            executable: false,
             size: 0,
             changed: UNIX_EPOCH,
             listed: (0, UNIX_EPOCH),
@@ -236,6 +220,7 @@ impl Folder {
             visitor,
             runtime: Handle::current(),
             nodes: Arc::new(Mutex::new(nodes)),
+            listings: Arc::new(Listings::new()),
             owner: (
                 rustix::process::geteuid().as_raw(),
                 rustix::process::getegid().as_raw(),
@@ -254,6 +239,10 @@ impl Folder {
             MountOption::FSName(address),
             MountOption::Subtype("sanctum-branch".to_owned()),
         ];
+        // Only root may open a mount to all users. Content that needed a password stays private.
+        if rustix::process::geteuid().is_root() && !remote.visitor.is_signed_in() {
+            config.acl = SessionACL::All;
+        }
         let on = on.to_owned();
         let mounted = tokio::task::spawn_blocking(move || {
             // What a folder leaves behind whose program was killed.
@@ -304,36 +293,22 @@ pub enum FolderError {
 }
 
 impl Remote {
-    /// The files of a directory, asked for again after a moment.
-    async fn listing(&self, address: &str) -> Result<Arc<Vec<Entry>>, VisitError> {
-        let known = self.nodes.lock().listings.get(address).cloned();
-        if let Some((since, entries)) = known
-            && is_fresh(since)
-        {
+    async fn listing(&self, address: &str) -> Result<Entries, VisitError> {
+        self.listings.get(&self.visitor, address).await
+    }
+
+    /// Returns the entries of an open directory. They are fixed when reading starts, so that positions stay valid while
+    /// the directory changes on the server.
+    async fn snapshot(&self, number: INodeNo, handle: u64, offset: u64) -> Result<Entries, Errno> {
+        let taken = self.nodes.lock().directories.get(&handle).cloned();
+        if let Some(entries) = taken.filter(|_| offset > 0) {
             return Ok(entries);
         }
-        let visit = self
-            .visitor
-            .get(address, &Part::default(), Some("application/json"))
-            .await?;
-        let text = visit.rest(limits::LISTING_BYTES_MAX).await?;
-        let entries: Result<Vec<Entry>, _> = serde_json::from_slice(&text);
-        let mut entries = entries.map_err(|error| {
-            let told = format!(" with something that is no list of files ({error})");
-            VisitError::Refused(StatusCode::OK, told)
-        })?;
-        // A name that leads elsewhere is none.
-        entries.retain(|entry| {
-            !entry.name.is_empty()
-                && !entry.name.contains(['/', '\0'])
-                && !matches!(entry.name.as_str(), "." | "..")
-                && entry.kind != Kind::Other
-        });
-        let entries = Arc::new(entries);
+        let directory = self.node(number).ok_or(Errno::ENOENT)?;
+        let entries = self.listing(&directory.address).await;
+        let entries = entries.map_err(|error| errno(&error))?;
         let mut nodes = self.nodes.lock();
-        nodes.listings.retain(|_, (since, _)| is_fresh(*since));
-        let noted = (Instant::now(), Arc::clone(&entries));
-        nodes.listings.insert(address.to_owned(), noted);
+        nodes.directories.insert(handle, Arc::clone(&entries));
         Ok(entries)
     }
 
@@ -380,6 +355,8 @@ impl Remote {
         let handle = {
             let mut nodes = self.nodes.lock();
             if !nodes.is_of(number.into(), state) {
+                // The listing is out of date as well.
+                self.listings.forget_parent_of(&open.address);
                 return Err(Errno::ESTALE);
             }
             let handle = nodes.next;
@@ -395,6 +372,7 @@ impl Remote {
     fn attributes(&self, number: u64, node: &Node) -> FileAttr {
         let (perm, nlink) = match node.kind {
             Kind::Directory => (0o555, 2),
+            _ if node.executable => (0o555, 1),
             _ => (0o444, 1),
         };
         FileAttr {
@@ -435,10 +413,10 @@ impl Filesystem for Remote {
             };
             match remote.listing(&parent.address).await {
                 Err(error) => reply.error(errno(&error)),
-                Ok(entries) => match entries.iter().find(|entry| entry.name == name) {
-                    None => reply.error(Errno::ENOENT),
-                    Some(entry) => {
-                        let (number, node) = remote.number(&parent.address, entry);
+                Ok(entries) => match entries.binary_search_by(|entry| entry.name.cmp(&name)) {
+                    Err(_) => reply.error(Errno::ENOENT),
+                    Ok(at) => {
+                        let (number, node) = remote.number(&parent.address, &entries[at]);
                         let attributes = remote.attributes(number, &node);
                         // People are told by `getattr`, which is asked next.
                         let (told, named) = (Duration::ZERO, limits::LISTING_TIME);
@@ -476,22 +454,37 @@ impl Filesystem for Remote {
         }
     }
 
+    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let mut nodes = self.nodes.lock();
+        nodes.next += 1;
+        reply.opened(FileHandle(nodes.next - 1), FopenFlags::empty());
+    }
+
+    fn releasedir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
+        self.nodes.lock().directories.remove(&handle.into());
+        reply.ok();
+    }
+
     fn readdir(
         &self,
         _: &Request,
         number: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
         let remote = self.clone();
         self.runtime.spawn(async move {
-            let Some(directory) = remote.node(number) else {
-                return reply.error(Errno::ENOENT);
-            };
-            let entries = match remote.listing(&directory.address).await {
+            let entries = match remote.snapshot(number, handle.into(), offset).await {
                 Ok(entries) => entries,
-                Err(error) => return reply.error(errno(&error)),
+                Err(error) => return reply.error(error),
             };
             let dots = [".", ".."].map(|name| (number.into(), FileType::Directory, name));
             let named = entries.iter();

@@ -286,7 +286,12 @@ impl HostedCache {
         if missing.is_empty() {
             return true;
         }
-        let asked = self.0.asker.blocks(pull.at, &id, 0..shape.blocks()).await;
+        // A version 2 segment is one block. Windows requests it without a block list, so a client need not answer one.
+        let single = shape.algorithm == Algorithm::TruncatedSha512;
+        let asked = match single {
+            true => Ok([0].into()),
+            false => self.0.asker.blocks(pull.at, &id, 0..shape.blocks()).await,
+        };
         let listed = match asked {
             Ok(listed) => listed,
             Err(error) => {
@@ -321,7 +326,7 @@ impl HostedCache {
             },
         );
         each.await;
-        peer.usable()
+        peer.usable() && !(single && peer.has_failed())
     }
 
     /// The blocks of a segment that are not here.

@@ -33,6 +33,7 @@ pub mod limits;
 mod listener;
 mod network;
 mod origin;
+mod pac;
 mod peer;
 mod proxy;
 mod rate;
@@ -42,6 +43,7 @@ pub mod store;
 mod visit;
 mod wanted;
 mod web;
+mod websocket;
 
 pub use branch_config::{Config, ConfigError, check, config, status};
 pub use folder::{Folder, FolderError};

@@ -73,8 +73,6 @@ pub const EVICTIONS_AT_ONCE: usize = 256;
 
 /// Time to connect to a server.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// Time in which a server has to begin its answer.
-pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long a connection to a server is kept for the next request.
 pub const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Connections to one server that are kept.
@@ -261,6 +259,10 @@ pub const DATE_AGE_MIN: Duration = Duration::from_secs(2);
 
 /// How long a mounted folder's listings and sizes count.
 pub const LISTING_TIME: Duration = Duration::from_secs(2);
+/// Listings that a mounted folder caches.
+pub const LISTINGS_CACHED: NonZero<usize> = NonZero::new(256).unwrap();
+/// Entries in all cached listings together, apart from the newest listing.
+pub const ENTRIES_CACHED: usize = 500_000;
 /// Bytes of one listing.
 pub const LISTING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Times that a read is tried again.

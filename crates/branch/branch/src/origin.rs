@@ -1,5 +1,7 @@
 //! Asking other servers: a client for HTTP and HTTPS that knows where it may go.
 
+mod connector;
+
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,17 +16,19 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, Response, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::RwLock;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
+use self::connector::Connector;
+use crate::config::{Config, Upstream};
 use crate::limits;
-use crate::web::Body;
+use crate::web::{Body, passed_within};
 
 /// Where requests may go.
 #[derive(Clone, Debug)]
@@ -107,11 +111,11 @@ pub(crate) enum OriginError {
     #[error("{0} does not answer")]
     Failed(String, #[source] Error),
     /// Not within the bound.
-    #[error("{0} does not answer in time")]
-    Late(String),
+    #[error("{0} does not answer in time ({1} s; the setting is branch.answer_seconds)")]
+    Late(String, u64),
 }
 
-type WebClient = Client<HttpsConnector<HttpConnector<Resolver>>, Body>;
+type WebClient = Client<HttpsConnector<Connector>, Body>;
 
 /// Asks servers. Cheap to clone; its connections are kept and used again.
 ///
@@ -120,9 +124,45 @@ type WebClient = Client<HttpsConnector<HttpConnector<Resolver>>, Body>;
 /// connection for its second request, and so never works, neither by itself nor within `Negotiate`.
 #[derive(Clone, Debug)]
 pub(crate) struct Origins {
+    clients: Arc<RwLock<Clients>>,
+    tls: Arc<rustls::ClientConfig>,
+    reach: Reach,
+}
+
+/// The parts of [`Origins`] that depend on the settings.
+#[derive(Debug)]
+struct Clients {
     kept: WebClient,
     single: WebClient,
-    reach: Reach,
+    connector: Connector,
+    upstream: Option<Upstream>,
+    /// How long a server may take to begin or continue a response.
+    timeout: Duration,
+}
+
+impl Clients {
+    fn new(reach: &Reach, tls: &rustls::ClientConfig, upstream: Option<Upstream>) -> Self {
+        let connector = Connector::new(reach.clone(), upstream.as_ref());
+        let client = |idle| {
+            let https = HttpsConnectorBuilder::new()
+                .with_tls_config(tls.clone())
+                .https_or_http()
+                .enable_http1()
+                .wrap_connector(connector.clone());
+            Client::builder(TokioExecutor::new())
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(limits::IDLE_TIME_MAX)
+                .pool_max_idle_per_host(idle)
+                .build(https)
+        };
+        Self {
+            kept: client(limits::IDLE_CONNECTIONS),
+            single: client(0),
+            connector,
+            upstream,
+            timeout: Duration::from_secs(limits::ANSWER_SECONDS.into()),
+        }
+    }
 }
 
 impl Origins {
@@ -131,31 +171,49 @@ impl Origins {
     /// # Errors
     /// Nobody can be trusted: the system's list cannot be read.
     pub(crate) fn new(reach: Reach) -> Result<Self, trust::TrustError> {
-        let tls = trusting()?;
-        Ok(Self {
-            kept: Self::keeping(limits::IDLE_CONNECTIONS, &reach, tls.clone()),
-            single: Self::keeping(0, &reach, tls),
-            reach,
-        })
+        let tls = Arc::new(trusting()?);
+        let clients = Arc::new(RwLock::new(Clients::new(&reach, &tls, None)));
+        Ok(Self { clients, tls, reach })
     }
 
-    fn keeping(idle: usize, reach: &Reach, tls: rustls::ClientConfig) -> WebClient {
-        let mut http = HttpConnector::new_with_resolver(Resolver(reach.clone()));
-        http.enforce_http(false);
-        http.set_nodelay(true);
-        http.set_connect_timeout(Some(limits::CONNECT_TIME_MAX));
-        http.set_tcp_user_timeout(Some(limits::STALL_TIME_MAX));
-        http.set_keepalive(Some(limits::STALL_TIME_MAX));
-        let https = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(http);
-        Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(limits::IDLE_TIME_MAX)
-            .pool_max_idle_per_host(idle)
-            .build(https)
+    /// Applies the upstream proxy and the response timeout to new requests.
+    pub(crate) fn apply(&self, config: &Config) {
+        let mut clients = self.clients.write();
+        if clients.upstream != config.upstream {
+            *clients = Clients::new(&self.reach, &self.tls, config.upstream.clone());
+        }
+        let seconds = config.answer_seconds.unwrap_or(limits::ANSWER_SECONDS);
+        clients.timeout = Duration::from_secs(seconds.into());
+    }
+
+    pub(crate) fn upstream(&self) -> Option<Upstream> {
+        self.clients.read().upstream.clone()
+    }
+
+    /// Passes a server's response body on. It ends with an error if the server pauses for longer than the timeout.
+    pub(crate) fn passed(&self, body: Incoming) -> Body {
+        passed_within(body, self.clients.read().timeout)
+    }
+
+    /// Whether `host` is an IP address outside the reach. Names are checked when they are resolved.
+    fn is_forbidden(&self, host: &str) -> bool {
+        let literal: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
+        literal.is_some_and(|address| !self.reach.allows(address))
+    }
+
+    /// Opens a TCP connection to the HTTPS port of a server.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::PermissionDenied`] if the host is outside the reach, and connection errors.
+    pub(crate) async fn tunnel(&self, host: &str) -> io::Result<TcpStream> {
+        let uri: Uri = format!("https://{host}").parse().map_err(io::Error::other)?;
+        let mut connector = self.clients.read().connector.clone();
+        if self.is_forbidden(host) || connector.proxy_for(&uri).is_none() {
+            let addresses = self.reach.resolve(host, 443).await?;
+            return TcpStream::connect(addresses.as_slice()).await;
+        }
+        let stream = connector.call(uri).await.map_err(io::Error::other)?;
+        Ok(stream.into_inner().tcp)
     }
 
     /// Sends a request whose address is whole, and waits for the head of the answer. A body may take as long as it needs,
@@ -163,21 +221,17 @@ impl Origins {
     ///
     /// # Errors
     /// See [`OriginError`].
-    pub(crate) async fn send(
-        &self,
-        request: Request<Body>,
-        within: Duration,
-    ) -> Result<Response<Incoming>, OriginError> {
+    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, OriginError> {
         let server = server_of(request.uri());
-        // Addresses that are no names are not looked up.
-        let host = request.uri().host().unwrap_or_default();
-        let literal: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
-        if literal.is_some_and(|address| !self.reach.allows(address)) {
+        if self.is_forbidden(request.uri().host().unwrap_or_default()) {
             return Err(OriginError::Forbidden(server));
         }
-        let client = match proves_connection(request.headers()) {
-            true => &self.single,
-            false => &self.kept,
+        let (client, within) = {
+            let clients = self.clients.read();
+            match proves_connection(request.headers()) {
+                true => (clients.single.clone(), clients.timeout),
+                false => (clients.kept.clone(), clients.timeout),
+            }
         };
         let (moves, moved) = watch::channel(());
         let request = with_its_body(request, moves);
@@ -185,7 +239,7 @@ impl Origins {
             answer = client.request(request) => {
                 answer.map_err(|error| OriginError::Failed(server, error))
             }
-            () = stopped(moved, within) => Err(OriginError::Late(server)),
+            () = stopped(moved, within) => Err(OriginError::Late(server, within.as_secs())),
         }
     }
 }
@@ -304,7 +358,7 @@ mod tests {
                 let proof = HeaderValue::from_static(proof);
                 request.headers_mut().insert(header::AUTHORIZATION, proof);
             }
-            let answer = origins.send(request, limits::ANSWER_TIME_MAX).await;
+            let answer = origins.send(request).await;
             let body = answer.unwrap().into_body();
             crate::web::collected(body, 10).await.unwrap()
         };

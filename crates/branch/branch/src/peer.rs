@@ -229,6 +229,11 @@ impl Peer {
             && self.failures.load(Ordering::Relaxed) < limits::FAILURES_MAX
     }
 
+    /// Whether its last request failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failures.load(Ordering::Relaxed) > 0
+    }
+
     /// Questions that it has not answered yet: who has fewest is asked next.
     pub(crate) fn load(&self) -> usize {
         self.asked.load(Ordering::Relaxed)

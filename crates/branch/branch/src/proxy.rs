@@ -32,8 +32,10 @@ use crate::figures::{Counters, Of};
 use crate::ledger::{Ledger, shown};
 use crate::limits;
 use crate::origin::{OriginError, Origins, Reach};
+use crate::pac;
 use crate::source::Source;
 use crate::web::{Answer, BodyError, Caller, Handler, dropped, passed, pieces, text, whole};
+use crate::websocket::WebSocket;
 
 /// A program names its transfer with this header, and asks for it below [`TRANSFERS`].
 pub const TRANSFER: &str = "x-sanctum-transfer";
@@ -90,7 +92,7 @@ pub(crate) fn name() -> HeaderValue {
 }
 
 impl Handler for Proxy {
-    async fn answer(&self, request: Request<Incoming>, _: Caller) -> Answer {
+    async fn answer(&self, mut request: Request<Incoming>, _: Caller) -> Answer {
         if request.method() == Method::CONNECT {
             return match self.server {
                 None => self.tunnel(request).await,
@@ -100,6 +102,10 @@ impl Handler for Proxy {
         if request.uri().host() == Some(TRANSFERS) {
             return self.tell(request.uri().path().trim_start_matches('/'));
         }
+        if self.server.is_none() && request.uri().host().is_none() && request.uri().path() == pac::PATH {
+            return pac::answer(request.headers(), self.origins.upstream().as_ref());
+        }
+        let socket = WebSocket::requested(&mut request);
         let uri = match self.target(request.uri()) {
             Ok(uri) => uri,
             Err(problem) => return text(StatusCode::BAD_REQUEST, problem),
@@ -114,6 +120,16 @@ impl Handler for Proxy {
             return text(StatusCode::LOOP_DETECTED, loops);
         }
         parts.headers.append(header::VIA, self.name.clone());
+        if let Some(socket) = socket {
+            WebSocket::set_headers(&mut parts.headers);
+            return match self.ask(&parts, whole("")).await {
+                Ok(answer) if answer.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                    socket.connect(answer, &self.tunnels)
+                }
+                Ok(answer) => self.pass(&parts, answer, "the program asked for a WebSocket"),
+                Err(problem) => problem,
+            };
+        }
         match self.unshared(&parts, &body).await {
             Some(reason) => self.plain(&parts, passed(body), reason).await,
             None => self.shared(&parts).await,
@@ -149,7 +165,7 @@ pub(crate) fn refusal(error: &OriginError) -> Answer {
     let status = match error {
         OriginError::Forbidden(_) => StatusCode::FORBIDDEN,
         OriginError::Failed(..) => StatusCode::BAD_GATEWAY,
-        OriginError::Late(_) => StatusCode::GATEWAY_TIMEOUT,
+        OriginError::Late(..) => StatusCode::GATEWAY_TIMEOUT,
     };
     text(status, format!("{}\n", with_causes(error)))
 }
@@ -267,11 +283,7 @@ impl Proxy {
         };
         // A connection that was kept may end just now; what only asks is asked a second time.
         let repeatable = parts.method == Method::GET && body.is_end_stream();
-        let send = async |body| {
-            self.origins
-                .send(request(body), limits::ANSWER_TIME_MAX)
-                .await
-        };
+        let send = async |body| self.origins.send(request(body)).await;
         let answer = match send(body).await {
             Err(OriginError::Failed(_, error)) if repeatable && !error.is_connect() => {
                 send(whole("")).await
@@ -293,14 +305,14 @@ impl Proxy {
         let (mut head, body) = answer.into_parts();
         without_hops(&mut head.headers);
         if parts.method != Method::GET || !head.status.is_success() {
-            return Response::from_parts(head, passed(body));
+            return Response::from_parts(head, self.origins.passed(body));
         }
         let bytes = number(&head.headers, header::CONTENT_LENGTH).unwrap_or_default();
         let figures = self
             .ledger
             .note(&self.figures, &parts.uri, bytes, Err(reason));
         let figures = self.followed(parts, &figures);
-        let counted = passed(body).inspect_frame(move |frame| {
+        let counted = self.origins.passed(body).inspect_frame(move |frame| {
             let bytes = frame.data_ref().map_or(0, Bytes::len);
             figures.add(Of::NotShared, bytes as u64);
         });
@@ -410,11 +422,10 @@ impl Proxy {
             origins: self.origins.clone(),
             uri: parts.uri.clone(),
             headers: for_missing_data(&parts.headers),
-            validator: Source::validator_of(&head.headers),
         };
         let (ledger, state) = (
             self.ledger.clone(),
-            (source.uri.clone(), source.validator.clone()),
+            (source.uri.clone(), Source::validator_of(&head.headers)),
         );
         let noted = move |error: FetchError| {
             if let FetchError::Source(why) = &error {
@@ -467,16 +478,12 @@ impl Proxy {
             let full = "too many connections lead through the proxy; end some, and try again\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, full);
         };
-        let connected = async {
-            let addresses = self.reach.resolve(host, 443).await?;
-            TcpStream::connect(addresses.as_slice()).await
-        };
-        let mut server = match timeout(limits::CONNECT_TIME_MAX, connected).await {
+        let mut server = match timeout(limits::CONNECT_TIME_MAX, self.origins.tunnel(host)).await {
             Ok(Ok(server)) => server,
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 return text(StatusCode::FORBIDDEN, format!("{error}\n"));
             }
-            Ok(Err(error)) => return text(StatusCode::BAD_GATEWAY, format!("{host}: {error}\n")),
+            Ok(Err(error)) => return text(StatusCode::BAD_GATEWAY, format!("{host}: {}\n", with_causes(&error))),
             Err(_) => {
                 return text(
                     StatusCode::GATEWAY_TIMEOUT,

@@ -197,6 +197,8 @@ impl Service {
             min_bytes: config.min_bytes,
             information: config.information,
         };
+        parts.asked.1.apply(config);
+        parts.named.apply(config);
         parts.rate.set(config.peer.bytes_per_second);
         let (store, quota) = (parts.engine.store.clone(), quota(config));
         let resized = tokio::task::spawn_blocking(move || store.set_quota(quota));
@@ -253,12 +255,13 @@ impl Service {
         all.await.unwrap_or_default()
     }
 
-    /// Empties the cache of blocks.
+    /// Empties the cache of blocks, and forgets the hashes of published web servers.
     ///
     /// # Errors
     /// The disk's.
     pub async fn flush(&self) -> Result<(), Refused> {
         self.0.parts.ledger.forgive();
+        self.0.parts.content.flush().await;
         let store = self.0.parts.engine.store.clone();
         let flushed =
             tokio::task::spawn_blocking(move || store.flush().and_then(|()| store.sync()));

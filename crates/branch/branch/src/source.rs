@@ -41,15 +41,13 @@ impl SourceError {
     }
 }
 
-/// One state of a content on its server, as one client may have it.
+/// A content on its server, as one client may have it.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(crate) origins: Origins,
     pub(crate) uri: Uri,
     /// What the client sent along: by it the server knows who asks.
     pub(crate) headers: HeaderMap,
-    /// The entity tag or date of the state.
-    pub(crate) validator: Option<HeaderValue>,
 }
 
 impl Source {
@@ -67,8 +65,10 @@ impl Source {
         settled.then(|| date.clone())
     }
 
-    /// Asks for a range of this state, and of no other. Gives what comes, and whether that is all of the content: so send it
-    /// servers that know no ranges.
+    /// Requests a range. Returns the body, and whether it is the whole content, as from a server without range support.
+    ///
+    /// The request has no `If-Range`: servers behind one name have different entity tags for the same file. The caller
+    /// checks each block against its hash, which detects a changed file.
     ///
     /// # Errors
     /// See [`SourceError`].
@@ -84,12 +84,8 @@ impl Source {
         if let Ok(bytes) = HeaderValue::from_str(&bytes) {
             headers.insert(header::RANGE, bytes);
         }
-        if let Some(validator) = &self.validator {
-            headers.insert(header::IF_RANGE, validator.clone());
-        }
-        let answer = self.origins.send(request, limits::ANSWER_TIME_MAX).await?;
+        let answer = self.origins.send(request).await?;
         let headers = answer.headers();
-        let same = self.validator.is_none() || Self::validator_of(headers) == self.validator;
         let (fits, all) = match answer.status() {
             StatusCode::PARTIAL_CONTENT => {
                 let said = headers.get(header::CONTENT_RANGE);
@@ -101,7 +97,7 @@ impl Source {
             StatusCode::RANGE_NOT_SATISFIABLE => (false, false),
             other => return Err(SourceError::Refused(other)),
         };
-        match fits && same {
+        match fits {
             true => Ok((answer.into_body(), all)),
             false => Err(SourceError::Changed),
         }

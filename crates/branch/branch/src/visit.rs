@@ -116,6 +116,20 @@ impl Visitor {
         Ok(())
     }
 
+    /// Whether requests carry a user name and password.
+    pub(crate) fn is_signed_in(&self) -> bool {
+        self.headers.contains_key(header::AUTHORIZATION)
+    }
+
+    /// Returns a visitor whose requests fail with status 304 while the content has this entity tag.
+    pub(crate) fn unless(&self, etag: Option<&str>) -> Self {
+        let mut visitor = self.clone();
+        if let Some(etag) = etag.and_then(|etag| HeaderValue::from_str(etag).ok()) {
+            visitor.headers.insert(header::IF_NONE_MATCH, etag);
+        }
+        visitor
+    }
+
     /// What listens at the proxy's address, where that is this host's own.
     fn listener(&self) -> Result<Option<Listener>, VisitError> {
         if !self.proxy.ip().to_canonical().is_loopback() {

@@ -55,13 +55,19 @@ where
 
 /// What somebody else sends, passed on. Where nothing comes for too long, it ends with an error.
 pub(crate) fn passed(body: Incoming) -> Body {
-    GoesOn { body, stops: None }.boxed_unsync()
+    passed_within(body, limits::STALL_TIME_MAX)
+}
+
+/// Like [`passed`], with the longest pause that is allowed.
+pub(crate) fn passed_within(body: Incoming, timeout: Duration) -> Body {
+    GoesOn { body, timeout, stops: None }.boxed_unsync()
 }
 
 /// See [`passed`].
 struct GoesOn<B> {
     body: B,
-    /// The end of patience, while something is waited for.
+    timeout: Duration,
+    /// Runs while the next frame is awaited.
     stops: Option<Pin<Box<Sleep>>>,
 }
 
@@ -81,8 +87,9 @@ where
             self.stops = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
-        let patience = || Box::pin(sleep(limits::STALL_TIME_MAX));
-        ready!(self.stops.get_or_insert_with(patience).as_mut().poll(cx));
+        let timeout = self.timeout;
+        let timer = || Box::pin(sleep(timeout));
+        ready!(self.stops.get_or_insert_with(timer).as_mut().poll(cx));
         Poll::Ready(Some(Err("nothing more has come for too long".into())))
     }
 
@@ -585,6 +592,7 @@ mod tests {
         let coming = stream::iter([pause, pause, pause, limits::STALL_TIME_MAX * 2]).then(piece);
         let mut body = GoesOn {
             body: StreamBody::new(Box::pin(coming)),
+            timeout: limits::STALL_TIME_MAX,
             stops: None,
         };
         for _ in 0..3 {

@@ -46,6 +46,9 @@ pub struct NewContent {
     /// Names of files that are tagged, `*` for anything.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tagged: Vec<String>,
+    /// Match names whatever their letter case and Unicode normal form, as a Windows server does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_case: bool,
     /// Networks that may ask; all unless given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -51,6 +51,13 @@ pub(crate) async fn answer(
     let Some(path) = below(rest) else {
         return nothing();
     };
+    let path = match policy.spelling(tree, path).await {
+        Ok(path) => path,
+        Err(error) => return refused(&error),
+    };
+    let index = index_page(tree, policy, &path, request).await;
+    let is_index = index.is_some();
+    let path = index.unwrap_or(path);
     let hashed = policy.hashes(path.as_os_str());
     for _ in 0..limits::LOOKS {
         let found = match tree.open(path.clone()).await {
@@ -62,7 +69,7 @@ pub(crate) async fn answer(
                 return listing::answer(tree, path, request, &shared.tally).await;
             }
             // As a directory's would be, this address is another one.
-            Found::File(_) if rest.ends_with('/') => return nothing(),
+            Found::File(_) if rest.ends_with('/') && !is_index => return nothing(),
             Found::File(file) => file,
         };
         let given = Given {
@@ -73,7 +80,13 @@ pub(crate) async fn answer(
             kind: mime_guess::from_path(&path).first_or_octet_stream(),
         };
         match given.answer(file).await {
-            Ok(Some(answer)) => return answer,
+            Ok(Some(mut answer)) => {
+                if is_index {
+                    let accept = HeaderValue::from_static("Accept");
+                    answer.headers_mut().append(header::VARY, accept);
+                }
+                return answer;
+            }
             // It changed while it was looked at: the next look sees what is there now.
             Ok(None) => {}
             Err(error) => return refused(&error),
@@ -83,6 +96,21 @@ pub(crate) async fn answer(
         StatusCode::SERVICE_UNAVAILABLE,
         "the file is being written to; try again later",
     )
+}
+
+/// Returns the path of the `index.html` that answers for a directory. A client that asks for JSON gets the listing.
+async fn index_page(
+    tree: &Tree,
+    policy: &Policy,
+    directory: &Path,
+    request: &request::Parts,
+) -> Option<PathBuf> {
+    if !request.uri.path().ends_with('/') || listing::wants_json(request) {
+        return None;
+    }
+    let page = policy.spelling(tree, directory.join("index.html")).await;
+    let page = page.ok()?;
+    matches!(tree.open(page.clone()).await, Ok(Found::File(_))).then_some(page)
 }
 
 /// The path below the directory that an address names; none that could lead elsewhere.

@@ -345,6 +345,18 @@ impl Hashes {
         let _ = fs::remove_file(key.path(&self.0.directory));
     }
 
+    /// Forgets all hashes.
+    pub(crate) fn clear(&self) {
+        let keys: Vec<Key> = {
+            let kept = self.0.state.lock();
+            let files = kept.files.iter().map(|(key, _)| *key);
+            files.chain(kept.recent.iter().map(|(key, _)| *key)).collect()
+        };
+        for key in keys {
+            self.forget(&key);
+        }
+    }
+
     /// Removes what was used longest ago, until so many bytes fit; whether they do.
     fn make_room(&self, bytes: u64) -> bool {
         loop {

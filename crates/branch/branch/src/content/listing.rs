@@ -8,16 +8,19 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use headers::{ETag, HeaderMapExt as _};
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request;
 use hyper::{Method, Response, StatusCode};
 use parking_lot::{Mutex, MutexGuard};
+use peerdist::Algorithm;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::conditions::decided;
 use super::files::{not_guessed, refused};
 use super::negotiation::joined;
 use super::state::last_modified;
@@ -41,6 +44,16 @@ struct Told<'a> {
     mtime: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    executable: bool,
+}
+
+/// A finished listing.
+#[derive(Clone, Debug)]
+struct Listing {
+    body: Bytes,
+    /// A digest of the body. Clients use it to check an unchanged directory cheaply.
+    etag: Option<ETag>,
 }
 
 /// Listings of one published directory that are being made, or were made just now: once for all who ask. One counts for as
@@ -55,7 +68,7 @@ pub(super) struct Listings {
 type Made = HashMap<(PathBuf, bool), watch::Receiver<Option<Outcome>>>;
 
 /// A listing, and until when it counts.
-type Outcome = Result<(Bytes, Instant), Arc<io::Error>>;
+type Outcome = Result<(Listing, Instant), Arc<io::Error>>;
 
 impl Default for Listings {
     fn default() -> Self {
@@ -93,16 +106,20 @@ impl Wanted {
         let _place = tree.listings().places.acquire().await;
         let began = Instant::now();
         let entries = tree.list(self.path).await?;
-        let listing = tokio::task::spawn_blocking(move || match self.for_programs {
-            true => json(&entries),
-            false => page(&self.asked, &entries),
+        let made = tokio::task::spawn_blocking(move || {
+            let body = match self.for_programs {
+                true => json(&entries),
+                false => page(&self.asked, &entries),
+            };
+            let etag = format!("\"{}\"", Algorithm::Sha256.hash(body.as_bytes()));
+            (body, etag.parse().ok())
         });
-        let listing = listing.await.map_err(io::Error::other)?;
-        let listing = tally.hold(listing.into_bytes()).ok_or_else(busy)?;
-        Ok((listing, Instant::now() + began.elapsed()))
+        let (body, etag) = made.await.map_err(io::Error::other)?;
+        let body = tally.hold(body.into_bytes()).ok_or_else(busy)?;
+        Ok((Listing { body, etag }, Instant::now() + began.elapsed()))
     }
 
-    async fn get(self, tree: &Tree, tally: &Arc<Tally>) -> Result<Bytes, Arc<io::Error>> {
+    async fn get(self, tree: &Tree, tally: &Arc<Tally>) -> Result<Listing, Arc<io::Error>> {
         let mut listing = self.begun(tree, tally)?;
         let made = timeout(limits::DISK_TIME_MAX, listing.wait_for(Option::is_some)).await;
         let made = made.ok().and_then(|made| made.ok()?.clone());
@@ -143,6 +160,12 @@ fn busy() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "too many directories are listed")
 }
 
+/// Whether the client asks for a listing as JSON.
+pub(super) fn wants_json(request: &request::Parts) -> bool {
+    let accept = joined(&request.headers, "accept");
+    accept.to_ascii_lowercase().contains("application/json")
+}
+
 /// Answers a request for a directory.
 pub(super) async fn answer(
     tree: &Tree,
@@ -154,30 +177,35 @@ pub(super) async fn answer(
     if !asked.ends_with('/') {
         return with_slash(asked, request.uri.query());
     }
-    let for_programs = joined(&request.headers, "accept")
-        .to_ascii_lowercase()
-        .contains("application/json");
+    let for_programs = wants_json(request);
     let wanted = Wanted {
         path,
         asked: asked.to_owned(),
         for_programs,
     };
-    let body = match wanted.get(tree, tally).await {
-        Ok(body) => body,
+    let Listing { body, etag } = match wanted.get(tree, tally).await {
+        Ok(listing) => listing,
         Err(error) => return refused(&error),
     };
     let kind = match for_programs {
         true => "application/json",
         false => "text/html; charset=utf-8",
     };
-    let length = body.len();
-    let mut answer = Response::new(match request.method == Method::HEAD {
-        true => whole(""),
-        false => whole(body),
-    });
+    let mut answer = Response::new(whole(""));
+    if let Some(status) = decided(&request.headers, etag.as_ref(), None) {
+        *answer.status_mut() = status;
+    } else {
+        let headers = answer.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+        headers.insert(header::CONTENT_LENGTH, body.len().into());
+        if request.method != Method::HEAD {
+            *answer.body_mut() = whole(body);
+        }
+    }
     let headers = answer.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    headers.insert(header::CONTENT_LENGTH, length.into());
+    if let Some(etag) = etag {
+        headers.typed_insert(etag);
+    }
     headers.insert(header::VARY, HeaderValue::from_static("Accept"));
     let now = HeaderValue::from_static("no-cache");
     headers.insert(header::CACHE_CONTROL, now);
@@ -211,6 +239,7 @@ fn json(entries: &[Entry]) -> String {
             },
             mtime: modified(entry),
             size: (!entry.is_directory).then_some(entry.size),
+            executable: entry.is_executable,
         })
     });
     serde_json::to_string(&entries.collect::<Vec<_>>()).unwrap_or_default()
@@ -281,11 +310,11 @@ mod tests {
         assert!(first.same_channel(&begun()));
         let outcome = first.wait_for(Option::is_some).await.unwrap().clone();
         let (listing, until) = outcome.unwrap().unwrap();
-        assert_eq!(listing, "[]");
+        assert_eq!(listing.body, "[]");
         // What has come since is told as soon as that is over.
         std::fs::write(directory.path().join("new"), b"").unwrap();
         sleep_until(until).await;
         let listing = wanted.clone().get(&tree, &tally).await.unwrap();
-        assert!(listing.starts_with(b"[{\"name\":\"new\""));
+        assert!(listing.body.starts_with(b"[{\"name\":\"new\""));
     }
 }

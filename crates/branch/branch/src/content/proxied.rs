@@ -13,7 +13,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use headers::{ContentLength, ContentRange, ETag, HeaderMap, HeaderMapExt as _};
+use headers::{CacheControl, ContentLength, ContentRange, ETag, HeaderMap, HeaderMapExt as _};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
@@ -32,6 +32,7 @@ use super::conditions::{Part, part};
 use super::files::{patience, promise};
 use super::hashes::Known;
 use super::hashing::{HashError, Hasher, on_a_core};
+use super::mapping::Mapping;
 use super::missing::{cut_out, proven};
 use super::negotiation::{Told, joined, varies};
 use super::resource::Resource;
@@ -43,6 +44,7 @@ use crate::origin::{OriginError, Origins};
 use crate::proxy::{leads_elsewhere, refusal, without_hops};
 use crate::source::Source;
 use crate::web::{Answer, Body, Caller, dropped, passed, text, whole};
+use crate::websocket::WebSocket;
 
 /// Conditions that a client may have of its own.
 const CONDITIONS: [HeaderName; 4] = [
@@ -62,15 +64,14 @@ pub(crate) struct Ways {
     pub(crate) origins: Origins,
     /// What this host calls itself on the way of a request.
     pub(crate) name: HeaderValue,
+    /// Limits the open WebSocket connections.
+    pub(crate) sockets: Arc<Semaphore>,
 }
 
 /// A server before which this one stands.
 #[derive(Debug)]
 pub(crate) struct Remote {
-    /// Where its addresses begin, without a slash at the end.
-    base: String,
-    /// Where they begin here, in the same way.
-    here: String,
+    mapping: Mapping,
     /// The last version of what was asked for.
     recent: Mutex<LruCache<String, Arc<Resource>>>,
     /// For what is got to be hashed.
@@ -81,37 +82,12 @@ impl Remote {
     /// A server by its address, and where its contents lie here.
     pub(crate) fn new(base: &Uri, here: String) -> Self {
         Self {
-            base: base.to_string().trim_end_matches('/').to_owned(),
-            here,
+            mapping: Mapping {
+                base: base.to_string().trim_end_matches('/').to_owned(),
+                here,
+            },
             recent: Mutex::new(LruCache::new(limits::RESOURCES_REMEMBERED)),
             places: Arc::new(Semaphore::new(limits::FETCHES_MAX)),
-        }
-    }
-
-    /// The scheme and name of the server.
-    fn root(&self) -> &str {
-        let name = self.base.find("://").map_or(0, |at| at + 3);
-        let path = self.base[name..].find('/').map(|at| name + at);
-        &self.base[..path.unwrap_or(self.base.len())]
-    }
-
-    /// Where a redirection leads for a client that knows the server by this one only.
-    fn back(&self, location: &str) -> Option<String> {
-        let (root, path) = (self.root(), &self.base[self.root().len()..]);
-        let within = match location.get(..root.len()) {
-            Some(same) if same.eq_ignore_ascii_case(root) => &location[root.len()..],
-            _ if location.starts_with('/') && !location.starts_with("//") => location,
-            _ => return None,
-        };
-        let begins = |rest: &&str| rest.is_empty() || rest.starts_with(['/', '?', '#']);
-        match within.strip_prefix(path).filter(begins) {
-            Some(rest) => Some(format!("{}{rest}", self.here)).map(|back| match back.is_empty() {
-                true => "/".to_owned(),
-                false => back,
-            }),
-            // Elsewhere on that server, where this one does not stand.
-            None if location.starts_with('/') => Some(format!("{root}{location}")),
-            None => None,
         }
     }
 }
@@ -121,7 +97,7 @@ pub(crate) async fn answer(
     shared: &Shared,
     remote: &Arc<Remote>,
     policy: &Policy,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
     caller: &Caller,
     rest: &str,
 ) -> Answer {
@@ -132,13 +108,18 @@ pub(crate) async fn answer(
     if leads_elsewhere(rest) {
         return text(StatusCode::BAD_REQUEST, "this address leads elsewhere");
     }
+    if !remote.mapping.request(request.headers_mut()) {
+        // RFC 4918, 9.8.5.
+        return text(StatusCode::BAD_GATEWAY, "the Destination is outside this published path");
+    }
+    let socket = WebSocket::requested(&mut request);
     let (mut parts, body) = request.into_parts();
     let query = parts
         .uri
         .query()
         .map_or_else(String::new, |query| format!("?{query}"));
     let slash = if rest.is_empty() { "/" } else { "" };
-    let Ok(uri) = format!("{}{rest}{slash}{query}", remote.base).parse() else {
+    let Ok(uri) = format!("{}{rest}{slash}{query}", remote.mapping.base).parse() else {
         return text(StatusCode::BAD_REQUEST, "there can be no such address");
     };
     parts.uri = uri;
@@ -153,6 +134,9 @@ pub(crate) async fn answer(
     if hashed {
         plain(&mut parts.headers);
     }
+    if socket.is_some() {
+        WebSocket::set_headers(&mut parts.headers);
+    }
     let asked = Asked {
         shared,
         remote,
@@ -160,6 +144,9 @@ pub(crate) async fn answer(
         told,
         hashed,
     };
+    if let Some(socket) = socket {
+        return asked.websocket(socket).await;
+    }
     let alone = asked.parts.method == Method::GET && body.is_end_stream();
     let answer = match asked.told.wish {
         Wish::Information { version, .. } if hashed && alone => return asked.hashes(version).await,
@@ -273,10 +260,21 @@ impl Asked<'_> {
         }
     }
 
+    async fn websocket(&self, socket: WebSocket) -> Answer {
+        match self.get(&self.parts).await {
+            Ok(mut answer) if answer.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                self.remote.mapping.response(answer.headers_mut());
+                socket.connect(answer, &self.shared.ways.sockets)
+            }
+            Ok(answer) => self.pass(answer),
+            Err(error) => refusal(&error),
+        }
+    }
+
     /// Passes an answer on.
     fn pass(&self, answer: Response<Incoming>) -> Answer {
         let (head, body) = answer.into_parts();
-        self.send(head, passed(body))
+        self.send(head, self.shared.ways.origins.passed(body))
     }
 
     fn send(&self, mut head: response::Parts, body: Body) -> Answer {
@@ -294,13 +292,7 @@ impl Asked<'_> {
     /// Makes the head of an answer one of this server.
     fn ours(&self, head: &mut response::Parts) {
         without_hops(&mut head.headers);
-        for name in [header::LOCATION, header::CONTENT_LOCATION] {
-            let told = head.headers.get(&name).and_then(|told| told.to_str().ok());
-            let back = told.and_then(|told| self.remote.back(told));
-            if let Some(back) = back.and_then(|back| HeaderValue::from_str(&back).ok()) {
-                head.headers.insert(name, back);
-            }
-        }
+        self.remote.mapping.response(&mut head.headers);
         if self.hashed && self.parts.method == Method::GET {
             varies(&mut head.headers);
         }
@@ -322,7 +314,7 @@ impl Asked<'_> {
         let (Some(resource), Some(mut range)) = (resource, range_of(&head)) else {
             return self.pass(Response::from_parts(head, body));
         };
-        let mut body = passed(body);
+        let mut body = self.shared.ways.origins.passed(body);
         if let Some(part) = self.left_out(&head, resource.length()) {
             body = cut_out(body, part.clone());
             range = part;
@@ -381,10 +373,20 @@ impl Asked<'_> {
         self.replaced(answer, version).await
     }
 
+    /// Whether the client asks for a reload of the whole content. Its hashes are then computed again: a file can be replaced
+    /// without a change of its entity tag.
+    fn is_reload(&self) -> bool {
+        let headers = &self.parts.headers;
+        let control = headers.typed_get::<CacheControl>();
+        // A client that returns for the hashes repeats its headers.
+        let first = matches!(self.told.wish, Wish::Information { returned: false, .. });
+        first && !headers.contains_key(header::RANGE) && control.is_some_and(|it| it.no_cache())
+    }
+
     /// The hashes that the server is asked about.
     async fn expected(&self, version: Version) -> Option<Expected> {
         let (headers, place) = (&self.parts.headers, self.place());
-        if CONDITIONS.iter().any(|name| headers.contains_key(name)) {
+        if self.is_reload() || CONDITIONS.iter().any(|name| headers.contains_key(name)) {
             return None;
         }
         let resource = self.remote.recent.lock().get(&place).cloned();
@@ -441,6 +443,12 @@ impl Asked<'_> {
             return self.pass(Response::from_parts(head, body));
         };
         let length = range.end - range.start;
+        if self.is_reload() {
+            for version in [Version::V1, Version::V2] {
+                let key = resource.key(&self.place(), &self.shared.secrets(), version);
+                self.shared.workshop.forget(key).await;
+            }
+        }
         let resource = Arc::new(resource);
         let recent = Arc::clone(&resource);
         self.remote.recent.lock().put(self.place(), recent);
@@ -458,7 +466,7 @@ impl Asked<'_> {
             Ok(Made::Later(making)) => {
                 promise(&self.told.wish, &mut head);
                 let mut left = length;
-                let taken = passed(body).inspect_frame(move |frame| {
+                let taken = self.shared.ways.origins.passed(body).inspect_frame(move |frame| {
                     left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
                     if left == 0 {
                         making.go_on();
@@ -522,7 +530,7 @@ async fn ask(
     *request.method_mut() = parts.method.clone();
     *request.uri_mut() = parts.uri.clone();
     request.headers_mut().clone_from(&parts.headers);
-    ways.origins.send(request, limits::ANSWER_TIME_MAX).await
+    ways.origins.send(request).await
 }
 
 /// A content that is got to be hashed, by whoever may have it.

@@ -1,7 +1,9 @@
 //! What is published under one path, and who may ask for it.
 
 use std::ffi::OsStr;
+use std::io;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time;
@@ -32,14 +34,23 @@ const ADDRESS: &AsciiSet = &CONTROLS
     .add(b'<')
     .add(b'>');
 
-/// Of what there are hashes.
+/// How paths are matched, and which of them have hashes.
 #[derive(Clone, Debug)]
 pub(crate) struct Policy {
     hashed: Hashed,
     tagged: Vec<WildMatch>,
+    ignore_case: bool,
 }
 
 impl Policy {
+    /// Returns the path on disk that a requested path stands for.
+    pub(crate) async fn spelling(&self, tree: &Tree, path: PathBuf) -> io::Result<PathBuf> {
+        match self.ignore_case {
+            true => tree.spelling(path).await,
+            false => Ok(path),
+        }
+    }
+
     /// Whether there are hashes of what lies at a path below the content's own.
     pub(crate) fn hashes(&self, path: &OsStr) -> bool {
         match self.hashed {
@@ -121,6 +132,7 @@ impl Site {
             names: names.map(str::to_owned).collect(),
             source,
             policy: Policy {
+                ignore_case: content.ignore_case,
                 hashed: content.hashes,
                 tagged: content
                     .tagged
@@ -149,7 +161,8 @@ impl Site {
         for name in &self.names {
             let after = rest.strip_prefix('/')?;
             let first = after.split('/').next().unwrap_or_default();
-            if !percent_decode_str(first).eq(name.bytes()) {
+            let asked = percent_decode_str(first).decode_utf8_lossy();
+            if asked != *name && !(self.policy.ignore_case && asked.eq_ignore_ascii_case(name)) {
                 return None;
             }
             rest = after.get(first.len()..)?;

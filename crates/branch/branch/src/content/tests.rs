@@ -125,6 +125,7 @@ pub(super) fn everything(directory: &Path) -> Content {
         origin: None,
         hashes: crate::config::Hashed::All,
         tagged: Vec::new(),
+        ignore_case: false,
         networks: Vec::new(),
         accounts: Vec::new(),
     }

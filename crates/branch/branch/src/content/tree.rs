@@ -3,7 +3,7 @@
 //! Everything here waits for the disk, on threads of which each directory has a number of its own: one whose disk does
 //! not answer keeps no other waiting.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
 use std::io;
 use std::num::NonZero;
@@ -13,6 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use icu_normalizer::ComposingNormalizerBorrowed;
 use parking_lot::RwLock;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, open, openat2};
 use rustix::io::Errno;
@@ -47,6 +48,7 @@ pub(crate) struct Entry {
     pub(crate) is_directory: bool,
     /// It leads to something that has another path, too.
     pub(crate) is_link: bool,
+    pub(crate) is_executable: bool,
     pub(crate) size: u64,
     /// Seconds since 1970.
     pub(crate) modified: i64,
@@ -132,12 +134,48 @@ impl Tree {
         .await
     }
 
+    /// Returns the path as it is spelled on disk, ignoring letter case and Unicode normal form. An exact match has priority.
+    pub(crate) async fn spelling(&self, path: PathBuf) -> io::Result<PathBuf> {
+        self.run(move |root| {
+            let root = opened(root)?;
+            let mut found = PathBuf::new();
+            for name in &path {
+                match beneath(&root, &found.join(name), OFlags::PATH) {
+                    Err(Errno::NOENT) => found.push(similar(&root, &found, name)?),
+                    _ => found.push(name),
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
     /// What is in a directory, by name, but for what begins with a dot: that is there for who knows of it. What cannot be
     /// had here is not there at all: links that lead out, and what is neither file nor directory.
     pub(crate) async fn list(&self, path: PathBuf) -> io::Result<Vec<Entry>> {
         let guarded = self.guarded.read().clone();
         self.run(move |root| list(root, &path, &guarded)).await
     }
+}
+
+/// Finds the entry that differs from `name` only in letter case or normal form: of several, the first in byte order.
+fn similar(root: &OwnedFd, directory: &Path, name: &OsStr) -> io::Result<String> {
+    let folded = |name: &str| {
+        let lower = name.to_lowercase();
+        let composed = ComposingNormalizerBorrowed::new_nfc().normalize(&lower);
+        composed.into_owned()
+    };
+    let wanted = folded(name.to_str().ok_or(Errno::NOENT)?);
+    let directory = beneath(root, directory, OFlags::RDONLY | OFlags::DIRECTORY)?;
+    let mut matches = Vec::new();
+    for entry in Dir::read_from(&directory)?.take(limits::LISTED_MAX) {
+        if let Ok(name) = entry?.file_name().to_str()
+            && folded(name) == wanted
+        {
+            matches.push(name.to_owned());
+        }
+    }
+    Ok(matches.into_iter().min().ok_or(Errno::NOENT)?)
 }
 
 fn list(root: &Path, path: &Path, guarded: &[PathBuf]) -> io::Result<Vec<Entry>> {
@@ -169,6 +207,7 @@ fn list(root: &Path, path: &Path, guarded: &[PathBuf]) -> io::Result<Vec<Entry>>
                 name,
                 is_directory: found.is_dir(),
                 is_link: entry.file_type() == FileType::Symlink,
+                is_executable: found.is_file() && found.mode() & 0o111 != 0,
                 size: found.len(),
                 modified: found.mtime(),
             });

@@ -86,7 +86,7 @@ fn follow(inner: &Arc<Inner>, hearing: &mut Hearing, wanted: Vec<(u32, IpNet)>, 
         if hearing.contains_key(&(index, network)) {
             continue;
         }
-        match way(index, network, ears) {
+        match way(index, network, inner.parts.port, ears) {
             Ok(way) => {
                 let way = Arc::new(way);
                 let mut task = JoinSet::new();
@@ -119,8 +119,11 @@ fn wanted(interfaces: &[Interface], named: &[String]) -> Vec<(u32, IpNet)> {
         .collect()
 }
 
-/// A socket that asks in one network, whose group is heard from then on.
-fn way(index: u32, network: IpNet, ears: &Ears) -> io::Result<Way> {
+/// Opens the socket that sends probes in one network, and joins the multicast group there.
+///
+/// Answers come back to the probe's source port, from an address that connection tracking does not relate to the multicast
+/// probe. The socket therefore uses the fixed `port`, which a firewall rule can name.
+fn way(index: u32, network: IpNet, port: u16, ears: &Ears) -> io::Result<Way> {
     let socket = Socket::new(
         Domain::for_address(SocketAddr::new(network.addr(), 0)),
         Type::DGRAM,
@@ -147,7 +150,12 @@ fn way(index: u32, network: IpNet, ears: &Ears) -> io::Result<Way> {
         _ => {}
     }
     socket.set_nonblocking(true)?;
-    socket.bind(&SocketAddr::new(network.addr(), 0).into())?;
+    // After a change of settings, the previous socket may still be closing.
+    socket.set_reuse_address(true)?;
+    if let Err(error) = socket.bind(&SocketAddr::new(network.addr(), port).into()) {
+        tracing::warn!(%error, port, "cannot use this UDP port for discovery; a firewall may drop the answers of peers");
+        socket.bind(&SocketAddr::new(network.addr(), 0).into())?;
+    }
     Ok(Way {
         index,
         network,

@@ -58,7 +58,6 @@ impl Site {
             origins: Origins::new(Reach::Named).unwrap(),
             uri: format!("http://{}/", server.address).parse().unwrap(),
             headers: HeaderMap::new(),
-            validator: None,
         };
         let transfer = Transfer::new(engine, information, source, Counters::default());
         let mut slots = Slots {

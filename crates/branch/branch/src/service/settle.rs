@@ -270,11 +270,12 @@ impl Inner {
                 what: wanted.what,
             })
             .collect();
-        if running.discovery.is_some() {
-            listening.push(Listens {
-                address: SocketAddr::from(([0, 0, 0, 0], peerdist::discovery::PORT)),
+        if let Some((_, port, _)) = running.discovery {
+            // Probes arrive at the first port, and answers to this host's probes at the second.
+            listening.extend([peerdist::discovery::PORT, port].map(|port| Listens {
+                address: SocketAddr::from(([0, 0, 0, 0], port)),
                 what: Purpose::Discovery,
-            });
+            }));
         }
         *self.shown.lock() = Shown {
             listening,

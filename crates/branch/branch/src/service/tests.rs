@@ -64,6 +64,7 @@ fn content(path: &str) -> Content {
         origin: None,
         hashes: Hashed::All,
         tagged: Vec::new(),
+        ignore_case: false,
         networks: Vec::new(),
         accounts: Vec::new(),
     }

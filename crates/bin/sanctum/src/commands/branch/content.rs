@@ -48,6 +48,9 @@ pub(crate) struct Serve {
     /// Names of files that hashes are given of, such as *.iso; repeat for several
     #[arg(long = "tag", value_name = "PATTERN")]
     tags: Vec<String>,
+    /// Match file names whatever their letter case and Unicode normal form, as a Windows server does
+    #[arg(long)]
+    ignore_case: bool,
     /// Network that may ask, such as 10.0.0.0/8; repeat for several (default: all)
     #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
     networks: Vec<IpNet>,
@@ -139,6 +142,7 @@ impl Serve {
             origin,
             hashes,
             tagged: self.tags.clone(),
+            ignore_case: self.ignore_case,
             networks: self.networks.clone(),
             accounts,
             listen: self.at.clone(),

@@ -267,6 +267,7 @@ mod tests {
             origin: None,
             hashes: api::branch::Hashed::All,
             tagged: Vec::new(),
+            ignore_case: false,
             networks: Vec::new(),
             accounts: Vec::new(),
         };

@@ -118,6 +118,7 @@ async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) ->
             origin: new.origin,
             hashes: new.hashes,
             tagged: new.tagged,
+            ignore_case: new.ignore_case,
             networks: new.networks,
             accounts,
         };
