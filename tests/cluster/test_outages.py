@@ -1,8 +1,7 @@
-"""Outages of the SAN and of the client network. `SANCTUM_OUTAGE` sets the seconds of the SAN's outage."""
+"""Outages of the SAN and of the client network."""
 
 from __future__ import annotations
 
-import os
 import time
 
 from cluster import ledger
@@ -11,9 +10,11 @@ from cluster.guests import BRIDGE, Counter, add_machine, definition, form_for_ma
 from cluster.judge import image_of
 from cluster.site import PUBLIC, ROLE, site
 from harness import wait
+from harness.model import MIB
 from harness.runner import case
 
 PORT = 7700
+POSTGRES_PROGRAMS = "/usr/lib/postgresql/15/bin"
 
 
 def stays(seconds, observe):
@@ -46,8 +47,7 @@ def test_a_vm_and_a_role_wait_for_the_san(context):
             counter.goes_on()
             notes.goes_on()
             place.san.kill_service()
-            seconds = int(os.environ.get("SANCTUM_OUTAGE", "25"))
-            stays(seconds, lambda: (placement(place, "data"), placement(place, "guest")))
+            stays(25, lambda: (placement(place, "data"), placement(place, "guest")))
             place.san.serve()
             counter.goes_on()
             notes.goes_on()
@@ -97,3 +97,56 @@ def test_roles_follow_the_client_link(context):
             place.unplug(owner(place, "data"), PUBLIC)
             stays(8, lambda: placement(place, "data"))
         assert "uplink-down" in str(ask(place.nodes[0], "cluster", "events"))
+
+
+#: Runs PostgreSQL on the role's file system, and creates the database at the first start.
+POSTGRES = f"""
+as='setpriv --reuid postgres --regid postgres --clear-groups'
+if [ ! -d /mnt/data/db ]; then
+    install -d -o postgres -m 700 /mnt/data/db && $as {POSTGRES_PROGRAMS}/initdb -A trust /mnt/data/db || exit
+    echo 'host all all all trust' >>/mnt/data/db/pg_hba.conf
+fi
+exec $as {POSTGRES_PROGRAMS}/postgres -D /mnt/data/db -h {ROLE} -k '' -c dynamic_shared_memory_type=mmap
+"""
+PSQL = [f"{POSTGRES_PROGRAMS}/psql", "-h", ROLE, "-U", "postgres", "-qAt", "-v", "ON_ERROR_STOP=1"]
+
+
+@case(seconds=600)
+def test_postgresql_and_a_vm_live_through_three_minutes_without_the_san(context):
+    with site(context, bridge=BRIDGE) as place:
+        place.start_san()
+        place.start_nodes()
+        form_for_machines(place)
+        add_disk(place, "db", "--format", "ext4", size=256 * MIB)
+        add_disk(place, "guest")
+        for node in place.nodes:
+            (node.srv / "postgres.sh").write_text(POSTGRES)
+        role_words = [f"--ip={ROLE}/24", "--disk=db", "--mount=/mnt/data", "--program", "/bin/sh"]
+        sanctum(place.nodes[0], "cluster", "role", "add", "db", *role_words, "--", "/srv/postgres.sh")
+
+        def query(sql):
+            return place.client.run([*PSQL, "-c", sql], check=False).stdout.strip()
+
+        started = wait.until("the database", lambda: query("select pg_postmaster_start_time()"), 120, step=0.5)
+        query("create table rows (n serial)")
+        script = context.directory / "insert.sql"
+        script.write_text("insert into rows default values returning n \\watch 0.05\n")
+        with Counter(place, "guest") as counter, place.client.running([*PSQL, "-f", str(script)]) as client:
+
+            def commits_more():
+                wanted = len(client.output().split()) + 20
+                wait.until("more commits", lambda: len(client.output().split()) >= wanted, 60)
+
+            add_machine(place, "guest", definition("guest"))
+            counter.goes_on()
+            commits_more()
+            place.power_off(place.san)
+            stays(180, lambda: (placement(place, "db"), placement(place, "guest")))
+            place.power_on(place.san)
+            place.san.serve()
+            counter.goes_on(60)
+            commits_more()
+            assert client.running() and counter.starts == 1
+            committed = int(client.output().split()[-2])
+        assert query("select pg_postmaster_start_time()") == started
+        assert query(f"select count(*) from rows where n <= {committed}") == str(committed)

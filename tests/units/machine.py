@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from guest import image, setting
-from guest.machine import Guest
+from guest.machine import Guest, Within
 from guest.newc import Archive
 from harness import ports
 from harness.runner import Context
@@ -71,7 +71,7 @@ def _disk(tree: Tree, path: Path) -> Path:
     return path
 
 
-def _initrd(path: Path) -> Path:
+def _initrd(path: Path, modules: Sequence[str]) -> Path:
     archive = Archive()
     for name in ("proc", "dev"):
         archive.directory(name)
@@ -79,7 +79,7 @@ def _initrd(path: Path) -> Path:
     archive.copy(image.find("busybox"), "bin/busybox")
     for applet in _APPLETS:
         archive.link(f"bin/{applet}", "/bin/busybox")
-    order = setting.debian_kernel().load_order(_MODULES)
+    order = setting.debian_kernel().load_order([*_MODULES, *modules])
     for name, content in order:
         archive.file(f"modules/{name}.ko", content)
     archive.file("modules/order", "\n".join(name for name, _ in order).encode())
@@ -89,12 +89,14 @@ def _initrd(path: Path) -> Path:
 
 
 @contextlib.contextmanager
-def booted(context: Context, tree: Tree) -> Iterator[Guest]:
+def booted(
+    context: Context, tree: Tree, modules: Sequence[str] = (), within: Within = list, taps: Sequence[str] = ()
+) -> Iterator[Guest]:
     """The tree as a machine; its port 3260 is `guest.port` of this one."""
     disk = _disk(tree, context.directory / "root.img")
-    initrd = _initrd(context.directory / "initrd.cpio")
+    initrd = _initrd(context.directory / "initrd.cpio", modules)
     port = ports.free_port("127.0.0.1")
-    guest = Guest(setting.debian_kernel(), initrd, context.directory, "units", disk, port)
+    guest = Guest(setting.debian_kernel(), initrd, context.directory, "units", disk, port, within, taps)
     try:
         guest.attach(_BOOT_SECONDS)
         yield guest

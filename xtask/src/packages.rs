@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 34] = [
+const PACKAGES: [&str; 35] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -39,6 +39,7 @@ const PACKAGES: [&str; 34] = [
     "kmod",
     "resource-agents",
     "nginx-light",
+    "postgresql-15",
     "samba",
     "smbclient",
     "bind9",

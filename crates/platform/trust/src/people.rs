@@ -283,3 +283,19 @@ impl ServerCertVerifier for Pinned {
 pub(crate) fn certified(certificate: CertificateDer<'static>, key: &CertifiedKey) -> CertifiedKey {
     CertifiedKey::new(vec![certificate], Arc::clone(&key.key))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_certificate_has_its_own_serial_number() {
+        let directory = tempfile::tempdir().unwrap();
+        let serial = |name: &str| {
+            let der = certificate(directory.path(), &[name.to_owned()]).unwrap();
+            let parsed = webpki::EndEntityCert::try_from(&der).unwrap();
+            parsed.serial().to_vec()
+        };
+        assert_ne!(serial("one.example"), serial("two.example"));
+    }
+}

@@ -1,7 +1,7 @@
 //! Whole clusters: a few seeds in which nothing may go wrong, and rules left out, of which each has to show.
 //! The long run is `simulator --clusters --seeds A..B`.
 
-use simulator::site::{Counts, Flaw, Odds, Plan, Verdict, run};
+use simulator::site::{Counts, Flaw, Odds, Outage, Plan, Verdict, run};
 use simulator::trace::Mode;
 
 /// Seeds within which a rule that is left out is missed.
@@ -24,6 +24,24 @@ fn seeds() {
     assert!(counts.placements > 50, "{counts:?}");
     assert!(counts.landings > 1000, "{counts:?}");
     assert!(counts.moved >= 10, "{counts:?}");
+}
+
+fn survives(outage: Outage) {
+    for seed in 0..2 {
+        let mut plan = Plan::new(seed);
+        (plan.odds, plan.outage) = (Odds::default(), Some(outage));
+        assert_eq!(run(plan, Mode::Off).found, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn roles_wait_for_a_san_that_no_node_reaches() {
+    survives(Outage::All);
+}
+
+#[test]
+fn roles_leave_a_node_that_alone_loses_the_san() {
+    survives(Outage::Owner);
 }
 
 fn missed(flaw: Flaw, change: impl Fn(&mut Plan), wanted: &str) {

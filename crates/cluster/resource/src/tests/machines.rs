@@ -8,7 +8,7 @@ use cluster::guest::{Ask, GuestState, Way};
 use cluster::model::Kind;
 use procfs::process::{LimitValue, Process};
 use qmp::Command;
-use qmp::command::Done;
+use qmp::command::{Done, QueryStatus, RunState};
 use serde::Serialize;
 use vm::MonitorError;
 use vm::moves::MoveError;
@@ -200,6 +200,45 @@ async fn a_machine_that_its_guest_has_shut_down() {
     assert!(matches!(asked, Err(Trouble::Off)), "{asked:?}");
     world.host.stop(&at).await.unwrap();
     assert!(world.host.found().is_empty());
+}
+
+/// Writes to an I/O port of the guest, as its kernel would, until the guest has reached a state.
+async fn write_port(world: &World, command_line: &'static str, state: RunState) {
+    let orders = machine();
+    let monitor = guest(&orders).unwrap().monitor(&world.host.0, sockets::MONITOR);
+    let mut monitor = monitor.await.unwrap();
+    let reached = async {
+        while monitor.ask(&QueryStatus {}).await.unwrap().status != state {
+            monitor.ask(&Console { command_line }).await.unwrap();
+        }
+    };
+    let within = std::time::Duration::from_secs(30);
+    tokio::time::timeout(within, reached).await.unwrap();
+}
+
+#[tokio::test]
+async fn resume_wakes_a_sleeping_guest() {
+    let Some(world) = bridged() else { return };
+    let at = place("machine");
+    world.host.start(machine()).await.unwrap();
+    write_port(&world, "o /w 0x604 0x2400", RunState::Suspended).await;
+    let resumed = world.host.guest(&at, &Ask::Resume, || true).await.unwrap();
+    assert_eq!(resumed.state, GuestState::Running);
+    world.host.kill(&at).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_kernel_panic_fails_a_new_machine() {
+    let Some(world) = bridged() else { return };
+    let (at, mut orders) = (place("machine"), machine());
+    if let Kind::Machine { machine } = &mut orders.kind {
+        machine.hardware = Some(1);
+    }
+    world.host.start(orders).await.unwrap();
+    write_port(&world, "o /b 0x505 1", RunState::GuestPanicked).await;
+    let trouble = world.host.look(&at, true).await.unwrap_err();
+    assert!(trouble.to_string().contains("panicked"), "{trouble}");
+    world.host.kill(&at).await.unwrap();
 }
 
 /// Without encryption there is no key; without what post-copy needs here the other node hears that before anything begins.

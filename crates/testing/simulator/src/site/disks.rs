@@ -2,6 +2,7 @@
 //! a world has its own events; it is brought up to now whenever somebody looks at it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use cluster::model::{Again, Epoch};
@@ -46,6 +47,8 @@ pub(super) enum Whence {
 pub(super) struct Disks {
     begun: Instant,
     worlds: Mutex<BTreeMap<String, World>>,
+    /// When each host last had no path to the SAN.
+    outages: Mutex<BTreeMap<usize, Range<Instant>>>,
 }
 
 /// What a disk and the way to it are like: drawn from the seed, but for what the cluster does itself.
@@ -56,7 +59,7 @@ fn nature(plan: &Plan, number: u64) -> Nature {
     nature.target.gate = plan.gate && plan.flaw != Some(Flaw::FencesNobody);
     nature.persists = plan.persists;
     nature.aborts = true;
-    nature.patience = Some(120 * SECOND);
+    nature.patience = Some(u64::from(cluster::limits::DISK_TIMEOUT) * SECOND);
     nature.odds = Odds {
         cut: nature.odds.cut,
         portal: nature.odds.portal,
@@ -81,6 +84,7 @@ impl Disks {
         Self {
             begun: Instant::now(),
             worlds: Mutex::new((0..).zip(names).map(world).collect()),
+            outages: Mutex::default(),
         }
     }
 
@@ -120,6 +124,15 @@ impl Disks {
     /// A host loses its way to the SAN.
     pub(super) fn part(&self, host: usize, micros: u64) {
         self.each(|world| world.part(host, micros));
+        let now = Instant::now();
+        let outage = now..now + Duration::from_micros(micros);
+        self.outages.lock().insert(host, outage);
+    }
+
+    /// For how long a host has had no path to the SAN; `None` if it has one.
+    pub(super) fn cut_off(&self, host: usize) -> Option<Duration> {
+        let outage = self.outages.lock().get(&host).cloned()?;
+        outage.contains(&Instant::now()).then(|| outage.start.elapsed())
     }
 
     /// The SAN's process is killed, and comes back.
@@ -130,6 +143,7 @@ impl Disks {
     /// Everything is well again.
     pub(super) fn heal(&self) {
         self.each(World::heal_all);
+        self.outages.lock().clear();
     }
 
     /// What was found wrong with one of them.

@@ -24,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const LEASE_TIME: Duration = Duration::from_secs(10);
 /// Each start of an address waits so long for somebody else to say that it has it.
 const PROBE_TIME: Duration = Duration::from_millis(200);
+/// How long a node probes the SAN before it counts as lost.
+const SAN_PROBE_TIME: Duration = Duration::from_secs(3);
 /// How late a kernel may end an address, in milliseconds.
 const KERNEL_LATE: u64 = 1_250;
 /// Longest time of a start or a stop that goes well, in milliseconds.
@@ -152,6 +154,7 @@ impl Hands {
                 let (own, epoch) = (self.own, place.epoch.0);
                 let stands = self.site.disks.of(&disk, |world| world.claimed(own, epoch));
                 return match stands {
+                    _ if self.alone_lost_the_san() => Err(failed("only other nodes reach the SAN")),
                     Some(Claim::Raised | Claim::Seen | Claim::Enrols) => Ok(()),
                     _ => Err(failed("the disk is lost")),
                 };
@@ -168,6 +171,17 @@ impl Hands {
             Some(Run::Address(until)) if now() < until => Ok(()),
             _ => Err(failed("it is not there")),
         }
+    }
+
+    /// The rule of `node`: a disk waits for its SAN, unless another node reports that it reaches the SAN.
+    fn alone_lost_the_san(&self) -> bool {
+        let site = &self.site;
+        let reaches = |other: usize| {
+            let answers = site.machines[other].service().is_some() && site.wires.joins(self.own, other);
+            answers && site.disks.cut_off(other).is_none()
+        };
+        let is_lost = site.disks.cut_off(self.own).is_some_and(|time| time >= SAN_PROBE_TIME);
+        is_lost && (0..site.plan.nodes).any(reaches)
     }
 
     /// Lets an address live for the time of a lease, which is good now.

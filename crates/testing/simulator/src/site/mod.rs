@@ -59,6 +59,7 @@ mod journal;
 mod leader;
 mod machine;
 mod moves;
+mod outage;
 mod runner;
 mod wires;
 
@@ -75,6 +76,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 pub use self::faults::Odds;
+pub use self::outage::Outage;
 
 use self::chance::{Chance, Who};
 use self::disks::Disks;
@@ -136,6 +138,8 @@ pub struct Plan {
     pub travels: u64,
     /// A rule that is left out.
     pub flaw: Option<Flaw>,
+    /// An outage of the SAN that takes the place of the random faults.
+    pub outage: Option<Outage>,
 }
 
 impl Plan {
@@ -153,6 +157,7 @@ impl Plan {
             persists: rng.u32(0..4) > 0,
             travels: rng.u64(500..=8000),
             flaw: None,
+            outage: None,
         }
     }
 }
@@ -356,9 +361,12 @@ impl Site {
         self.form().await?;
         tokio::spawn(hearts(Arc::clone(self)));
         tokio::spawn(client(Arc::clone(self)));
-        tokio::spawn(travel(Arc::clone(self)));
+        match self.plan.outage {
+            Some(outage) => self.outage(outage).await?,
+            None => drop(tokio::spawn(travel(Arc::clone(self)))),
+        }
         let end = now() + self.plan.time;
-        while now() < end {
+        while self.plan.outage.is_none() && now() < end {
             let calm = 10 + self.chance.within(Who::Faults, self.plan.calm);
             sleep(Duration::from_millis(calm)).await;
             self.trouble().await;
