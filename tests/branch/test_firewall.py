@@ -24,4 +24,4 @@ def test_the_reported_ports_are_enough_to_share(context):
     assert hosts[0].get(f"{origin.url}/file")[2] == data
     wait.until("the blocks are cached", lambda: hosts[0].ask("status")["cache"]["bytes"] >= len(data))
     assert hosts[1].get(f"{origin.url}/file")[2] == data
-    assert hosts[1].figures()["peers"] == len(data)
+    assert hosts[1].figures()["from_peers"] == len(data)

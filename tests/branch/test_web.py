@@ -112,11 +112,8 @@ def test_a_reload_or_a_flush_ends_stale_content(context):
 @case(seconds=60)
 def test_two_servers_behind_one_name_fill_the_cache(context):
     data, servers = sample(SIZE), [Server(context, "one"), Server(context, "two")]
-    servers[1].stop()
-    for key in (servers[0].directory / "data").glob("*key*"):
-        (servers[1].directory / "data" / key.name).write_bytes(key.read_bytes())
-    servers[1].start()
     for server in servers:
+        server.ask("key one passphrase for both")
         server.put("file", data)
     members = "".join(f"server {server.url.removeprefix('http://')};" for server in servers)
     location = "location / { proxy_pass http://both; proxy_http_version 1.1; proxy_buffering off; }"
@@ -124,9 +121,9 @@ def test_two_servers_behind_one_name_fill_the_cache(context):
     shared(client, "/file", data)
     wait.until("the blocks are cached", lambda: client.ask("status")["cache"]["bytes"] >= SIZE)
     for _ in servers:
-        before = client.figures()["cache"]
+        before = client.figures()["from_cache"]
         same(client.fetch("/file"), data, "from the cache")
-        assert client.figures()["cache"] - before == SIZE
+        assert client.figures()["from_cache"] - before == SIZE
 
 
 @case()
@@ -252,5 +249,5 @@ def test_a_client_offers_its_cache_to_an_empty_hosted_cache(context):
     client.settings |= {"mode": "hosted", "server": [{"address": cache.at}]}
     client.start()
     same(client.fetch("/file"), data, "from the client's own cache")
-    assert client.figures()["server"] == 0
+    assert client.figures()["from_server"] == 0
     wait.until("the hosted cache has the file", lambda: cache.ask("status")["cache"]["bytes"] >= SIZE)

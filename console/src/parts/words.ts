@@ -53,7 +53,17 @@ export function some(count: number, one: string, many = `${one}s`): string {
 }
 
 /** Whether a text is an address with its prefix length or netmask. The service checks the values. */
-export const isNetwork = (text: string) => /^\[?[0-9a-f:.]+\]?\s*[/\s]\s*[\d.]+$/i.test(text.trim());
+export const isNetwork = (text: string) => withPrefix(text) !== undefined;
+
+/** Splits "10.0.0.5/24" or "10.0.0.5 255.255.255.0" into address and prefix length; undefined if it is neither. */
+export function withPrefix(text: string): { address: string; prefix: number } | undefined {
+  const [, address, length] = /^\[?([0-9a-f:.]+)\]?\s*[/\s]\s*([\d.]+)$/i.exec(text.trim()) ?? [];
+  if (!address || !length) return undefined;
+  if (!length.includes(".")) return { address, prefix: Number(length) };
+  const bits = length.split(".").map((octet) => Number(octet).toString(2).padStart(8, "0"));
+  const ones = /^(?=.{32}$)(1*)0*$/.exec(bits.join(""))?.[1];
+  return ones === undefined ? undefined : { address, prefix: ones.length };
+}
 
 /** Whether a text is a network or one address. */
 export const isNetworkOrHost = (text: string) => isNetwork(text) || /^\[?[0-9a-f]*[:.][0-9a-f:.]+\]?$/i.test(text.trim());

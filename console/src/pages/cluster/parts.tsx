@@ -6,7 +6,7 @@ import { answerOf } from "../../parts/act";
 import { FormDialog } from "../../parts/dialog";
 import { SelectField, TextField } from "../../parts/fields";
 import { allDone, Process } from "../../parts/process";
-import { isNetwork } from "../../parts/words";
+import { isNetwork, withPrefix } from "../../parts/words";
 
 export function AddDisk({ onClose }: { onClose: () => void }) {
   const [values, setValues] = useState({ name: "", san: "", target: "", lun: "0", format: "" });
@@ -111,8 +111,8 @@ type Resources = NonNullable<Schemas["RoleTextSent"]["resources"]>;
 /** Each part needs those before it. */
 function resourcesOf(values: { address: string; disk: string; mount: string; unit: string }): Resources {
   const resources: Resources = {};
-  const [address, prefix] = values.address.split("/");
-  if (address && prefix) resources.address = { kind: { type: "address", address, prefix: Number(prefix) } };
+  const address = withPrefix(values.address);
+  if (address) resources.address = { kind: { type: "address", ...address } };
   if (values.disk) {
     resources.disk = { kind: { type: "disk", disk: values.disk } };
     resources.files = { kind: { type: "file-system", on: "disk", mount: values.mount } };
