@@ -7,6 +7,7 @@ from pathlib import Path
 
 from branch.peerdist import sample
 from branch.scene import Server
+from branch.serving import Service
 from branch.test_files import sanctum
 from harness.runner import Context, case
 
@@ -45,3 +46,30 @@ def test_pipes_links_and_modes_are_kept(context: Context):
         _get(context, server, other_name)
         assert real.read_bytes() == DATA
     assert link.is_symlink()
+
+
+class Redirector(Service):
+    """Redirects by a table, and answers other requests with their path."""
+
+    def __init__(self, table):
+        self.table = table
+        super().__init__()
+
+    def answer(self, call):
+        if call.path in self.table:
+            call.respond(302, headers={"Location": self.table[call.path]})
+        else:
+            call.respond(200, call.path.encode())
+
+
+@case()
+def test_get_follows_redirections_and_keeps_the_password_to_the_first_server(context):
+    mirror = context.cleanup.enter_context(Redirector({}))
+    table = {"/a/B%C3%BCro%201": "../b", "/b": f"{mirror.url}/c", "/loop": "/loop"}
+    first = context.cleanup.enter_context(Redirector(table))
+    file = context.directory / "file"
+    done = sanctum(context, "get", f"http://anna:p%40ss@{first.address}/a/Büro 1#top", "--file", str(file))
+    assert (done.returncode, file.read_bytes()) == (0, b"/c"), done.stderr
+    assert [seen.headers.get("authorization") for seen in first.requests] == ["Basic YW5uYTpwQHNz"] * 2
+    assert "authorization" not in mirror.requests[0].headers
+    assert "more than 20 times" in sanctum(context, "get", f"{first.url}/loop", "--file", str(file)).stderr

@@ -80,6 +80,17 @@ def test_index_pages_are_served_as_by_nginx(context):
 
 
 @case()
+def test_untidy_paths_and_absolute_links_are_served_as_by_nginx(context):
+    server = Server(context)
+    put(server.place / "repo/Packages", b"list")
+    (server.place / "latest").symlink_to(server.place / "repo")
+    reference = nginx(context, f"server {{ {{listen}} root {server.place}; }}")
+    for path in ("/repo/./Packages", "//repo//Packages", "/./repo/Packages?a=//b", "/latest/Packages"):
+        assert get(server.url + path).body == get(reference + path).body == b"list", path
+    assert get(f"{server.url}//repo").headers["location"] == "/repo/"
+
+
+@case()
 def test_letter_case_and_normal_form_can_be_ignored(context):
     exact, lenient = Server(context, "exact"), Server(context, "lenient", path="/Share", ignore_case=True)
     for server in (exact, lenient):

@@ -150,3 +150,24 @@ def test_postgresql_and_a_vm_live_through_three_minutes_without_the_san(context)
             committed = int(client.output().split()[-2])
         assert query("select pg_postmaster_start_time()") == started
         assert query(f"select count(*) from rows where n <= {committed}") == str(committed)
+
+
+@case(seconds=240)
+def test_a_role_waits_for_a_frozen_san_and_leaves_a_node_that_is_refused(context):
+    with site(context) as place:
+        place.start_san()
+        place.start_nodes()
+        form(place)
+        target = add_writer(place, "data", PORT)
+        with ledger.writing(place.client, ROLE, PORT, context.directory / "client") as notes:
+            notes.goes_on()
+            place.san.freeze()
+            stays(40, lambda: placement(place, "data"))
+            place.san.thaw()
+            notes.goes_on()
+            assert len({answer.run for answer in notes.answers()}) == 1, "the program was restarted"
+            first = owner(place, "data")
+            place.san.cli.run("access", "add", target, "deny", "--network", place.address(first), "--position", "1")
+            wait.until("the role moves", lambda: placement(place, "data")[0] not in (first.label, None), 90)
+            notes.goes_on()
+            context.note(f"no answer for {notes.longest_pause().seconds:.1f} s")

@@ -106,3 +106,17 @@ def test_discovery_advertises_only_reachable_addresses(context):
     first = server.cli.portals()[0]["name"]
     server.cli.run("portal", "update", first, "--advertise", "192.0.2.7:13260")
     assert advertised() == ["192.0.2.7:13260"]
+
+
+@case(needs=("sanctum",))
+def test_another_image_at_the_same_path_is_not_served(context):
+    server, pool = sanctum(own(context)), context.directory / "pool"
+    pool.mkdir()
+    server.cli.run("device", "create", "image", "vm", "--size", "8M", "--path", str(pool / "vm.img"))
+    server.stop()
+    pool.rename(context.directory / "unmounted")
+    pool.mkdir()
+    (pool / "vm.img").write_bytes(bytes(8 * MIB))
+    server.start()
+    assert "another disk" in str(server.cli.device("vm"))
+    assert [file.name for file in pool.iterdir()] == ["vm.img"]

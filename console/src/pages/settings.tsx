@@ -153,7 +153,12 @@ function History() {
     const difference = await answerOf(client.POST("/api/v1/settings/diff", { body: { text: shown.text } }));
     setQuestion({
       title: `Return to generation ${generation}?`,
-      lost: <Diff text={difference.text || "Nothing would change."} />,
+      lost: (
+        <>
+          {/^\+\s*size\b/m.test(difference.text) && <p>A device that has grown since then keeps its size.</p>}
+          <Diff text={difference.text || "Nothing would change."} />
+        </>
+      ),
       act: "Return to it",
       done: `The settings of generation ${generation} are in force again`,
       work: () =>

@@ -90,3 +90,9 @@ export function isListen(text: string): boolean {
 /** Addresses to listen at, as the service wants them; a port alone is that of all addresses. */
 export const listensOf = (text: string, port: number) =>
   listOf(text).map((each) => (/^\d+$/.test(each) ? `0.0.0.0:${each}` : portalOf(each, port)));
+
+/** The text of a file in UTF-8, or in UTF-16 as PowerShell writes it. */
+export async function textOf(file: Blob): Promise<string> {
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  return new TextDecoder(bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8").decode(bytes);
+}

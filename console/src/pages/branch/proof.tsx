@@ -9,6 +9,7 @@ import { ChoiceField, TextField } from "../../parts/fields";
 import { save } from "../../parts/save";
 import { Answered } from "../../parts/trouble";
 import { UploadField } from "../../parts/upload";
+import { textOf } from "../../parts/words";
 
 /** As the service wants it. */
 const PASSPHRASE_CHARS = 8;
@@ -165,7 +166,7 @@ function ExportKey({ onClose }: Props) {
 function SetCertificate({ onClose }: Props) {
   const [file, setFile] = useState<File>();
   const put = async () => {
-    const pem = (await file?.text()) ?? "";
+    const pem = file ? await textOf(file) : "";
     return answerOf(client.PUT("/api/v1/branch/certificate", { body: { pem } }));
   };
   return (

@@ -19,14 +19,21 @@ mod unit;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use user_text::size;
 
 use crate::cli::Cli;
 use crate::failure::Failure;
 
+/// Lets every flag with listed values take them in any letter case.
+fn ignoring_case(command: clap::Command) -> clap::Command {
+    let command = command.mut_args(|arg| arg.ignore_case(true));
+    command.mut_subcommands(ignoring_case)
+}
+
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = ignoring_case(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let format = cli.output;
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,

@@ -131,16 +131,16 @@ pub(crate) struct Init {
     pub(crate) role: Role,
     /// Address and port that initiators connect to; the next free port is taken where this one is
     /// not
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:3260")]
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:3260", value_parser = socket::<3260>)]
     pub(crate) portal: SocketAddr,
     /// Network interface that the portal is bound to
     #[arg(long, value_name = "NAME")]
     pub(crate) interface: Option<String>,
     /// Address and port of the console and the API (default: 7260 of loopback, or the next free port)
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = socket::<7260>)]
     pub(crate) console: Option<SocketAddr>,
     /// Address and port that other machines of a cluster reach this host at; once for each network
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = socket::<7260>)]
     pub(crate) listen: Vec<SocketAddr>,
     /// Size of the first, thin image, such as 8G
     #[arg(long, value_name = "BYTES", default_value_t = 8 << 30, value_parser = user_text::size::parse)]
@@ -247,6 +247,10 @@ fn log(filter: &str, data_dir: Option<&Path>) {
         .with(kept);
     // Fails only where there is a logger already, and then that one logs.
     let _ = logger.try_init();
+}
+
+fn socket<const DEFAULT_PORT: u16>(text: &str) -> Result<SocketAddr, String> {
+    user_text::address::any_socket(text, DEFAULT_PORT)
 }
 
 #[cfg(test)]

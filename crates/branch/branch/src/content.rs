@@ -244,9 +244,27 @@ async fn guard(sites: &[Site]) {
     }
 }
 
+/// Removes repeated slashes and `.` segments, if the result is in a published directory. apt sends both. A published web
+/// server gets its paths as the client wrote them.
+fn tidied(uri: &Uri, sites: &[Site]) -> Option<Uri> {
+    let is_name = |segment: &&str| !matches!(*segment, "" | ".");
+    let segments = uri.path().split('/');
+    let mut path: String = segments.clone().filter(is_name).flat_map(|name| ["/", name]).collect();
+    if !is_name(&segments.clone().next_back()?) {
+        path.push('/');
+    }
+    let site = sites.iter().find(|site| site.rest(&path).is_some())?;
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let tidied = format!("{path}{query}").parse().ok();
+    tidied.filter(|_| matches!(site.source, Source::Directory(_)))
+}
+
 impl Handler for Server {
-    async fn answer(&self, request: Request<Incoming>, caller: Caller) -> Answer {
+    async fn answer(&self, mut request: Request<Incoming>, caller: Caller) -> Answer {
         let sites = self.0.sites();
+        if let Some(uri) = tidied(request.uri(), &sites) {
+            *request.uri_mut() = uri;
+        }
         let path = request.uri().path();
         let found = sites
             .iter()

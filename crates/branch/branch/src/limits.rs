@@ -259,6 +259,8 @@ pub const DATE_AGE_MIN: Duration = Duration::from_secs(2);
 
 /// How long a mounted folder's listings and sizes count.
 pub const LISTING_TIME: Duration = Duration::from_secs(2);
+/// Redirections that `branch get` and a mounted folder follow, as many as wget.
+pub const REDIRECTIONS_MAX: usize = 20;
 /// Listings that a mounted folder caches.
 pub const LISTINGS_CACHED: NonZero<usize> = NonZero::new(256).unwrap();
 /// Entries in all cached listings together, apart from the newest listing.

@@ -7,8 +7,10 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use url::{Position, Url};
 
 use crate::limits;
 use crate::listener::{self, Listener};
@@ -167,16 +169,45 @@ impl Visitor {
         asked.map_err(|error| absent(error.into()))
     }
 
-    fn request(&self, address: &str) -> Result<Request<Empty<Bytes>>, VisitError> {
-        let wrong = || VisitError::Address(address.to_owned());
+    fn request(&self, url: &Url) -> Result<Request<Empty<Bytes>>, VisitError> {
+        // Without user name, password and fragment.
+        let host = &url[Position::BeforeHost..Position::AfterPort];
+        let address = format!("{}://{host}{}", url.scheme(), &url[Position::BeforePath..Position::AfterQuery]);
+        let wrong = || VisitError::Address(address.clone());
         let uri: Uri = address.parse().map_err(|_| wrong())?;
-        let host = uri.authority().ok_or_else(wrong)?.to_string();
         let mut request = Request::new(Empty::new());
         request.headers_mut().clone_from(&self.headers);
-        let host = HeaderValue::from_str(&host).map_err(|_| wrong())?;
+        let host = HeaderValue::from_str(host).map_err(|_| wrong())?;
         request.headers_mut().insert(header::HOST, host);
         *request.uri_mut() = uri;
         Ok(request)
+    }
+
+    /// Sends a GET with further headers, and follows redirections. Only the first server gets the password.
+    async fn follow(&self, address: &str, headers: &HeaderMap) -> Result<Response<Incoming>, VisitError> {
+        let mut url = url_of(address)?;
+        let (first, mut visitor) = (url.origin(), self.clone());
+        if !url.username().is_empty() && !self.is_signed_in() {
+            let parts = [url.username(), url.password().unwrap_or_default()];
+            let [user, password] = parts.map(|part| percent_decode_str(part).decode_utf8_lossy());
+            visitor.sign_in(&user, &password)?;
+        }
+        for _ in 0..=limits::REDIRECTIONS_MAX {
+            let mut request = visitor.request(&url)?;
+            request.headers_mut().extend(headers.clone());
+            if url.origin() != first {
+                request.headers_mut().remove(header::AUTHORIZATION);
+            }
+            let answer = self.ask(request).await?;
+            let location = answer.headers().get(header::LOCATION);
+            let location = location.filter(|_| matches!(answer.status().as_u16(), 301..=303 | 307 | 308));
+            match location.and_then(|to| url.join(&String::from_utf8_lossy(to.as_bytes())).ok()) {
+                Some(next) => url = url_of(next.as_str())?,
+                None => return Ok(answer),
+            }
+        }
+        let reason = format!(" more than {} times in a row", limits::REDIRECTIONS_MAX);
+        Err(VisitError::Refused(StatusCode::FOUND, reason))
     }
 
     /// Asks for a content or a part of it; `accept` is what its form should be.
@@ -191,8 +222,7 @@ impl Visitor {
     ) -> Result<Visit, VisitError> {
         let name: u128 = rand::random();
         let name = format!("{name:032x}");
-        let mut request = self.request(address)?;
-        let headers = request.headers_mut();
+        let mut headers = HeaderMap::new();
         let mut set = |header, value: &str| {
             if let Ok(value) = HeaderValue::from_str(value) {
                 headers.insert(header, value);
@@ -212,7 +242,7 @@ impl Visitor {
         if let Some(accept) = accept {
             set(header::ACCEPT, accept);
         }
-        let answer = self.ask(request).await?;
+        let answer = self.follow(address, &headers).await?;
         Self::begun(answer, name, part).await
     }
 
@@ -276,7 +306,8 @@ impl Visitor {
 
     /// Where the bytes of a visit came from, also while it lasts.
     pub async fn figures(&self, name: &str) -> Option<Figures> {
-        let request = self.request(&format!("http://{TRANSFERS}/{name}")).ok()?;
+        let url = url_of(&format!("http://{TRANSFERS}/{name}")).ok()?;
+        let request = self.request(&url).ok()?;
         let answer = self.ask(request).await.ok()?;
         let told = collected(answer.into_body(), limits::HEAD_BYTES_MAX);
         let told = told.await.ok()?;
@@ -288,7 +319,7 @@ impl Visitor {
     /// # Errors
     /// It is none: see [`VisitError`].
     pub async fn find(&self) -> Result<(), VisitError> {
-        let request = self.request(&format!("http://{TRANSFERS}/"))?;
+        let request = self.request(&url_of(&format!("http://{TRANSFERS}/"))?)?;
         let asked = timeout(limits::LOOK_AT_PROXY_TIME_MAX, self.ask(request)).await;
         let answer = asked.map_err(|late| VisitError::Proxy(self.proxy, late.into()))??;
         match answer.status() {
@@ -296,6 +327,13 @@ impl Visitor {
             other => Err(VisitError::Refused(other, String::new())),
         }
     }
+}
+
+/// Reads an HTTP or HTTPS address as a browser does: blanks and letters outside ASCII are allowed.
+fn url_of(address: &str) -> Result<Url, VisitError> {
+    let url = Url::parse(address).ok();
+    url.filter(|url| matches!(url.scheme(), "http" | "https"))
+        .ok_or_else(|| VisitError::Address(address.to_owned()))
 }
 
 impl Visit {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus_types::{Member, Members, VoterId};
 
 use crate::limits;
-use crate::model::Life;
+use crate::model::{Life, NodeWish};
 use crate::state::State;
 
 /// The voters that there should be, from those that vote now.
@@ -34,10 +34,9 @@ pub fn voters(state: &State, now: &BTreeSet<VoterId>) -> BTreeSet<VoterId> {
     let missing = 3_usize.saturating_sub(voters.len());
     voters.extend(lost.filter(|voter| now.contains(voter)).take(missing));
     if voters.len() < 3 {
-        let one = live
-            .iter()
-            .find(|voter| now.contains(voter))
-            .or_else(|| live.first());
+        // A drained node may be about to shut down.
+        let is_drained = |voter: &VoterId| nodes().any(|node| node.voter == *voter && node.wish == NodeWish::Drained);
+        let one = live.iter().min_by_key(|voter| (is_drained(voter), !now.contains(voter)));
         return one.map_or_else(|| now.clone(), |one| BTreeSet::from([*one]));
     }
     voters

@@ -1,7 +1,6 @@
 //! What a job needs to know before it is carried out, and the word with the SAN before a disk is taken.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +12,6 @@ use consensus::ClusterId;
 use iscsi::chap;
 use resource::{DiskOrders, Host, Orders, Secret, Trouble};
 use scsi::epoch::{Advance, Hex, MachineId, Signed, Writers};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::limits;
@@ -67,8 +64,7 @@ pub(crate) async fn carry_out(
         Job::Look => {
             stay_paused(&inner, &host, &place)?;
             host.look(&place, thorough).await?;
-            follow_portals(&inner, &host, &place).await?;
-            see_san(&inner, &place, thorough).await?;
+            crate::reach::see_san(&inner, &host, &place, thorough).await?;
         }
         Job::Stop => {
             if let Some(patience) = patience(&inner, &place)
@@ -223,7 +219,7 @@ fn came_running(inner: &Inner, place: &Place) -> Option<Option<Again>> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "errors are mapped with it")]
-fn failed(why: impl ToString) -> Failed {
+pub(crate) fn failed(why: impl ToString) -> Failed {
     Failed {
         why: why.to_string(),
         lasting: false,
@@ -287,11 +283,11 @@ pub(crate) fn orders(
 }
 
 /// A secret that the cluster keeps, after its name.
-fn sealed(state: &State, name: &str) -> Option<(String, String)> {
+pub(crate) fn sealed(state: &State, name: &str) -> Option<(String, String)> {
     Some((name.to_owned(), state.secrets.get(name)?.clone()))
 }
 
-fn opened(inner: &Inner, name: &str, sealed: &str) -> Result<Secret, Failed> {
+pub(crate) fn opened(inner: &Inner, name: &str, sealed: &str) -> Result<Secret, Failed> {
     text(&inner.keyring.open(name, sealed).map_err(failed)?)
 }
 
@@ -372,149 +368,6 @@ fn disk_orders(
         keeper,
         chap_secret: secret.transpose()?,
     })
-}
-
-/// A disk whose SAN does not answer waits for it, and so do its users: when the SAN is back they go on. Where
-/// other nodes reach it, it is this node that is cut off, and the role is better off there.
-async fn see_san(inner: &Inner, place: &Place, thorough: bool) -> Result<(), Failed> {
-    let disk = inner.look(|state| {
-        let role = &state.roles.get(&place.role)?.role;
-        let Kind::Disk { disk } = &role.resources.get(&place.resource)?.kind else {
-            return None;
-        };
-        let told = state.lost_paths.get(disk).cloned();
-        Some((disk.clone(), state.disks.get(disk)?.portals.clone(), told))
-    });
-    let Some((disk, mut portals, told)) = disk else {
-        return Ok(());
-    };
-    portals.truncate(limits::WAYS_MAX);
-    let each = thorough || told.is_some();
-    if !each && reaches(&portals).await {
-        return Ok(());
-    }
-    let silent = silent(&portals).await;
-    if silent.len() == portals.len() && others_reach(inner, &portals).await {
-        // After an outage for all nodes, the switch or the SAN may answer the others a few seconds earlier.
-        let waited = told.as_ref().map(|note| note.number) == Some(Code::DiskWaits.number());
-        if waited && comes_back(&portals).await {
-            return Ok(());
-        }
-        return Err(failed(
-            "this node does not reach the SAN any more, and others do",
-        ));
-    }
-    tell_paths(inner, &disk, told.as_ref(), &portals, &silent);
-    Ok(())
-}
-
-/// An attached disk keeps its portals. If it waits for portals that the SAN has given up, and a new one answers, the
-/// role has to start again.
-async fn follow_portals(inner: &Inner, host: &Host, place: &Place) -> Result<(), Failed> {
-    let Some((name, attached)) = host.waiting_disk(place) else {
-        return Ok(());
-    };
-    let portals = inner.look(|state| Some(state.disks.get(&name)?.portals.clone()));
-    let portals = portals.unwrap_or_default();
-    match portals.iter().all(|portal| !attached.contains(portal)) && reaches(&portals).await {
-        true => Err(failed("all portals of its SAN have new addresses")),
-        false => Ok(()),
-    }
-}
-
-/// Whether a portal answers within [`limits::SAN_RETURN_TIME`].
-async fn comes_back(portals: &[SocketAddr]) -> bool {
-    let answers = async {
-        while !reaches(portals).await {
-            sleep(limits::REACH_TIME).await;
-        }
-    };
-    timeout(limits::SAN_RETURN_TIME, answers).await.is_ok()
-}
-
-/// Whether another node reaches a SAN, and this one still does not.
-async fn others_reach(inner: &Inner, portals: &[SocketAddr]) -> bool {
-    let own = inner.whereabouts().host.to_string();
-    let others = inner.look(|state| {
-        let up = state
-            .nodes
-            .values()
-            .filter(|node| node.life != Life::Down && node.host != own);
-        let place = |node: &Node| Whereabouts::of(&node.host, &node.addresses);
-        up.filter_map(place).collect::<Vec<_>>()
-    });
-    let path = format!("/api/v1/machine/clusters/{}/reach", inner.home.cluster);
-    for other in others {
-        let links = inner.member.links();
-        let reached = links
-            .call(&other, &path, &portals, 2 * limits::REACH_TIME)
-            .await;
-        if matches!(reached, Ok(true)) && !reaches(portals).await {
-            return true;
-        }
-    }
-    false
-}
-
-/// Tells people when portals of a disk fall silent, and when all answer again. `told`: what they were told last,
-/// by whichever node had the disk then.
-fn tell_paths(
-    inner: &Inner,
-    disk: &str,
-    told: Option<&Note>,
-    all: &[SocketAddr],
-    silent: &[SocketAddr],
-) {
-    let node = &inner.options.name;
-    let note = match silent.len() {
-        0 if told.is_none() => return,
-        0 => Note::new(Code::PathsBack, disk, &format!("seen from {node}")),
-        count => {
-            let waits = count == all.len();
-            let portals: Vec<String> = silent.iter().map(ToString::to_string).collect();
-            let detail = format!("{node} does not reach {}", portals.join(", "));
-            let code = if waits {
-                Code::DiskWaits
-            } else {
-                Code::PathLost
-            };
-            Note::new(code, disk, &detail)
-        }
-    };
-    if told != Some(&note) {
-        inner.member.tell(note);
-    }
-}
-
-/// The portals that take no connection from here, in their order.
-async fn silent(portals: &[SocketAddr]) -> Vec<SocketAddr> {
-    let answer = tries(portals).join_all().await;
-    let mut silent = portals.to_vec();
-    silent.retain(|portal| !answer.contains(&Some(*portal)));
-    silent
-}
-
-/// Whether any of these portals takes a connection from here.
-pub async fn reaches(portals: &[SocketAddr]) -> bool {
-    let mut tries = tries(portals);
-    while let Some(tried) = tries.join_next().await {
-        if matches!(tried, Ok(Some(_))) {
-            return true;
-        }
-    }
-    false
-}
-
-/// Connects to each portal; those that take it.
-fn tries(portals: &[SocketAddr]) -> JoinSet<Option<SocketAddr>> {
-    let mut tries = JoinSet::new();
-    for portal in portals.iter().copied().take(limits::WAYS_MAX) {
-        tries.spawn(async move {
-            let tried = timeout(limits::REACH_TIME, TcpStream::connect(portal)).await;
-            matches!(tried, Ok(Ok(_))).then_some(portal)
-        });
-    }
-    tries
 }
 
 /// What stands for a cluster in reservation keys.

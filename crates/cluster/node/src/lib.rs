@@ -19,6 +19,7 @@ pub mod node;
 mod once;
 mod portals;
 pub mod pulse;
+pub mod reach;
 mod runner;
 mod shutdown;
 mod uplinks;

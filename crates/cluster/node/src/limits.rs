@@ -76,6 +76,12 @@ pub const NOTES_WAITING: usize = 64;
 pub const STORE_BYTES_MAX: u64 = 1 << 30;
 /// How often that is looked at.
 pub const STORE_LOOK: Duration = Duration::from_secs(60);
+/// How long a disk is without a working path before the nodes try to log in to it.
+pub const LOGIN_PROBE_AFTER: Duration = Duration::from_secs(4);
+
+/// Time for such a login.
+pub const LOGIN_PROBE_TIME: Duration = Duration::from_secs(3);
+
 /// After an outage of the SAN for all nodes, how much later than the others a node may reach it and keep its roles.
 pub const SAN_RETURN_TIME: Duration = Duration::from_secs(15);
 /// How often a node checks the links of its interfaces.

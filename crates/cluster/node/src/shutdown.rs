@@ -1,5 +1,6 @@
 //! Drains a node whose host shuts down, and resumes it after the next start.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -36,13 +37,13 @@ async fn drain(inner: &Inner, node: NodeId) {
         let now = crate::now();
         if inner.member.voter().read().await.is_ok() {
             last_quorum = now;
-            let (is_busy, is_here) = inner.look(|state| progress(state, node));
+            let (is_busy, is_here) = inner.look(|state| progress(state, node, now - began < limits::SHUTDOWN_IDLE_TIME));
             if is_busy {
                 last_move = now;
             }
             let gives_up = now - last_move >= limits::SHUTDOWN_IDLE_TIME || now - began >= limits::SHUTDOWN_MOVE_TIME;
             let commands = inner.look(|state| next(state, node, gives_up));
-            if commands.is_empty() && !is_here {
+            if commands.is_empty() && !is_here && (gives_up || !holds_the_vote(inner)) {
                 return;
             }
             for command in commands {
@@ -61,20 +62,29 @@ fn wish(state: &State, node: NodeId) -> Option<NodeWish> {
     state.nodes.get(&node).map(|node| node.wish)
 }
 
-/// Whether a role is leaving the node, and whether the node is still needed.
+/// Whether a VM is leaving the node or waits for its turn, and whether the node is still needed.
 ///
-/// It is also needed while roles stop on another drained node: when a whole site shuts down, they need its vote.
-fn progress(state: &State, node: NodeId) -> (bool, bool) {
+/// It is also needed while another drained node has roles: when a whole site shuts down, they need its vote to stop.
+/// Roles that only run there count while `is_early`, for that node may be drained without shutting down.
+fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
     let (mut is_busy, mut is_needed) = (false, false);
     for standing in state.roles.values() {
         let Some(at) = &standing.at else { continue };
         let stops = at.order == Order::Stop;
-        is_busy |= at.node == node && standing.moving.is_some();
-        is_needed |= at.node == node
-            || standing.follows_from == Some(node)
-            || stops && wish(state, at.node) == Some(NodeWish::Drained);
+        // Until a VM runs on its new node, it may have to come back.
+        let has_left = at.from.is_some_and(|from| from.node == node) || standing.follows_from == Some(node);
+        let may_move = standing.is_machine() && !stops && !standing.homeless && standing.stays < cluster::limits::STAYS_MAX;
+        is_busy |= has_left || at.node == node && (standing.moving.is_some() || may_move);
+        is_needed |= has_left || at.node == node || (stops || is_early) && wish(state, at.node) == Some(NodeWish::Drained);
     }
     (is_busy, is_needed)
+}
+
+/// Whether this node has the cluster's only vote and is to pass it on.
+fn holds_the_vote(inner: &Inner) -> bool {
+    let voters = inner.member.voter().members().voters;
+    let voters: BTreeSet<_> = voters.iter().map(|(id, _)| *id).collect();
+    voters.len() == 1 && inner.look(|state| cluster::voters(state, &voters)) != voters
 }
 
 fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
@@ -84,7 +94,7 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
     }
     let stop = |(name, standing): (&String, &cluster::Standing)| {
         let at = standing.at.as_ref()?;
-        (gives_up && at.node == node && at.order == Order::Run).then(|| Command::Stop {
+        ((gives_up || standing.homeless) && at.node == node && at.order == Order::Run).then(|| Command::Stop {
             name: name.clone(),
             epoch: at.epoch,
             cause: Cause::Moves,

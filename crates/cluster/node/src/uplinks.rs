@@ -15,14 +15,16 @@ use crate::node::Inner;
 
 /// Keeps the cluster's record of this node's link faults current. Runs until it is dropped.
 pub(crate) async fn report(inner: Arc<Inner>, node: NodeId) {
-    let mut history = History::default();
+    let (mut history, mut before) = (History::default(), Vec::new());
     loop {
-        if let Ok(interfaces) = inner.net.interfaces().await {
+        if let Ok(mut interfaces) = inner.net.interfaces().await {
+            restore_addresses(&mut interfaces, &before);
             let faults = history.update(crate::now(), &without_link(&interfaces));
             let is_news = inner.look(|state| {
                 let known = state.link_faults.get(&node).cloned().unwrap_or_default();
                 state.settings.feature_level >= cluster::OUTAGES && known != faults
             });
+            before = interfaces;
             if is_news {
                 // If it fails, the next round reports again.
                 let _ = inner.member.ask(Command::Links { node, faults }).await;
@@ -58,6 +60,15 @@ impl History {
     }
 }
 
+/// `NetworkManager` and systemd-networkd remove the addresses of an interface that has lost its carrier.
+fn restore_addresses(interfaces: &mut [Interface], before: &[Interface]) {
+    for interface in interfaces.iter_mut().filter(|one| !one.carrier) {
+        if let Some(old) = before.iter().find(|old| old.index == interface.index) {
+            interface.addresses.clone_from(&old.addresses);
+        }
+    }
+}
+
 fn without_link(interfaces: &[Interface]) -> BTreeSet<Uplink> {
     let (mut working, mut failed) = (BTreeSet::new(), BTreeSet::new());
     for interface in interfaces
@@ -89,8 +100,10 @@ fn has_link(interface: &Interface, all: &[Interface]) -> bool {
         return works(interface);
     }
     let ports = all.iter().filter(|one| one.master == Some(interface.index));
+    // libvirt, other hypervisors and container runtimes name their ports like this.
+    let is_foreign = |name: &str| ["vnet", "tap", "veth"].iter().any(|prefix| name.starts_with(prefix));
     let mut ports = ports
-        .filter(|port| !resource::is_guest_tap(&port.name))
+        .filter(|port| !resource::is_guest_tap(&port.name) && !is_foreign(&port.name))
         .peekable();
     interface.up && (ports.peek().is_none() || ports.any(works))
 }

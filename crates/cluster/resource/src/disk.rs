@@ -1,25 +1,24 @@
 //! Cluster disks, through `attach`.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use attach::owned::{Claim, Owned, Seen};
 use attach::wanted::Secrets;
-use attach::{Owner, Refusal};
+use attach::{Finder, Owner, Proven, Refusal};
 use cluster::Place;
-use cluster::model::Kind;
+use cluster::model::Disk;
 use parking_lot::Mutex;
 use secrecy::ExposeSecret;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::ended::Ended;
 use crate::host::Shared;
 use crate::passed::Passed;
-use crate::{Confirm, Host, Orders, Trouble, limits};
+use crate::{Confirm, Host, Orders, Secret, Trouble, limits};
 
 /// How often a disk is asked whether it is still ours.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -38,8 +37,30 @@ pub(crate) struct Disks {
     pub(crate) seen: Mutex<BTreeMap<Place, Seen>>,
     /// Who looks after the disks that are here.
     pub(crate) watchers: Mutex<BTreeMap<Place, AbortHandle>>,
-    /// When each disk was last seen waiting for its SAN.
-    pub(crate) waited: Arc<Mutex<BTreeMap<Place, Instant>>>,
+    /// The last wait of each disk for its SAN.
+    pub(crate) waited: Arc<Mutex<BTreeMap<Place, Wait>>>,
+}
+
+/// A time without a working path to the SAN.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wait {
+    Since(Instant),
+    Ended(Instant),
+}
+
+/// Whether this host can log in to a cluster disk's target and finds the disk there.
+pub async fn logs_in(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> bool {
+    static FINDER: LazyLock<Finder> = LazyLock::new(Finder::default);
+    let proven = Proven {
+        user: disk.chap.as_ref().map(|account| account.user.clone()),
+        mutual_user: None,
+        secrets: Secrets {
+            secret: secret.map(|secret| secret.expose_secret().to_owned()),
+            mutual: None,
+        },
+    };
+    let luns = FINDER.luns(initiator, &disk.target, &disk.portals, &proven).await;
+    luns.is_ok_and(|luns| luns.iter().any(|lun| lun.identity == disk.identity))
 }
 
 impl Disks {
@@ -60,8 +81,11 @@ impl Disks {
             // It has just been seen, or is still on its way.
             sleep(WATCH_EVERY).await;
             while disk.look(epoch(&watched)).await.is_ok() {
-                if disk.is_waiting().await {
-                    waited.lock().insert(watched.clone(), Instant::now());
+                let is_waiting = disk.is_waiting().await;
+                let was_waiting = matches!(waited.lock().get(&watched), Some(Wait::Since(_)));
+                if is_waiting != was_waiting {
+                    let wait = if is_waiting { Wait::Since } else { Wait::Ended };
+                    waited.lock().insert(watched.clone(), wait(Instant::now()));
                 }
                 sleep(WATCH_EVERY).await;
             }
@@ -72,9 +96,9 @@ impl Disks {
 
     /// Whether a disk of the same role waits for its SAN, or did until a moment ago.
     pub(crate) fn stall(&self, place: &Place) -> bool {
-        self.waited.lock().iter().any(|(disk, seen)| {
-            (&disk.role, disk.epoch) == (&place.role, place.epoch)
-                && seen.elapsed() < limits::STALL_RECOVERY_TIME
+        self.waited.lock().iter().any(|(disk, wait)| {
+            let is_over = matches!(wait, Wait::Ended(at) if at.elapsed() >= limits::STALL_RECOVERY_TIME);
+            (&disk.role, disk.epoch) == (&place.role, place.epoch) && !is_over
         })
     }
 
@@ -102,7 +126,7 @@ impl Host {
             for resource in names(&directory) {
                 let disk = Owned::new(directory.join(resource), disks.program.clone());
                 if !is_here(&role)
-                    && let Some(user) = disk.user().await
+                    && let Ok(Some(user)) = timeout(limits::LOOK_TIME, disk.user()).await
                     && !is_here(&role)
                 {
                     leftovers.insert(role.clone(), user.chars().take(limits::LEFTOVER_CHARS_MAX).collect());
@@ -112,15 +136,13 @@ impl Host {
         leftovers
     }
 
-    /// The name of a disk that waits for its SAN, and the portals that it was attached with.
+    /// For how long a disk has been waiting for its SAN; `None` if it has a working path.
     #[must_use]
-    pub fn waiting_disk(&self, place: &Place) -> Option<(String, Vec<SocketAddr>)> {
-        let waited = self.0.disks.waited.lock().get(place).copied()?;
-        let orders = self.0.records.get(place)?.orders;
-        let Kind::Disk { disk } = orders.kind else {
-            return None;
-        };
-        (waited.elapsed() < 3 * WATCH_EVERY).then_some((disk, orders.disk?.disk.portals))
+    pub fn disk_wait(&self, place: &Place) -> Option<Duration> {
+        match self.0.disks.waited.lock().get(place)? {
+            Wait::Since(start) => Some(start.elapsed()),
+            Wait::Ended(_) => None,
+        }
     }
 }
 

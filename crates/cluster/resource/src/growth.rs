@@ -66,17 +66,18 @@ impl Growth {
 impl Mounted {
     /// Returns the new size if it changed. Both tools leave a file system alone that fills its device.
     async fn grow(&self) -> Result<Option<u64>, Trouble> {
-        let before = self.bytes().await;
+        let Some(before) = self.bytes().await else {
+            return Ok(None);
+        };
         let tool = match self.is_xfs {
             true => Tool::new("xfs_growfs", "xfsprogs")?.arg("-d").arg(&self.at),
             false => Tool::new("resize2fs", "e2fsprogs")?.arg(&self.device),
         };
         let said = tool.status(limits::GROW_TIME_MAX).await?;
-        let after = self.bytes().await;
-        match (before, after) {
+        match self.bytes().await {
             // The role has stopped meanwhile.
-            (None, _) | (_, None) => Ok(None),
-            _ => said.good().map(|_| after.filter(|_| after > before)),
+            None => Ok(None),
+            Some(after) => said.good().map(|_| (after > before).then_some(after)),
         }
     }
 

@@ -84,6 +84,7 @@ mod until;
 mod wall;
 
 pub use cluster::Place;
+pub use disk::logs_in;
 pub use host::{Host, HostError, Options};
 pub use machine::is_guest_tap;
 pub use moves::Sent;

@@ -310,6 +310,7 @@ impl<'a> Guest<'a> {
         program::alive(host, self.place)?;
         if thorough {
             self.enclose_again(host).await;
+            self.plug_again(host).await;
         }
         let mut monitor = self.monitor(host, sockets::MONITOR).await?;
         let stand = Stand::of(&mut monitor).await?;
@@ -438,6 +439,19 @@ impl<'a> Guest<'a> {
 
     fn tap(self, number: u8) -> String {
         format!("vm{}n{number}", self.place.epoch)
+    }
+
+    /// Reconnects NICs whose bridge was deleted and created again, as by `ifdown` and `ifup`.
+    async fn plug_again(self, host: &Shared) {
+        let interfaces = host.net.interfaces().await.unwrap_or_default();
+        for card in &self.machine.cards {
+            let tap = self.tap(card.number);
+            if interfaces.iter().any(|one| one.name == tap && one.master.is_none())
+                && let Err(error) = ip(&["link", "set", &tap, "master", &card.bridge, "up"]).await
+            {
+                tracing::warn!(place = %self.place, %error, "a NIC is not connected to its bridge");
+            }
+        }
     }
 
     /// Makes an interface for each of its cards, and plugs it into the card's bridge.

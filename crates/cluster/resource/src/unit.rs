@@ -55,7 +55,8 @@ impl Unit<'_> {
     /// Whether it runs. When it ends, that is told from now on.
     pub(crate) async fn look(self, host: &Shared) -> Result<(), Trouble> {
         let state = self.state().await?;
-        if !state.runs() {
+        // At a shutdown systemd stops the unit itself. A failure would have it killed meanwhile.
+        if !state.runs() && !is_host_stopping().await {
             return Err(state.trouble(self.unit));
         }
         if let Some(main) = state.main.and_then(Process::of) {

@@ -59,9 +59,11 @@ pub struct NewContent {
     pub accounts: Vec<NewVisitor>,
     /// Addresses for HTTP that are needed; those that are not listened at yet are added.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "user_text::de::sockets::<80, _>")]
     pub listen: Vec<SocketAddr>,
     /// The same for HTTPS.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "user_text::de::sockets::<443, _>")]
     pub listen_tls: Vec<SocketAddr>,
 }
 

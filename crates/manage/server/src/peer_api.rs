@@ -57,6 +57,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/clusters/{cluster}/portals", post(disk_grant::portals))
         .route("/clusters/{cluster}/leave", post(leave))
         .route("/clusters/{cluster}/reach", post(reach))
+        .route("/clusters/{cluster}/login", post(login))
         .route("/clusters/{cluster}/heard", post(heard))
         .route("/clusters/{cluster}/guest", post(guest))
         .route("/clusters/{cluster}/log", post(log))
@@ -357,7 +358,20 @@ async fn reach(
     if !known {
         return Err(refused("this is no SAN of the cluster"));
     }
-    Ok(Json(node::jobs::reaches(&portals).await))
+    Ok(Json(node::reach::reaches(&portals).await))
+}
+
+/// Whether this node can log in to a cluster disk. The disk's owner asks when it has no working path.
+async fn login(
+    State(machine): State<PeerState>,
+    Extension(caller): Extension<Caller>,
+    Path(cluster): Path<String>,
+    body: Bytes,
+) -> Answer<bool> {
+    of_node(&machine, &caller, &cluster)?;
+    let disk: String = parsed(&body)?;
+    let node = machine.clustered.node().ok_or_else(|| refused("this host is not a node"))?;
+    Ok(Json(node.logs_in(&disk).await))
 }
 
 /// The cluster at a glance, for its nodes, its witness and its SANs: at the cluster's address, too.

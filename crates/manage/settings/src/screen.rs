@@ -13,7 +13,8 @@ use crate::{limits, parse, shape};
 
 /// Checks the token limits and the prefixes of a document.
 pub(crate) fn check(text: &str) -> Result<(), Problems> {
-    for prefix in prefixes(text)? {
+    let prefixes = prefixes(text)?;
+    for prefix in &prefixes {
         let lines = Lines::new(prefix);
         let (root, errors) = DeTable::parse_recoverable(prefix);
         if !errors.is_empty() {
@@ -28,7 +29,11 @@ pub(crate) fn check(text: &str) -> Result<(), Problems> {
             return Err(Problems::new(unknown));
         }
     }
-    Ok(())
+    // The rest can be half of the document. This parse keeps only the first error.
+    match prefixes.first().map(|_| DeTable::parse(text)) {
+        Some(Err(error)) => Err(parse::syntax(&[error], &Lines::new(text))),
+        _ => Ok(()),
+    }
 }
 
 /// Prefixes that end between two statements, each about twice as long as the one before.
@@ -82,6 +87,13 @@ mod tests {
             assert_eq!(problems.list.len(), limits::PROBLEMS);
             assert!(problems.more < limits::FIRST_PREFIX_BYTES, "{problems}");
         }
+    }
+
+    #[test]
+    fn mistakes_after_the_last_prefix_are_not_collected() {
+        let text = format!("version = 1\n#{}\n{}", " ".repeat(100_000), "=\n".repeat(40_000));
+        let problems = check(&text).unwrap_err();
+        assert_eq!((problems.list.len(), problems.more), (1, 0));
     }
 
     #[test]

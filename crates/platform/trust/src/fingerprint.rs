@@ -52,6 +52,7 @@ impl FromStr for Fingerprint {
 
     fn from_str(text: &str) -> Result<Self, FingerprintError> {
         let digit = |digit: u8| char::from(digit).to_digit(16);
+        let text = user_text::trim(text).replace(':', "");
         let (pairs, rest) = text.as_bytes().as_chunks::<2>();
         let mut bytes = [0; 32];
         if pairs.len() != bytes.len() || !rest.is_empty() {

@@ -23,6 +23,7 @@ use rustls::{
     SignatureScheme, SupportedProtocolVersion,
 };
 use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
 
 use crate::authority::{bearer, host_params};
 use crate::error::TrustError;
@@ -120,19 +121,28 @@ pub struct ForPeople {
 /// # Errors
 /// [`TrustError::Damaged`]: a file cannot be read, holds nothing of the kind, or the key is another one's.
 pub fn server_with(certificate: &Path, key: &Path) -> Result<ForPeople, TrustError> {
-    let chain: Vec<_> = CertificateDer::pem_file_iter(certificate)
-        .and_then(|list| list.take(limits::CHAIN_MAX).collect())
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(&read_pem(certificate)?)
+        .take(limits::CHAIN_MAX)
+        .collect::<Result<_, _>>()
         .map_err(|error| unusable(certificate, &error))?;
     let known_by = chain.first().and_then(bearer);
     let known_by =
         known_by.ok_or_else(|| unusable(certificate, &"it holds no certificate in PEM"))?;
-    let own = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?;
+    let own = PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| unusable(key, &error))?;
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let shown = CertifiedKey::from_der(chain, own, &provider);
     Ok(ForPeople {
         config: server(shown.map_err(|error| unusable(key, &error))?)?,
         fingerprint: known_by,
     })
+}
+
+/// Reads a PEM file in any text encoding.
+fn read_pem(path: &Path) -> Result<Zeroizing<Vec<u8>>, TrustError> {
+    let bytes = Zeroizing::new(std::fs::read(path).map_err(|error| unusable(path, &error))?);
+    // Comments between the blocks may be in any code page.
+    let decoded = user_text::decode(&bytes).map(|text| text.into_owned().into_bytes());
+    Ok(decoded.map_or(bytes, Zeroizing::new))
 }
 
 fn unusable(path: &Path, why: &dyn fmt::Display) -> TrustError {
@@ -215,8 +225,8 @@ fn vouched(
     authorities: &Path,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ClientConfig, TrustError> {
-    let list = CertificateDer::pem_file_iter(authorities);
-    let list = list.map_err(|error| unusable(authorities, &error))?;
+    let pem = read_pem(authorities)?;
+    let list = CertificateDer::pem_slice_iter(&pem);
     let mut roots = RootCertStore::empty();
     // One that nobody can use does not keep the others from being used.
     roots.add_parsable_certificates(list.take(limits::AUTHORITIES_MAX).flatten());

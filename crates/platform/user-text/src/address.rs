@@ -40,7 +40,10 @@ pub fn socket(text: &str, default_port: u16) -> Result<SocketAddr, String> {
 const PORT_RANGE: &str = "the port must be 1 to 65535";
 
 /// As [`socket`], but port 0 is left for the caller to check.
-pub(crate) fn any_socket(text: &str, default_port: u16) -> Result<SocketAddr, String> {
+///
+/// # Errors
+/// The reason why the text is not such an address.
+pub fn any_socket(text: &str, default_port: u16) -> Result<SocketAddr, String> {
     let text = trim(text);
     if let Ok(address) = text.parse() {
         return Ok(address);
@@ -63,6 +66,10 @@ pub(crate) fn any_socket(text: &str, default_port: u16) -> Result<SocketAddr, St
 /// The reason why the text is not such an address.
 pub fn with_prefix(text: &str) -> Result<IpNet, String> {
     let text = trim(text);
+    // This parser accepts leading zeros, which stored settings may have.
+    if let Ok(network) = text.parse() {
+        return Ok(network);
+    }
     let parts = text.split_once('/').or_else(|| text.split_once(char::is_whitespace));
     let (address, length) =
         parts.ok_or("expected an address with its prefix length, such as 10.0.0.100/24")?;

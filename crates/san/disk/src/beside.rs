@@ -250,15 +250,16 @@ impl Beside {
     }
 
     /// Everything is stable and nobody writes: a clean stop, or the end of write-back. What is
-    /// still owed stays. True when the document changed and has to be saved.
+    /// still owed to named nexuses stays. True when the document changed and has to be saved.
     pub fn stopped_cleanly(&mut self) -> bool {
         let Some(writers) = &mut self.writers else {
             return false;
         };
         let changed = writers.everyone || !writers.nexuses.is_empty();
-        writers.everyone = false;
+        // Otherwise every initiator's first flush would fail after each start from now on.
+        (writers.everyone, writers.owed_everyone) = (false, false);
         writers.nexuses.clear();
-        if writers.owed.is_empty() && !writers.owed_everyone {
+        if writers.owed.is_empty() {
             self.writers = None;
             return true;
         }
@@ -294,7 +295,7 @@ pub struct Writers {
     /// Who wrote in a boot that did not end cleanly and was not told yet; at most [`WRITERS_MAX`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub owed: BTreeSet<String>,
-    /// Every nexus is owed. Nobody is ever struck off this, so each is told once by each process.
+    /// Every nexus is owed. Each is told once by each process, until a clean stop.
     #[serde(default)]
     pub owed_everyone: bool,
 }

@@ -12,6 +12,9 @@ use nix::libc;
 const USED: i64 = 100;
 const DENIED: i64 = 200;
 
+/// `f_type` of CIFS and SMB2 mounts.
+const SMB: [u32; 2] = [0xff53_4d42, 0xfe53_4d42];
+
 const READ: i64 = 0;
 const WRITE: i64 = 1;
 const RESIZE: i64 = 3;
@@ -20,6 +23,11 @@ const RESIZE: i64 = 3;
 ///
 /// Errors of the file system count as no conflict: QEMU cannot lock there either.
 pub(crate) fn take(file: &OwnedFd, read_only: bool) -> bool {
+    // Byte-range locks of SMB are mandatory, and would block this process's own writes to the first sector.
+    let is_smb = |about: rustix::fs::StatFs| u32::try_from(about.f_type).is_ok_and(|kind| SMB.contains(&kind));
+    if rustix::fs::fstatfs(file).is_ok_and(is_smb) {
+        return true;
+    }
     let used: &[i64] = match read_only {
         true => &[READ],
         false => &[READ, WRITE, RESIZE],

@@ -63,7 +63,9 @@ impl Where {
         let (Some(user), Some(file)) = (&self.user, &self.secret_file) else {
             return Ok(None);
         };
-        let secret = std::fs::read_to_string(file)
+        let secret = std::fs::read(file)
+            .map_err(anyhow::Error::from)
+            .and_then(|bytes| Ok(user_text::decode(&bytes)?.into_owned()))
             .with_context(|| format!("cannot read the secret from {}", file.display()))?;
         Ok(Some(ChapLogin {
             user: user.clone(),

@@ -59,7 +59,8 @@ pub fn expand(rule: &AccessRule) -> Result<Vec<AccessRule>, String> {
 /// Splits an item at blanks if every word is a name. Otherwise the blanks are part of one name, as in QEMU's.
 fn names(item: &str) -> Vec<String> {
     let words: Vec<String> = item.split_whitespace().map(clean).collect();
-    match words.iter().all(|word| can_match(word)) {
+    let is_name = |word: &String| PREFIXES.iter().any(|prefix| word.to_lowercase().starts_with(prefix));
+    match words.iter().all(is_name) {
         true => words,
         false => vec![clean(item)],
     }
@@ -109,7 +110,7 @@ mod tests {
 
     #[test]
     fn patterns_that_can_match_are_kept() {
-        for text in ["*", "*:host1", "iq*", "?qn.a", "IQN.A", "iqn.2008-11.org.linux-kvm:Windows 10"] {
+        for text in ["*", "*:host1", "iq*", "?qn.a", "IQN.A", "iqn.a:Windows *", "iqn.a:backup all", "iqn.2008-11.org.linux-kvm:Windows 10"] {
             assert_eq!(fault(text), None, "{text}");
         }
     }

@@ -38,7 +38,9 @@ impl LunRemoval {
             if let Some(Lun { number, device, .. }) = used {
                 let what =
                     format!("a failover cluster uses LUN {number} of {name} (device {device})");
-                let next = "remove the disk from the cluster first with `sanctum cluster disk remove`, or add --force";
+                let next = format!(
+                    "run `sanctum cluster disk remove` on a node, then `sanctum device release {device}` here; or add --force"
+                );
                 return Err(Problem::new(Code::InUse, what).next(next).into());
             }
         }

@@ -245,6 +245,21 @@ fn opened(root: &Path) -> io::Result<OwnedFd> {
 
 /// Opens something below a directory, wherever links on the way lead, unless that is outside.
 fn beneath(root: &OwnedFd, path: &Path, how: OFlags) -> rustix::io::Result<OwnedFd> {
+    match strictly_beneath(root, path, how) {
+        // The kernel refuses every absolute link, also one whose target is inside.
+        Err(Errno::XDEV) => strictly_beneath(root, &without_links(root, path).ok_or(Errno::XDEV)?, how),
+        opened => opened,
+    }
+}
+
+/// Resolves the links in a path below `root`; `None` if they lead outside or nowhere.
+fn without_links(root: &OwnedFd, path: &Path) -> Option<PathBuf> {
+    let root = std::fs::read_link(format!("/proc/self/fd/{}", root.as_raw_fd())).ok()?;
+    let target = root.join(path).canonicalize().ok()?;
+    Some(target.strip_prefix(root).ok()?.to_owned())
+}
+
+fn strictly_beneath(root: &OwnedFd, path: &Path, how: OFlags) -> rustix::io::Result<OwnedFd> {
     let path = match path.as_os_str().is_empty() {
         true => Path::new("."),
         false => path,

@@ -21,6 +21,13 @@ impl Admin {
 
     /// Whether the data path could serve a document once the store has these secrets, too.
     pub fn check_with(&self, document: &Document, secrets: &NewSecrets) -> Result<(), CheckError> {
+        self.check_stored(document, secrets)?;
+        let now = self.store().current();
+        check_new_rules(document, now.as_ref().map(|loaded| &loaded.document))
+    }
+
+    /// As [`Self::check_with`], for an earlier revision: its access rules were accepted once and are not judged again.
+    pub fn check_stored(&self, document: &Document, secrets: &NewSecrets) -> Result<(), CheckError> {
         let now = self.store().current();
         let now = now.as_ref().map(|loaded| &loaded.document);
         check_group(document, now)?;
@@ -37,7 +44,6 @@ impl Admin {
         check(document, &|name| {
             stored.contains(name) || secrets.iter().any(|(other, _)| other == name)
         })?;
-        check_new_rules(document, now)?;
         self.check_identities(document)?;
         new_folders(document, now).try_for_each(|(place, path)| {
             let dir = self.data_dir().clone();
@@ -118,7 +124,6 @@ pub fn check_new(
     new_images(document, &[])
         .try_for_each(|(n, path)| check_raw(path).map_err(|reason| refused(n, reason)))?;
     check(document, has_secret)?;
-    check_new_rules(document, None)?;
     new_folders(document, None).try_for_each(|(place, path)| {
         apart(dir, path).map_err(|reason| CheckError::new(place, reason))
     })?;

@@ -177,7 +177,7 @@ async fn roll_back(
     let changed = admin.carry_out(by, what, move |admin| {
         let plan = admin
             .store()
-            .propose_rollback(generation, &|document| admin.check(document));
+            .propose_rollback(generation, &|document| admin.check_stored(document, &Vec::new()));
         let plan = plan.map_err(|error| errors::propose(&error))?;
         Ok((plan, Vec::new()))
     });

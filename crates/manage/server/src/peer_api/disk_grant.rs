@@ -96,6 +96,8 @@ fn portals_of(app: &App, target: &str, known: &[SocketAddr]) -> Result<Vec<Socke
     let (mut reachable, mut local) = (Vec::new(), Vec::new());
     for portal in portals {
         let listens = live.iter().any(|live| live.name == portal.name && live.listening);
+        // The advertised address is for initiators behind NAT, and nodes may not reach it.
+        let portal = &api::config::Portal { advertise: None, ..portal.clone() };
         // A portal on all addresses is reached at those that other hosts use for this one.
         for address in listen.iter().filter_map(|own| advertised_address(portal, own.ip())) {
             if (listens || known.contains(&address)) && !reachable.contains(&address) {

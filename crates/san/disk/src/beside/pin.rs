@@ -1,9 +1,12 @@
-//! Records which physical disk a block device setting stands for.
+//! Records which disk or image a device's path stands for.
 //!
-//! A path such as `/dev/sdb` can lead to another disk after a restart. The record holds the path and the
-//! name of the disk's sidecar file, which is derived from the disk's own serial number. It is stored as
-//! `DATA_DIR/devices/pin-NAME.json`. A changed path in the settings replaces the record.
+//! A path such as `/dev/sdb` can lead to another disk after a restart, and so can the path of an image if another file
+//! system is mounted there. The record holds the path and an identity. For a disk that is the name of its sidecar file, which
+//! is derived from the disk's own serial number. For an image it is the NAA identifier in its sidecar file. The record is
+//! stored as `DATA_DIR/devices/pin-NAME.json`. A changed path in the settings replaces it.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -19,11 +22,12 @@ struct Record {
     disk: String,
 }
 
-/// The disk that a block device's path leads to now.
+/// The record of one device.
 #[derive(Debug)]
 pub struct Pin {
     file: PathBuf,
-    found: Record,
+    path: PathBuf,
+    is_image: bool,
 }
 
 impl Pin {
@@ -32,46 +36,57 @@ impl Pin {
         key::file(data_dir, &key::of_name("pin", name))
     }
 
-    /// `None` for other kinds of device.
-    pub fn of(backing: &Backing, name: &str, data_dir: &Path, store: &BesideStore) -> Option<Self> {
-        let Backing::Block { path, .. } = backing else {
+    /// `None` for kinds of device that hold no lasting data.
+    pub fn of(backing: &Backing, name: &str, data_dir: &Path) -> Option<Self> {
+        let (Backing::Block { path, .. } | Backing::Image { path, .. }) = backing else {
             return None;
         };
-        let found = Record {
+        Some(Self {
+            file: Self::file(name, data_dir),
             path: path.clone(),
-            disk: store.path().file_stem()?.to_string_lossy().into_owned(),
-        };
-        let file = Self::file(name, data_dir);
-        Some(Self { file, found })
+            is_image: matches!(backing, Backing::Image { .. }),
+        })
     }
 
-    /// Compares the disk with the record, if there is one. Blocks.
+    /// Compares what is at the path with the record, if there is one. Blocks.
     ///
     /// # Errors
     /// [`DeviceError::OtherDisk`].
-    pub fn check(&self) -> Result<(), DeviceError> {
-        match self.stored() {
-            Some(stored) if stored.path == self.found.path && stored != self.found => {
-                Err(DeviceError::OtherDisk {
-                    path: stored.path,
-                    expected: stored.disk,
-                    found: self.found.disk.clone(),
-                })
-            }
+    pub fn check(&self, store: &BesideStore) -> Result<(), DeviceError> {
+        match self.stored().zip(self.found(store)) {
+            Some((stored, found)) if stored.path == found.path && stored != found => Err(DeviceError::OtherDisk {
+                path: stored.path,
+                expected: stored.disk,
+                found: found.disk,
+            }),
             _ => Ok(()),
         }
     }
 
-    /// Records the disk. Call it after the disk's sidecar file is saved, in the same directory. Blocks.
+    /// Records what is at the path. Call it after the sidecar file is saved. Blocks.
     ///
     /// # Errors
     /// The record cannot be written.
-    pub fn save(&self) -> std::io::Result<()> {
-        if self.stored().as_ref() == Some(&self.found) {
+    pub fn save(&self, store: &BesideStore) -> std::io::Result<()> {
+        let Some(found) = self.found(store).filter(|found| self.stored().as_ref() != Some(found)) else {
             return Ok(());
-        }
-        let bytes = serde_json::to_vec(&self.found)?;
-        Files.replace(&self.file, &bytes).map_err(|it| it.source)
+        };
+        self.file.parent().map_or(Ok(()), |directory| DirBuilder::new().recursive(true).mode(0o700).create(directory))?;
+        Files.replace(&self.file, &serde_json::to_vec(&found)?).map_err(|it| it.source)
+    }
+
+    /// `None` if the image is missing or its sidecar file is damaged: opening the device reports that.
+    fn found(&self, store: &BesideStore) -> Option<Record> {
+        let disk = match self.is_image {
+            false => store.path().file_stem()?.to_string_lossy().into_owned(),
+            true if !self.path.exists() => return None,
+            true => match store.load().ok()? {
+                Some(beside) => format!("naa.{:032x}", u128::from_be_bytes(beside.naa)),
+                None => "an image without its .sanctum file".to_owned(),
+            },
+        };
+        let path = self.path.clone();
+        Some(Record { path, disk })
     }
 
     fn stored(&self) -> Option<Record> {

@@ -441,6 +441,7 @@ fn too_many_writers_are_everyone() {
     assert!(beside.settle("boot 2") && beside.owes("anyone"));
     assert!(beside.wrote(&"x".repeat(WRITER_NAME_MAX + 1), "boot 2"));
     assert!(beside.writers.as_ref().unwrap().everyone);
+    assert!(beside.stopped_cleanly() && !beside.owes("anyone"));
 }
 
 #[test]

@@ -36,8 +36,8 @@ impl Current {
 impl Sidecar {
     pub(super) fn for_device(device: &Device, data_dir: &Path) -> Result<Self, DeviceError> {
         let file = BesideStore::for_device(&device.backing, &device.name, data_dir)?;
-        let pin = Pin::of(&device.backing, &device.name, data_dir, &file);
-        pin.as_ref().map_or(Ok(()), Pin::check)?;
+        let pin = Pin::of(&device.backing, &device.name, data_dir);
+        pin.as_ref().map_or(Ok(()), |pin| pin.check(&file))?;
         Ok(Self {
             file,
             pin,
@@ -52,9 +52,9 @@ impl StateStore for Sidecar {
     }
 
     fn mark_served(&self) {
-        if let Some(Err(error)) = self.pin.as_ref().map(Pin::save) {
+        if let Some(Err(error)) = self.pin.as_ref().map(|pin| pin.save(&self.file)) {
             let sidecar = self.location().display();
-            tracing::warn!(%sidecar, %error, "cannot record which disk a block device uses");
+            tracing::warn!(%sidecar, %error, "cannot record which disk or image a device uses");
         }
     }
 

@@ -74,7 +74,15 @@ impl Command {
                 passphrase: under.known()?,
             },
         };
-        context.client.set_branch_key(&key).await?;
+        if let Err(error) = context.client.set_branch_key(&key).await {
+            let KeyChange::Exported { key, passphrase } = key else {
+                return Err(error.into());
+            };
+            // The first release kept the byte order mark of a passphrase file in the passphrase.
+            let passphrase = Secret::new(format!("{}{}", user_text::MARK, passphrase.expose()));
+            let marked = KeyChange::Exported { key, passphrase };
+            context.client.set_branch_key(&marked).await.map_err(|_| error)?;
+        }
         context.output.done(
             &(),
             "the content server has another key: branches fetch everything again, once",

@@ -137,6 +137,9 @@ async fn start(directory: PathBuf) -> Result<Service, branch::Refused> {
 pub(super) fn of_visit(error: &VisitError) -> Failure {
     let next = match error {
         VisitError::Address(_) => "give its whole address, such as https://files.example/big.iso",
+        VisitError::Refused(_, reason) if reason.contains("the proxy does not go to") => {
+            "use curl or wget for a server on this host"
+        }
         VisitError::Refused(status, _) if matches!(status.as_u16(), 401 | 403) => {
             "sign in with --user, or ask who runs the server for access"
         }

@@ -135,7 +135,9 @@ async fn no_path_leaves_the_directory() {
     symlink("..", site.published.join("up")).unwrap();
     symlink("loop", site.published.join("loop")).unwrap();
     symlink("folder/file", site.published.join("in")).unwrap();
-    site.get("/in", &[]).await.is_content(b"inside");
+    for path in ["/in", "/folder//file", "/folder/./file"] {
+        site.get(path, &[]).await.is_content(b"inside");
+    }
     for path in [
         "/folder/out",
         "/far",
@@ -145,10 +147,8 @@ async fn no_path_leaves_the_directory() {
         "/../secret",
         "/%2e%2e/secret",
         "/folder/..%2f..%2fsecret",
-        "/folder//file",
-        "/folder/./file",
+        "//../secret",
         "/folder/file%00",
-        "//folder",
     ] {
         assert_eq!(site.get(path, &[]).await.status, 404, "{path}");
     }

@@ -1,0 +1,199 @@
+//! Decides whether a disk without a path waits for its SAN or has failed.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cluster::Place;
+use cluster::agent::Failed;
+use cluster::events::{Code, Note};
+use cluster::model::{Kind, Life};
+use resource::Host;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::jobs::{failed, opened, sealed};
+use crate::limits;
+use crate::links::Place as Whereabouts;
+use crate::node::Inner;
+
+/// A disk whose SAN does not answer waits for it, and so do its users: when the SAN is back they go on. Where
+/// other nodes reach it, it is this node that is cut off, and the role is better off there.
+pub(crate) async fn see_san(inner: &Inner, host: &Host, place: &Place, thorough: bool) -> Result<(), Failed> {
+    let disk = inner.look(|state| {
+        let role = &state.roles.get(&place.role)?.role;
+        let Kind::Disk { disk } = &role.resources.get(&place.resource)?.kind else {
+            return None;
+        };
+        let told = state.lost_paths.get(disk).cloned();
+        Some((disk.clone(), state.disks.get(disk)?.portals.clone(), told))
+    });
+    let Some((disk, mut portals, told)) = disk else {
+        return Ok(());
+    };
+    portals.truncate(limits::WAYS_MAX);
+    let wait = host.disk_wait(place).filter(|wait| *wait >= limits::LOGIN_PROBE_AFTER);
+    let each = thorough || told.is_some() || wait.is_some();
+    if !each && reaches(&portals).await {
+        return Ok(());
+    }
+    let mut silent = silent(&portals).await;
+    if silent.len() == portals.len() && others_reach(inner, &portals).await {
+        // After an outage for all nodes, the switch or the SAN may answer the others a few seconds earlier.
+        let waited = told.as_ref().map(|note| note.number) == Some(Code::DiskWaits.number());
+        if waited && comes_back(&portals).await {
+            return Ok(());
+        }
+        return Err(failed(
+            "this node does not reach the SAN any more, and others do",
+        ));
+    }
+    // A portal that accepts connections proves little: the SAN may hang, or refuse this node.
+    if let Some(wait) = wait.filter(|_| silent.len() < portals.len()) {
+        if !any_logs_in(inner, &disk).await {
+            silent.clone_from(&portals);
+        } else if !recovers(host, place, wait).await {
+            return Err(failed("the disk has no working path, but a new login to its SAN succeeds"));
+        }
+    }
+    tell_paths(inner, &disk, told.as_ref(), &portals, &silent);
+    Ok(())
+}
+
+/// Whether a disk's wait ends in the time that its sessions need to recover.
+async fn recovers(host: &Host, place: &Place, waited: Duration) -> bool {
+    let ends = async {
+        while host.disk_wait(place).is_some() {
+            sleep(limits::REACH_TIME).await;
+        }
+    };
+    // After a long outage, connection attempts are further apart.
+    timeout(waited.min(limits::SAN_RETURN_TIME), ends).await.is_ok()
+}
+
+/// Whether any node can log in to a disk. This node counts too: it may reach a portal that the disk was not attached with.
+async fn any_logs_in(inner: &Inner, disk: &str) -> bool {
+    let path = format!("/api/v1/machine/clusters/{}/login", inner.home.cluster);
+    for other in others(inner) {
+        let bound = limits::LOGIN_PROBE_TIME + limits::REACH_TIME;
+        if matches!(inner.member.links().call(&other, &path, &disk, bound).await, Ok(true)) {
+            return true;
+        }
+    }
+    logs_in(inner, disk).await
+}
+
+async fn logs_in(inner: &Inner, name: &str) -> bool {
+    let Some((disk, secret)) = inner.look(|state| {
+        let disk = state.disks.get(name)?;
+        Some((disk.clone(), disk.chap.as_ref().and_then(|account| sealed(state, &account.secret))))
+    }) else {
+        return false;
+    };
+    let secret = secret.and_then(|(name, sealed)| opened(inner, &name, &sealed).ok());
+    let initiator = inner.initiator();
+    let login = resource::logs_in(&initiator, &disk, secret.as_ref());
+    timeout(limits::LOGIN_PROBE_TIME, login).await.unwrap_or(false)
+}
+
+impl crate::node::Node {
+    /// Whether this node can log in to a cluster disk.
+    pub async fn logs_in(&self, disk: &str) -> bool {
+        logs_in(&self.inner, disk).await
+    }
+}
+
+/// The other nodes that are not down.
+fn others(inner: &Inner) -> Vec<Whereabouts> {
+    let own = inner.whereabouts().host.to_string();
+    inner.look(|state| {
+        let up = state.nodes.values().filter(|node| node.life != Life::Down && node.host != own);
+        up.filter_map(|node| Whereabouts::of(&node.host, &node.addresses)).collect()
+    })
+}
+
+/// Whether a portal answers within [`limits::SAN_RETURN_TIME`].
+async fn comes_back(portals: &[SocketAddr]) -> bool {
+    let answers = async {
+        while !reaches(portals).await {
+            sleep(limits::REACH_TIME).await;
+        }
+    };
+    timeout(limits::SAN_RETURN_TIME, answers).await.is_ok()
+}
+
+/// Whether another node reaches a SAN, and this one still does not.
+async fn others_reach(inner: &Inner, portals: &[SocketAddr]) -> bool {
+    let path = format!("/api/v1/machine/clusters/{}/reach", inner.home.cluster);
+    for other in others(inner) {
+        let links = inner.member.links();
+        let reached = links
+            .call(&other, &path, &portals, 2 * limits::REACH_TIME)
+            .await;
+        if matches!(reached, Ok(true)) && !reaches(portals).await {
+            return true;
+        }
+    }
+    false
+}
+
+/// Tells people when portals of a disk fall silent, and when all answer again. `told`: what they were told last,
+/// by whichever node had the disk then.
+fn tell_paths(
+    inner: &Inner,
+    disk: &str,
+    told: Option<&Note>,
+    all: &[SocketAddr],
+    silent: &[SocketAddr],
+) {
+    let node = &inner.options.name;
+    let note = match silent.len() {
+        0 if told.is_none() => return,
+        0 => Note::new(Code::PathsBack, disk, &format!("seen from {node}")),
+        count => {
+            let waits = count == all.len();
+            let portals: Vec<String> = silent.iter().map(ToString::to_string).collect();
+            let detail = format!("{node} does not reach {}", portals.join(", "));
+            let code = if waits {
+                Code::DiskWaits
+            } else {
+                Code::PathLost
+            };
+            Note::new(code, disk, &detail)
+        }
+    };
+    if told != Some(&note) {
+        inner.member.tell(note);
+    }
+}
+
+/// The portals that take no connection from here, in their order.
+async fn silent(portals: &[SocketAddr]) -> Vec<SocketAddr> {
+    let answer = tries(portals).join_all().await;
+    let mut silent = portals.to_vec();
+    silent.retain(|portal| !answer.contains(&Some(*portal)));
+    silent
+}
+
+/// Whether any of these portals takes a connection from here.
+pub async fn reaches(portals: &[SocketAddr]) -> bool {
+    let mut tries = tries(portals);
+    while let Some(tried) = tries.join_next().await {
+        if matches!(tried, Ok(Some(_))) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Connects to each portal; those that take it.
+fn tries(portals: &[SocketAddr]) -> JoinSet<Option<SocketAddr>> {
+    let mut tries = JoinSet::new();
+    for portal in portals.iter().copied().take(limits::WAYS_MAX) {
+        tries.spawn(async move {
+            let tried = timeout(limits::REACH_TIME, TcpStream::connect(portal)).await;
+            matches!(tried, Ok(Ok(_))).then_some(portal)
+        });
+    }
+    tries
+}
