@@ -2,9 +2,9 @@
 
 import shutil
 
-from cluster.clustered import add_disk, ask, form, role, sanctum
+from cluster.clustered import add_disk, ask, form, is_whole, role, sanctum, status
 from cluster.guests import owner
-from cluster.site import ROLE, site
+from cluster.site import NETS, ROLE, site
 from harness import wait
 from harness.model import MIB
 from harness.runner import case
@@ -89,6 +89,22 @@ def test_a_restored_node_says_why_it_is_out_and_can_forget(context):
         backup.rename(node.data)
         place.power_on(node)
         node.serve()
-        status = [str(node.programs / "sanctum"), "cluster", "status"]
-        wait.until("the reason", lambda: "restored" in str(node.run(status, check=False)), 60, step=0.5)
+        command = [str(node.programs / "sanctum"), "cluster", "status"]
+        wait.until("the reason", lambda: "restored" in str(node.run(command, check=False)), 60, step=0.5)
         sanctum(node, "cluster", "forget", "--yes", seconds=30)
+
+
+@case(seconds=240)
+def test_a_node_gets_new_addresses_and_a_new_host_name(context):
+    with site(context) as place:
+        first, other = with_file_system(place)
+        sanctum(first, "cluster", "node", "drain", other.label)
+        other.run(["hostname", "renamed"])
+        addresses = [f"{net}.77" for net in NETS.values()]
+        for network, address in zip(NETS, addresses, strict=True):
+            card = place.segments[network].cables[other.label].left.name
+            other.run(["sh", "-c", f"ip address flush dev {card} && ip address add {address}/24 dev {card}"])
+        sanctum(other, "host", "listen", *addresses)
+        wait.until("the new addresses", lambda: addresses[0] in str(status(first)["nodes"]) and is_whole(place), 60, step=0.5)
+        sanctum(first, "cluster", "node", "resume", other.label)
+        sanctum(first, "cluster", "role", "move", "data", "--to", other.label)

@@ -11,6 +11,7 @@ import { useMay } from "../parts/session";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
 import { some } from "../parts/words";
+import { ClusterUse } from "./targets/cluster-use";
 import { TargetPage } from "./targets/target";
 import { Wizard } from "./targets/wizard";
 
@@ -91,6 +92,7 @@ export function removal(target: Schemas["TargetView"]): Question {
     title: `Remove ${target.alias ?? target.name}?`,
     lost: (
       <>
+        <ClusterUse devices={target.lun?.map((lun) => lun.device) ?? []} />
         {target.sessions > 0 && (
           <p>{some(target.sessions, "session")} of initiators end: they lose these disks at once.</p>
         )}

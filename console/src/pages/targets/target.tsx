@@ -14,6 +14,7 @@ import { Listing } from "../../parts/listing";
 import { useMay } from "../../parts/session";
 import { Theirs } from "../../parts/theirs";
 import { Answered } from "../../parts/trouble";
+import { ClusterUse } from "./cluster-use";
 import { View } from "../../parts/view";
 import { portalOf, some } from "../../parts/words";
 import { removal } from "../targets";
@@ -105,7 +106,12 @@ function Luns({ target, onAdd, onAsk }: { target: Target; onAdd: () => void; onA
   const operator = useMay("operator");
   const removal = (lun: Schemas["Lun"]): Question => ({
     title: `Take LUN ${lun.number} away?`,
-    lost: `Initiators lose it at once. Device ${lun.device} stays, with all that is on it.`,
+    lost: (
+      <>
+        <ClusterUse devices={[lun.device]} />
+        <p>Initiators lose it at once. Device {lun.device} stays, with all that is on it.</p>
+      </>
+    ),
     act: "Take away",
     done: `LUN ${lun.number} was taken away`,
     work: () =>
