@@ -67,3 +67,13 @@ def test_other_users_run_programs_from_a_mount_of_root(context):
     nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
     assert subprocess.run([*nobody, "./install"], cwd=folder, capture_output=True, timeout=20).stdout == b"text"
     assert not os.access(folder / "data", os.X_OK)
+
+
+@case(seconds=60)
+def test_names_with_a_dot_can_be_opened(context):
+    server = Server(context)
+    (server.place / ".disk").mkdir()
+    (server.place / ".disk/.info").write_text("Debian")
+    folder, _ = mounted(context, server.url)
+    assert (folder / ".disk/.info").read_text() == "Debian"
+    assert os.listdir(folder) == [] and not (folder / ".other").exists()

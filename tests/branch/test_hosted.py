@@ -214,7 +214,10 @@ def test_pulls_that_are_lied_to(context: Context) -> None:
                 else:
                     offerer.batch(info)
                 wanted = len(info.segments)
-                until(f"the cache has come on {lie}", lambda peer=peer, wanted=wanted: len(listed(peer)) >= wanted)
+                if version == 1:
+                    until(f"the cache has come on {lie}", lambda peer=peer, wanted=wanted: len(listed(peer)) >= wanted)
+                else:
+                    until(f"the cache has come on {lie}", lambda peer=peer: peer.requests)
                 quiet(peer)
                 if version == 1:
                     # With hashes it knows what it gets.

@@ -11,9 +11,11 @@ from urllib.parse import quote
 
 from branch.client import Connection, get
 from branch.host import Host
-from branch.peerdist import sample
+from branch.peer import Peer
+from branch.peerdist import describe, sample
 from branch.scene import Cache, Client, Server, same
 from branch.serving import Delivery, Service
+from branch.test_hosted import listed
 from harness import wait
 from harness.ports import free_port
 from harness.runner import case
@@ -262,3 +264,13 @@ def test_a_client_offers_its_cache_to_an_empty_hosted_cache(context):
     same(client.fetch("/file"), data, "from the client's own cache")
     assert client.figures()["from_server"] == 0
     wait.until("the hosted cache has the file", lambda: cache.ask("status")["cache"]["bytes"] >= SIZE)
+
+
+@case()
+def test_a_hosted_cache_pulls_version_2_without_block_lists(context):
+    data, cache = sample(SIZE), Cache(context)
+    info = describe(data, b"secret", 2)
+    with Peer() as peer:
+        peer.hold(info, data)
+        cache.take(peer, info)
+        assert listed(peer) == []

@@ -196,8 +196,9 @@ impl Folder {
     ///
     /// # Errors
     /// The address has no listing, or the kernel does not mount.
-    pub async fn mount(visitor: Visitor, address: &str, on: &Path) -> Result<Self, FolderError> {
-        let address = format!("{}/", address.trim_end_matches('/'));
+    pub async fn mount(mut visitor: Visitor, address: &str, on: &Path) -> Result<Self, FolderError> {
+        let address = visitor.take_credentials(address).map_err(FolderError::Listing)?;
+        let address = format!("{}/", address.as_str().trim_end_matches('/'));
         let root = Node {
             address: address.clone(),
             kind: Kind::Directory,
@@ -295,6 +296,26 @@ pub enum FolderError {
 impl Remote {
     async fn listing(&self, address: &str) -> Result<Entries, VisitError> {
         self.listings.get(&self.visitor, address).await
+    }
+
+    /// Finds a name in a directory.
+    async fn entry(&self, directory: &str, name: String) -> Result<Entry, Errno> {
+        let entries = self.listing(directory).await.map_err(|error| errno(&error))?;
+        match entries.binary_search_by(|entry| entry.name.cmp(&name)) {
+            Ok(at) => return Ok(entries[at].clone()),
+            Err(_) if !name.starts_with('.') => return Err(Errno::ENOENT),
+            // Servers do not list such names, but serve them. Installation trees have `.treeinfo` and `.disk`.
+            Err(_) => {}
+        }
+        let address = format!("{directory}{}", utf8_percent_encode(&name, NAME));
+        let (kind, size) = match self.listing(&format!("{address}/")).await {
+            Ok(_) => (Kind::Directory, 0),
+            Err(_) => {
+                let visit = self.visitor.get(&address, &Part::default(), None).await;
+                (Kind::File, visit.ok().and_then(|visit| visit.whole).ok_or(Errno::ENOENT)?)
+            }
+        };
+        Ok(Entry { name, kind, size, mtime: String::new(), executable: false })
     }
 
     /// Returns the entries of an open directory. They are fixed when reading starts, so that positions stay valid while
@@ -411,19 +432,15 @@ impl Filesystem for Remote {
             let Some(parent) = remote.node(parent) else {
                 return reply.error(Errno::ENOENT);
             };
-            match remote.listing(&parent.address).await {
-                Err(error) => reply.error(errno(&error)),
-                Ok(entries) => match entries.binary_search_by(|entry| entry.name.cmp(&name)) {
-                    Err(_) => reply.error(Errno::ENOENT),
-                    Ok(at) => {
-                        let (number, node) = remote.number(&parent.address, &entries[at]);
-                        let attributes = remote.attributes(number, &node);
-                        // People are told by `getattr`, which is asked next.
-                        let (told, named) = (Duration::ZERO, limits::LISTING_TIME);
-                        reply.entry_with_ttls(&told, &named, &attributes, Generation(0));
-                    }
-                },
-            }
+            let entry = match remote.entry(&parent.address, name).await {
+                Ok(entry) => entry,
+                Err(error) => return reply.error(error),
+            };
+            let (number, node) = remote.number(&parent.address, &entry);
+            let attributes = remote.attributes(number, &node);
+            // People are told by `getattr`, which is asked next.
+            let (told, named) = (Duration::ZERO, limits::LISTING_TIME);
+            reply.entry_with_ttls(&told, &named, &attributes, Generation(0));
         });
     }
 

@@ -31,6 +31,7 @@ mod key;
 mod ledger;
 pub mod limits;
 mod listener;
+mod mapping;
 mod network;
 mod origin;
 mod pac;

@@ -31,6 +31,7 @@ use crate::fetch::{Engine, FetchError, Transfer};
 use crate::figures::{Counters, Of};
 use crate::ledger::{Ledger, shown};
 use crate::limits;
+use crate::mapping::Mapping;
 use crate::origin::{OriginError, Origins, Reach};
 use crate::pac;
 use crate::source::Source;
@@ -93,6 +94,24 @@ pub(crate) fn name() -> HeaderValue {
 
 impl Handler for Proxy {
     async fn answer(&self, mut request: Request<Incoming>, _: Caller) -> Answer {
+        let Some(server) = &self.server else {
+            return self.forward(request).await;
+        };
+        let mapping = Mapping {
+            base: server.to_string().trim_end_matches('/').to_owned(),
+            here: String::new(),
+        };
+        if !mapping.request(request.headers_mut()) {
+            return text(StatusCode::BAD_GATEWAY, "the Destination is on another server\n");
+        }
+        let mut answer = self.forward(request).await;
+        mapping.response(answer.headers_mut());
+        answer
+    }
+}
+
+impl Proxy {
+    async fn forward(&self, mut request: Request<Incoming>) -> Answer {
         if request.method() == Method::CONNECT {
             return match self.server {
                 None => self.tunnel(request).await,

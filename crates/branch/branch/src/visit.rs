@@ -1,6 +1,7 @@
 //! Gets contents through a proxy of the branch cache: for programs of ours that follow what they get.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Bytes, Incoming};
@@ -179,19 +180,31 @@ impl Visitor {
         request.headers_mut().clone_from(&self.headers);
         let host = HeaderValue::from_str(host).map_err(|_| wrong())?;
         request.headers_mut().insert(header::HOST, host);
+        // Some servers refuse requests without one.
+        let agent = HeaderValue::from_static(concat!("sanctum/", env!("CARGO_PKG_VERSION")));
+        request.headers_mut().insert(header::USER_AGENT, agent);
         *request.uri_mut() = uri;
         Ok(request)
     }
 
-    /// Sends a GET with further headers, and follows redirections. Only the first server gets the password.
-    async fn follow(&self, address: &str, headers: &HeaderMap) -> Result<Response<Incoming>, VisitError> {
+    /// Returns an address without its user name and password, and signs in with them unless signed in already.
+    pub(crate) fn take_credentials(&mut self, address: &str) -> Result<Url, VisitError> {
         let mut url = url_of(address)?;
-        let (first, mut visitor) = (url.origin(), self.clone());
         if !url.username().is_empty() && !self.is_signed_in() {
             let parts = [url.username(), url.password().unwrap_or_default()];
             let [user, password] = parts.map(|part| percent_decode_str(part).decode_utf8_lossy());
-            visitor.sign_in(&user, &password)?;
+            self.sign_in(&user, &password)?;
         }
+        // These fail only for an address without a host.
+        let _ = (url.set_username(""), url.set_password(None));
+        Ok(url)
+    }
+
+    /// Sends a GET with further headers, and follows redirections. Only the first server gets the password.
+    async fn follow(&self, address: &str, headers: &HeaderMap) -> Result<Response<Incoming>, VisitError> {
+        let mut visitor = self.clone();
+        let mut url = visitor.take_credentials(address)?;
+        let first = url.origin();
         for _ in 0..=limits::REDIRECTIONS_MAX {
             let mut request = visitor.request(&url)?;
             request.headers_mut().extend(headers.clone());
@@ -343,7 +356,9 @@ impl Visit {
     /// [`VisitError::BrokenOff`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, VisitError> {
         loop {
-            let frame = timeout(limits::STALL_TIME_MAX, self.body.frame()).await;
+            // The proxy applies the configured timeout.
+            let bound = Duration::from_secs(limits::ANSWER_SECONDS_MAX.into());
+            let frame = timeout(bound, self.body.frame()).await;
             match frame.map_err(|_| VisitError::BrokenOff)? {
                 None if self.left.is_none_or(|left| left == 0) => return Ok(None),
                 None | Some(Err(_)) => return Err(VisitError::BrokenOff),

@@ -52,7 +52,7 @@ pub(crate) enum Command {
         #[arg(long)]
         hashes: bool,
     },
-    /// Empties the cache; what is needed again is fetched again
+    /// Empties the cache. A host that publishes a web server also discards its hashes
     Flush,
     /// Lists the hosted caches that this host uses
     Servers,

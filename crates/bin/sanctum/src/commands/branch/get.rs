@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use api::branch::Figures;
@@ -51,7 +51,7 @@ impl Get {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let way = self.through.find().await?;
         let got = match self.file.as_deref() {
-            Some(file) if file == Path::new("-") => {
+            Some(file) if is_standard_output(file) => {
                 let printed = self.stream(&way, file, || Ok(io::stdout())).await;
                 printed.map(|_| None)
             }
@@ -107,9 +107,18 @@ impl Get {
 
     async fn save(&self, way: &Way) -> Result<Got, Failure> {
         let file = self.file.clone().map_or_else(|| named(&self.url), Ok)?;
-        // Renaming over a device, a pipe or a link would destroy it.
-        if fs::symlink_metadata(&file).is_ok_and(|it| !it.is_file() || it.nlink() > 1) {
-            return self.stream(way, &file, || File::create(&file)).await;
+        let file = match file.is_symlink() && file.is_file() {
+            true => file.canonicalize().map_err(|error| cannot_write(&file, &error))?,
+            false => file,
+        };
+        // Renaming over a device, a pipe or a link without a target would destroy it.
+        if fs::symlink_metadata(&file).is_ok_and(|it| !it.is_file()) {
+            let got = self.stream(way, &file, || File::create(&file)).await?;
+            if fs::metadata(&file).is_ok_and(|it| it.file_type().is_block_device()) {
+                let synced = File::open(&file).and_then(|disk| disk.sync_all());
+                synced.map_err(|error| cannot_write(&file, &error))?;
+            }
+            return Ok(got);
         }
         let mut target = Target::of(file)?;
         let bar = progress::bytes(&target.file.display().to_string());
@@ -334,9 +343,22 @@ impl Target {
         self.data.sync_all().map_err(failed)?;
         let bytes = self.data.metadata().map_err(failed)?.len();
         let _ = fs::remove_file(&self.state);
-        fs::rename(&self.part, &self.file).map_err(failed)?;
+        if fs::symlink_metadata(&self.file).is_ok_and(|old| old.is_file() && old.nlink() > 1) {
+            // A rename would leave the file's other names with the old content.
+            let copied = fs::copy(&self.part, &self.file).and_then(|_| File::open(&self.file)?.sync_all());
+            copied.map_err(|error| cannot_write(&self.file, &error))?;
+            fs::remove_file(&self.part).map_err(failed)?;
+        } else {
+            fs::rename(&self.part, &self.file).map_err(failed)?;
+        }
         Ok(bytes)
     }
+}
+
+/// Whether `file` is `-`, or another name of the standard output, such as `/dev/stdout`.
+fn is_standard_output(file: &Path) -> bool {
+    let both = rustix::fs::stat(file).ok().zip(rustix::fs::fstat(io::stdout()).ok());
+    file == Path::new("-") || both.is_some_and(|(one, other)| (one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
 }
 
 fn cannot_write(file: &Path, error: &io::Error) -> Failure {

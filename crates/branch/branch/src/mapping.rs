@@ -11,15 +11,15 @@ const DESTINATION: &str = "destination";
 
 /// The two addresses of a published web server, both without a final slash.
 #[derive(Debug)]
-pub(super) struct Mapping {
+pub(crate) struct Mapping {
     /// The web server's URL.
-    pub(super) base: String,
+    pub(crate) base: String,
     /// The published path.
-    pub(super) here: String,
+    pub(crate) here: String,
 }
 
 /// The `Destination` of a request, if it has a valid one.
-pub(super) fn destination(headers: &HeaderMap) -> Option<Uri> {
+pub(crate) fn destination(headers: &HeaderMap) -> Option<Uri> {
     Uri::try_from(headers.get(DESTINATION)?.as_bytes()).ok()
 }
 
@@ -31,7 +31,7 @@ fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
 
 impl Mapping {
     /// Translates a request's `Destination` for the web server. Returns `false` if it is outside the published path.
-    pub(super) fn request(&self, headers: &mut HeaderMap) -> bool {
+    pub(crate) fn request(&self, headers: &mut HeaderMap) -> bool {
         if !headers.contains_key(DESTINATION) {
             return true;
         }
@@ -46,7 +46,7 @@ impl Mapping {
     }
 
     /// Translates the redirections and cookies of a response for the client.
-    pub(super) fn response(&self, headers: &mut HeaderMap) {
+    pub(crate) fn response(&self, headers: &mut HeaderMap) {
         for (name, value) in headers.iter_mut() {
             let translated = value.to_str().ok().and_then(|text| match *name {
                 header::LOCATION | header::CONTENT_LOCATION => self.back(text),
@@ -73,7 +73,7 @@ impl Mapping {
             if name == "domain" && value.trim_start_matches('.').eq_ignore_ascii_case(server) {
                 continue;
             }
-            let is_path = name == "path" && value.starts_with('/') && value != "/";
+            let is_path = name == "path" && value.starts_with('/') && value != "/" && !self.is_public(value);
             let above = || below(value.trim_end_matches('/'), base).map(|_| "");
             let part = match below(base, value).or_else(above).filter(|_| is_path) {
                 Some("") if self.here.is_empty() => " Path=/".to_owned(),
@@ -84,6 +84,11 @@ impl Mapping {
             translated.push_str(&part);
         }
         translated
+    }
+
+    /// Whether an application at the root of its server has written the published path itself.
+    fn is_public(&self, path: &str) -> bool {
+        self.base == self.root() && !self.here.is_empty() && below(&self.here, path).is_some()
     }
 
     /// The scheme and name of the server.
@@ -138,6 +143,14 @@ mod tests {
         ] {
             assert_eq!(mapping().cookie(sent), expected);
         }
+    }
+
+    #[test]
+    fn an_application_may_know_its_public_path() {
+        let mut mapping = mapping();
+        mapping.base = "http://inner".to_owned();
+        assert_eq!(mapping.cookie("s=1; Path=/app"), "s=1; Path=/app");
+        assert_eq!(mapping.cookie("s=1; Path=/apple"), "s=1; Path=/app/apple");
     }
 
     #[test]
