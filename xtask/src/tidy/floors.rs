@@ -20,7 +20,12 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
         "types",
         &[
             &["user-text"],
-            &["san-config", "attach-config", "branch-config", "consensus-types"],
+            &[
+                "san-config",
+                "attach-config",
+                "branch-config",
+                "consensus-types",
+            ],
         ],
     ),
     (

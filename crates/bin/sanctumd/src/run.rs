@@ -245,7 +245,10 @@ async fn drain_for_shutdown(host: &ClusterHost) {
         NotifyState::Status("Moving roles to other nodes"),
         NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX)),
     ]);
-    let _ = host.runtime().spawn(async move { node.drain_for_shutdown().await }).await;
+    let _ = host
+        .runtime()
+        .spawn(async move { node.drain_for_shutdown().await })
+        .await;
 }
 
 /// Does `work` unless a signal ends the service before; gives the signal then.

@@ -659,7 +659,12 @@ mod tests {
         for direct in ["hq.example", ".hq.example", "10.0.0.0/8", "fd00::1"] {
             assert_eq!(with("http://proxy:3128/", direct), Ok(()), "{direct}");
         }
-        for url in ["proxy:3128", "socks5://proxy", "http://a:b@proxy", "http://proxy/x.pac"] {
+        for url in [
+            "proxy:3128",
+            "socks5://proxy",
+            "http://a:b@proxy",
+            "http://proxy/x.pac",
+        ] {
             assert_eq!(with(url, "a"), Err("upstream.url".to_owned()), "{url}");
         }
         for direct in ["", "*.example", "a,b", "a b", "a\""] {

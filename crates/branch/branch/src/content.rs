@@ -249,12 +249,19 @@ async fn guard(sites: &[Site]) {
 fn tidied(uri: &Uri, sites: &[Site]) -> Option<Uri> {
     let is_name = |segment: &&str| !matches!(*segment, "" | ".");
     let segments = uri.path().split('/');
-    let mut path: String = segments.clone().filter(is_name).flat_map(|name| ["/", name]).collect();
+    let mut path: String = segments
+        .clone()
+        .filter(is_name)
+        .flat_map(|name| ["/", name])
+        .collect();
     if !is_name(&segments.clone().next_back()?) {
         path.push('/');
     }
     let site = sites.iter().find(|site| site.rest(&path).is_some())?;
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = uri
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
     let tidied = format!("{path}{query}").parse().ok();
     tidied.filter(|_| matches!(site.source, Source::Directory(_)))
 }

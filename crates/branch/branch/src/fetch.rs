@@ -213,7 +213,8 @@ impl Transfer {
 
     fn ends_stretch(&self, slot: &Slot) -> bool {
         let is_last = |segment| self.information.blocks_of(segment).end == slot.index + 1;
-        slot.segment + 1 == slot.stretch.segments.end && self.segment(slot.segment).is_some_and(is_last)
+        slot.segment + 1 == slot.stretch.segments.end
+            && self.segment(slot.segment).is_some_and(is_last)
     }
 
     fn segment(&self, number: usize) -> Option<&Segment> {
@@ -645,7 +646,9 @@ impl Transfer {
         if !self.engine.branch.takes_offers() {
             return Vec::new();
         }
-        let segments = numbers.into_iter().filter_map(|number| self.segment(number));
+        let segments = numbers
+            .into_iter()
+            .filter_map(|number| self.segment(number));
         let places = segments.map(|segment| {
             let place = segment.place();
             let wanted = self.information.range();

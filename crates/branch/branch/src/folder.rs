@@ -196,8 +196,14 @@ impl Folder {
     ///
     /// # Errors
     /// The address has no listing, or the kernel does not mount.
-    pub async fn mount(mut visitor: Visitor, address: &str, on: &Path) -> Result<Self, FolderError> {
-        let address = visitor.take_credentials(address).map_err(FolderError::Listing)?;
+    pub async fn mount(
+        mut visitor: Visitor,
+        address: &str,
+        on: &Path,
+    ) -> Result<Self, FolderError> {
+        let address = visitor
+            .take_credentials(address)
+            .map_err(FolderError::Listing)?;
         let address = format!("{}/", address.as_str().trim_end_matches('/'));
         let root = Node {
             address: address.clone(),
@@ -300,7 +306,10 @@ impl Remote {
 
     /// Finds a name in a directory.
     async fn entry(&self, directory: &str, name: String) -> Result<Entry, Errno> {
-        let entries = self.listing(directory).await.map_err(|error| errno(&error))?;
+        let entries = self
+            .listing(directory)
+            .await
+            .map_err(|error| errno(&error))?;
         match entries.binary_search_by(|entry| entry.name.cmp(&name)) {
             Ok(at) => return Ok(entries[at].clone()),
             Err(_) if !name.starts_with('.') => return Err(Errno::ENOENT),
@@ -312,10 +321,22 @@ impl Remote {
             Ok(_) => (Kind::Directory, 0),
             Err(_) => {
                 let visit = self.visitor.get(&address, &Part::default(), None).await;
-                (Kind::File, visit.ok().and_then(|visit| visit.whole).ok_or(Errno::ENOENT)?)
+                (
+                    Kind::File,
+                    visit
+                        .ok()
+                        .and_then(|visit| visit.whole)
+                        .ok_or(Errno::ENOENT)?,
+                )
             }
         };
-        Ok(Entry { name, kind, size, mtime: String::new(), executable: false })
+        Ok(Entry {
+            name,
+            kind,
+            size,
+            mtime: String::new(),
+            executable: false,
+        })
     }
 
     /// Returns the entries of an open directory. They are fixed when reading starts, so that positions stay valid while

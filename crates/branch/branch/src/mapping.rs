@@ -1,8 +1,8 @@
 //! Translates addresses in headers between a published path and the web server behind it.
 
+use hyper::Uri;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::uri::Authority;
-use hyper::Uri;
 
 use crate::proxy::leads_elsewhere;
 
@@ -36,11 +36,15 @@ impl Mapping {
             return true;
         }
         let translated = destination(headers).and_then(|uri| {
-            let own = headers.get(header::HOST).and_then(|own| Authority::try_from(own.as_bytes()).ok());
+            let own = headers
+                .get(header::HOST)
+                .and_then(|own| Authority::try_from(own.as_bytes()).ok());
             let is_own = |host: &str| own.is_some_and(|own| own.host().eq_ignore_ascii_case(host));
             let rest = below(&self.here, uri.path())?;
             let allowed = uri.host().is_none_or(is_own) && !leads_elsewhere(rest);
-            HeaderValue::from_str(&format!("{}{rest}", self.base)).ok().filter(|_| allowed)
+            HeaderValue::from_str(&format!("{}{rest}", self.base))
+                .ok()
+                .filter(|_| allowed)
         });
         translated.is_some_and(|value| headers.insert(DESTINATION, value).is_some())
     }
@@ -53,7 +57,8 @@ impl Mapping {
                 header::SET_COOKIE => Some(self.cookie(text)),
                 _ => None,
             });
-            if let Some(translated) = translated.and_then(|text| HeaderValue::from_str(&text).ok()) {
+            if let Some(translated) = translated.and_then(|text| HeaderValue::from_str(&text).ok())
+            {
                 *value = translated;
             }
         }
@@ -73,7 +78,8 @@ impl Mapping {
             if name == "domain" && value.trim_start_matches('.').eq_ignore_ascii_case(server) {
                 continue;
             }
-            let is_path = name == "path" && value.starts_with('/') && value != "/" && !self.is_public(value);
+            let is_path =
+                name == "path" && value.starts_with('/') && value != "/" && !self.is_public(value);
             let above = || below(value.trim_end_matches('/'), base).map(|_| "");
             let part = match below(base, value).or_else(above).filter(|_| is_path) {
                 Some("") if self.here.is_empty() => " Path=/".to_owned(),
@@ -133,7 +139,10 @@ mod tests {
     #[test]
     fn cookies_apply_to_the_published_path() {
         for (sent, expected) in [
-            ("s=1; Path=/dav/files/a; HttpOnly", "s=1; Path=/app/a; HttpOnly"),
+            (
+                "s=1; Path=/dav/files/a; HttpOnly",
+                "s=1; Path=/app/a; HttpOnly",
+            ),
             ("s=1;path=/dav/files", "s=1; Path=/app"),
             ("s=1; Path=/dav/", "s=1; Path=/app"),
             ("s=1; Path=/", "s=1; Path=/"),
@@ -159,12 +168,24 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert(header::HOST, HeaderValue::from_static("front:81"));
             headers.insert(DESTINATION, HeaderValue::from_static(destination));
-            mapping().request(&mut headers).then(|| headers[DESTINATION].clone())
+            mapping()
+                .request(&mut headers)
+                .then(|| headers[DESTINATION].clone())
         };
         for inside in ["http://FRONT:81/app/a%20b", "/app/a%20b"] {
-            assert_eq!(translated(inside).unwrap(), "http://inner:8080/dav/files/a%20b");
+            assert_eq!(
+                translated(inside).unwrap(),
+                "http://inner:8080/dav/files/a%20b"
+            );
         }
-        for outside in ["/apple", "/other/a", "/app/../a", "/app/%2e%2e/a", "http://inner:8080/app/a", ""] {
+        for outside in [
+            "/apple",
+            "/other/a",
+            "/app/../a",
+            "/app/%2e%2e/a",
+            "http://inner:8080/app/a",
+            "",
+        ] {
             assert_eq!(translated(outside), None, "{outside}");
         }
     }

@@ -173,7 +173,11 @@ impl Origins {
     pub(crate) fn new(reach: Reach) -> Result<Self, trust::TrustError> {
         let tls = Arc::new(trusting()?);
         let clients = Arc::new(RwLock::new(Clients::new(&reach, &tls, None)));
-        Ok(Self { clients, tls, reach })
+        Ok(Self {
+            clients,
+            tls,
+            reach,
+        })
     }
 
     /// Applies the upstream proxy and the response timeout to new requests.
@@ -206,7 +210,9 @@ impl Origins {
     /// # Errors
     /// [`io::ErrorKind::PermissionDenied`] if the host is outside the reach, and connection errors.
     pub(crate) async fn tunnel(&self, host: &str) -> io::Result<TcpStream> {
-        let uri: Uri = format!("https://{host}").parse().map_err(io::Error::other)?;
+        let uri: Uri = format!("https://{host}")
+            .parse()
+            .map_err(io::Error::other)?;
         let mut connector = self.clients.read().connector.clone();
         if self.is_forbidden(host) || connector.proxy_for(&uri).is_none() {
             let addresses = self.reach.resolve(host, 443).await?;
@@ -221,7 +227,10 @@ impl Origins {
     ///
     /// # Errors
     /// See [`OriginError`].
-    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, OriginError> {
+    pub(crate) async fn send(
+        &self,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, OriginError> {
         let server = server_of(request.uri());
         if self.is_forbidden(request.uri().host().unwrap_or_default()) {
             return Err(OriginError::Forbidden(server));

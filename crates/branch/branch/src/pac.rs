@@ -19,7 +19,10 @@ pub(crate) const PATH: &str = "/proxy.pac";
 pub(crate) fn answer(request: &HeaderMap, upstream: Option<&Upstream>) -> Answer {
     let host = request.get(header::HOST).map(HeaderValue::as_bytes);
     let proxy = host.and_then(|host| Authority::try_from(host).ok());
-    let proxy = proxy.map_or_else(|| format!("127.0.0.1:{}", limits::PROXY_PORT), |at| at.to_string());
+    let proxy = proxy.map_or_else(
+        || format!("127.0.0.1:{}", limits::PROXY_PORT),
+        |at| at.to_string(),
+    );
     let mut answer = Answer::new(whole(script(&proxy, upstream)));
     let kind = HeaderValue::from_static("application/x-ns-proxy-autoconfig");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);
@@ -32,7 +35,13 @@ fn script(proxy: &str, upstream: Option<&Upstream>) -> String {
     let uri = upstream.and_then(|upstream| upstream.url.parse::<Uri>().ok());
     let route = uri.map_or_else(
         || "DIRECT".to_owned(),
-        |uri| format!("PROXY {}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80)),
+        |uri| {
+            format!(
+                "PROXY {}:{}",
+                uri.host().unwrap_or_default(),
+                uri.port_u16().unwrap_or(80)
+            )
+        },
     );
     let direct = upstream.iter().flat_map(|upstream| &upstream.direct);
     let direct = direct.map(|entry| format!("  if ({}) route = \"DIRECT\";\n", condition(entry)));

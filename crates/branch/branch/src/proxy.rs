@@ -102,7 +102,10 @@ impl Handler for Proxy {
             here: String::new(),
         };
         if !mapping.request(request.headers_mut()) {
-            return text(StatusCode::BAD_GATEWAY, "the Destination is on another server\n");
+            return text(
+                StatusCode::BAD_GATEWAY,
+                "the Destination is on another server\n",
+            );
         }
         let mut answer = self.forward(request).await;
         mapping.response(answer.headers_mut());
@@ -121,7 +124,10 @@ impl Proxy {
         if request.uri().host() == Some(TRANSFERS) {
             return self.tell(request.uri().path().trim_start_matches('/'));
         }
-        if self.server.is_none() && request.uri().host().is_none() && request.uri().path() == pac::PATH {
+        if self.server.is_none()
+            && request.uri().host().is_none()
+            && request.uri().path() == pac::PATH
+        {
             return pac::answer(request.headers(), self.origins.upstream().as_ref());
         }
         let socket = WebSocket::requested(&mut request);
@@ -502,7 +508,12 @@ impl Proxy {
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 return text(StatusCode::FORBIDDEN, format!("{error}\n"));
             }
-            Ok(Err(error)) => return text(StatusCode::BAD_GATEWAY, format!("{host}: {}\n", with_causes(&error))),
+            Ok(Err(error)) => {
+                return text(
+                    StatusCode::BAD_GATEWAY,
+                    format!("{host}: {}\n", with_causes(&error)),
+                );
+            }
             Err(_) => {
                 return text(
                     StatusCode::GATEWAY_TIMEOUT,

@@ -173,7 +173,11 @@ impl Visitor {
     fn request(&self, url: &Url) -> Result<Request<Empty<Bytes>>, VisitError> {
         // Without user name, password and fragment.
         let host = &url[Position::BeforeHost..Position::AfterPort];
-        let address = format!("{}://{host}{}", url.scheme(), &url[Position::BeforePath..Position::AfterQuery]);
+        let address = format!(
+            "{}://{host}{}",
+            url.scheme(),
+            &url[Position::BeforePath..Position::AfterQuery]
+        );
         let wrong = || VisitError::Address(address.clone());
         let uri: Uri = address.parse().map_err(|_| wrong())?;
         let mut request = Request::new(Empty::new());
@@ -201,7 +205,11 @@ impl Visitor {
     }
 
     /// Sends a GET with further headers, and follows redirections. Only the first server gets the password.
-    async fn follow(&self, address: &str, headers: &HeaderMap) -> Result<Response<Incoming>, VisitError> {
+    async fn follow(
+        &self,
+        address: &str,
+        headers: &HeaderMap,
+    ) -> Result<Response<Incoming>, VisitError> {
         let mut visitor = self.clone();
         let mut url = visitor.take_credentials(address)?;
         let first = url.origin();
@@ -213,7 +221,8 @@ impl Visitor {
             }
             let answer = self.ask(request).await?;
             let location = answer.headers().get(header::LOCATION);
-            let location = location.filter(|_| matches!(answer.status().as_u16(), 301..=303 | 307 | 308));
+            let location =
+                location.filter(|_| matches!(answer.status().as_u16(), 301..=303 | 307 | 308));
             match location.and_then(|to| url.join(&String::from_utf8_lossy(to.as_bytes())).ok()) {
                 Some(next) => url = url_of(next.as_str())?,
                 None => return Ok(answer),

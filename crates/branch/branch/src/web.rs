@@ -60,7 +60,12 @@ pub(crate) fn passed(body: Incoming) -> Body {
 
 /// Like [`passed`], with the longest pause that is allowed.
 pub(crate) fn passed_within(body: Incoming, timeout: Duration) -> Body {
-    GoesOn { body, timeout, stops: None }.boxed_unsync()
+    GoesOn {
+        body,
+        timeout,
+        stops: None,
+    }
+    .boxed_unsync()
 }
 
 /// See [`passed`].

@@ -33,15 +33,23 @@ impl WebSocket {
     }
 
     /// Connects the client with the server that sent this 101 response. The connection takes one of `places`.
-    pub(crate) fn connect(self, mut response: Response<Incoming>, places: &Arc<Semaphore>) -> Answer {
+    pub(crate) fn connect(
+        self,
+        mut response: Response<Incoming>,
+        places: &Arc<Semaphore>,
+    ) -> Answer {
         let Ok(place) = Arc::clone(places).try_acquire_owned() else {
-            return text(StatusCode::SERVICE_UNAVAILABLE, "too many WebSocket connections are open\n");
+            return text(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "too many WebSocket connections are open\n",
+            );
         };
         let server = hyper::upgrade::on(&mut response);
         tokio::spawn(async move {
             let _place = place;
             if let Ok((client, server)) = tokio::try_join!(self.0, server) {
-                let _ = copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await;
+                let _ =
+                    copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await;
             }
         });
         response.map(|_| whole(""))

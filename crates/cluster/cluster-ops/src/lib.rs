@@ -15,7 +15,7 @@ pub mod nodes;
 mod progress;
 pub mod witness;
 
-pub use node::limits::SHUTDOWN_TIME_MAX;
 pub use error::Error;
 pub use host::{ClusterHost, HostOptions};
+pub use node::limits::SHUTDOWN_TIME_MAX;
 pub use progress::{Progress, Report, Step, StepError};

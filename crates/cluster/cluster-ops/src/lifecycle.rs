@@ -33,8 +33,7 @@ pub struct NewCluster<'a> {
 /// Parses cluster addresses.
 pub fn parse_addresses(list: &[String]) -> Result<Vec<IpNet>, Error> {
     let parse = |text: &String| {
-        user_text::address::with_prefix(text)
-            .map_err(|_| Error::InvalidAddress(text.clone()))
+        user_text::address::with_prefix(text).map_err(|_| Error::InvalidAddress(text.clone()))
     };
     list.iter().map(parse).collect()
 }

@@ -25,7 +25,10 @@ pub fn look<R>(node: &Node, read: impl FnOnce(&State) -> R) -> R {
 pub fn node_named(state: &State, name: &str) -> Result<NodeId, Error> {
     // Host names are not case-sensitive. An exact match wins, because two nodes may differ in case alone.
     let typed = user_text::trim(name);
-    let mut similar = state.nodes.iter().filter(|(_, node)| node.name.eq_ignore_ascii_case(typed));
+    let mut similar = state
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.name.eq_ignore_ascii_case(typed));
     let only = similar.next().filter(|_| similar.next().is_none());
     let found = state.node_named(typed).or(only.map(|(id, _)| *id));
     found.ok_or_else(|| Error::UnknownNode(name.to_owned()))

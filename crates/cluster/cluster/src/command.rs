@@ -506,7 +506,9 @@ impl Command {
             Self::Hello { hello, .. } => hello.capacity.is_some(),
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,
             Self::HandOver { paused, .. } if *paused => return crate::MOVES,
-            Self::SetDiskTimeout { .. } | Self::Links { .. } | Self::Leftovers { .. } => return crate::OUTAGES,
+            Self::SetDiskTimeout { .. } | Self::Links { .. } | Self::Leftovers { .. } => {
+                return crate::OUTAGES;
+            }
             Self::SetMoves { .. }
             | Self::Recall { .. }
             | Self::Off { .. }

@@ -87,7 +87,15 @@ pub struct Qemu {
 }
 
 /// CPU features that a guest needs against speculative execution attacks. QEMU's named models lack most of them.
-pub const MITIGATIONS: [&str; 7] = ["md-clear", "spec-ctrl", "ssbd", "stibp", "ibpb", "amd-ssbd", "virt-ssbd"];
+pub const MITIGATIONS: [&str; 7] = [
+    "md-clear",
+    "spec-ctrl",
+    "ssbd",
+    "stibp",
+    "ibpb",
+    "amd-ssbd",
+    "virt-ssbd",
+];
 
 /// Whether machines may be plugged into a bridge of this name. Those of container engines, which come and go, are theirs.
 #[must_use]
@@ -385,7 +393,10 @@ impl State {
     ) -> Option<Obstacle> {
         // A role has no name of its own, so it is recognized by its disks, which no other role has.
         let disks = |role: &Role| {
-            let disks = role.resources.values().filter(|one| matches!(one.kind, Kind::Disk { .. }));
+            let disks = role
+                .resources
+                .values()
+                .filter(|one| matches!(one.kind, Kind::Disk { .. }));
             disks.map(|one| one.kind.clone()).collect::<Vec<_>>()
         };
         for (name, user) in self.leftovers.get(&id).into_iter().flatten() {
@@ -719,8 +730,11 @@ impl State {
             machine.model = model.ok_or_else(|| nothing("model of processors"))?;
             for name in MITIGATIONS {
                 // Nodes below this feature level do not report that they lack these.
-                let common = latest.is_some() && qemus().all(|qemu| qemu.accelerated && !qemu.lacks.contains(name));
-                let wanted = before.map_or(common.then_some(true), |before| before.features.get(name).copied());
+                let common = latest.is_some()
+                    && qemus().all(|qemu| qemu.accelerated && !qemu.lacks.contains(name));
+                let wanted = before.map_or(common.then_some(true), |before| {
+                    before.features.get(name).copied()
+                });
                 if let Some(on) = wanted {
                     machine.features.entry(name.to_owned()).or_insert(on);
                 }

@@ -66,8 +66,16 @@ impl State {
 
     /// The uplinks that are down on the node and that any role needs.
     pub fn down_uplinks(&self, node: NodeId) -> impl Iterator<Item = &Uplink> {
-        let down = self.link_faults.get(&node).into_iter().flat_map(|faults| &faults.down);
-        down.filter(|uplink| self.roles.values().any(|standing| uplink.serves(&standing.role)))
+        let down = self
+            .link_faults
+            .get(&node)
+            .into_iter()
+            .flat_map(|faults| &faults.down);
+        down.filter(|uplink| {
+            self.roles
+                .values()
+                .any(|standing| uplink.serves(&standing.role))
+        })
     }
 
     /// An uplink that the role needs and that is unstable on the node: a reason not to go there.

@@ -35,8 +35,12 @@ pub fn voters(state: &State, now: &BTreeSet<VoterId>) -> BTreeSet<VoterId> {
     voters.extend(lost.filter(|voter| now.contains(voter)).take(missing));
     if voters.len() < 3 {
         // A drained node may be about to shut down.
-        let is_drained = |voter: &VoterId| nodes().any(|node| node.voter == *voter && node.wish == NodeWish::Drained);
-        let one = live.iter().min_by_key(|voter| (is_drained(voter), !now.contains(voter)));
+        let is_drained = |voter: &VoterId| {
+            nodes().any(|node| node.voter == *voter && node.wish == NodeWish::Drained)
+        };
+        let one = live
+            .iter()
+            .min_by_key(|voter| (is_drained(voter), !now.contains(voter)));
         return one.map_or_else(|| now.clone(), |one| BTreeSet::from([*one]));
     }
     voters

@@ -17,7 +17,8 @@ pub(crate) async fn report(inner: Arc<Inner>, host: Host, node: NodeId) {
         let is_news = inner.look(|state| {
             roles.retain(|role, _| state.roles.contains_key(role));
             let known = state.leftovers.get(&node).into_iter().flatten();
-            state.settings.feature_level >= cluster::OUTAGES && !known.map(|(role, _)| role).eq(roles.keys())
+            state.settings.feature_level >= cluster::OUTAGES
+                && !known.map(|(role, _)| role).eq(roles.keys())
         });
         if is_news {
             // If it fails, the next round reports again.

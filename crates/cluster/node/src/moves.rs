@@ -238,8 +238,14 @@ fn address(state: &State, own: NodeId, other: NodeId) -> Option<IpAddr> {
         NetworkRole::Client => 3,
     });
     let has_no_link = |subnet| {
-        let mut faults = [own, other].into_iter().filter_map(|node| state.link_faults.get(&node));
-        faults.any(|faults| faults.unstable.contains(&cluster::uplinks::Uplink::Subnet(subnet)))
+        let mut faults = [own, other]
+            .into_iter()
+            .filter_map(|node| state.link_faults.get(&node));
+        faults.any(|faults| {
+            faults
+                .unstable
+                .contains(&cluster::uplinks::Uplink::Subnet(subnet))
+        })
     };
     networks.sort_by_key(|network| has_no_link(network.subnet));
     let within = |node: NodeId, subnet: &ipnet::IpNet| {

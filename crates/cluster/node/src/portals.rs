@@ -25,8 +25,13 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
 /// A SAN that does not answer, or is of an earlier release, changes nothing.
 async fn update(inner: &Inner, san: &str) -> Option<()> {
     let (changes, helper, disks) = inner.look(|state| {
-        let disks = state.disks.iter().filter(|(_, disk)| disk.gate.as_deref() == Some(san));
-        let disks: Vec<(String, Disk)> = disks.map(|(name, disk)| (name.clone(), disk.clone())).collect();
+        let disks = state
+            .disks
+            .iter()
+            .filter(|(_, disk)| disk.gate.as_deref() == Some(san));
+        let disks: Vec<(String, Disk)> = disks
+            .map(|(name, disk)| (name.clone(), disk.clone()))
+            .collect();
         Some((state.changes, state.helpers.get(san)?.clone(), disks))
     })?;
     disks.first()?;
@@ -38,20 +43,36 @@ async fn update(inner: &Inner, san: &str) -> Option<()> {
     let place = Place::of(&helper.host, &helper.addresses)?;
     let path = format!("/api/v1/machine/clusters/{}/portals", inner.home.cluster);
     let links = inner.member.links();
-    let now: SanAddresses = links.call(&place, &path, &known, limits::PORTALS_POLL).await.ok()?;
+    let now: SanAddresses = links
+        .call(&place, &path, &known, limits::PORTALS_POLL)
+        .await
+        .ok()?;
     let mut commands = Vec::new();
     if !now.listen.is_empty() && now.listen != helper.addresses {
         let addresses = now.listen;
-        commands.push(Command::SetHelper { helper: Helper { addresses, ..helper } });
+        commands.push(Command::SetHelper {
+            helper: Helper {
+                addresses,
+                ..helper
+            },
+        });
     }
     for ((name, disk), portals) in disks.into_iter().zip(now.portals) {
         if !portals.is_empty() && portals != disk.portals {
-            commands.push(Command::AddDisk { name, disk: Disk { portals, ..disk } });
+            commands.push(Command::AddDisk {
+                name,
+                disk: Disk { portals, ..disk },
+            });
         }
     }
     commands.truncate(cluster::limits::EACH_MAX);
     commands.first()?;
     // The condition keeps a disk that was removed meanwhile from being added again.
     let command = Box::new(Command::Each { commands });
-    inner.member.ask(Command::Given { changes, command }).await.ok().map(drop)
+    inner
+        .member
+        .ask(Command::Given { changes, command })
+        .await
+        .ok()
+        .map(drop)
 }

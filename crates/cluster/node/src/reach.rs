@@ -19,7 +19,12 @@ use crate::node::Inner;
 
 /// A disk whose SAN does not answer waits for it, and so do its users: when the SAN is back they go on. Where
 /// other nodes reach it, it is this node that is cut off, and the role is better off there.
-pub(crate) async fn see_san(inner: &Inner, host: &Host, place: &Place, thorough: bool) -> Result<(), Failed> {
+pub(crate) async fn see_san(
+    inner: &Inner,
+    host: &Host,
+    place: &Place,
+    thorough: bool,
+) -> Result<(), Failed> {
     let disk = inner.look(|state| {
         let role = &state.roles.get(&place.role)?.role;
         let Kind::Disk { disk } = &role.resources.get(&place.resource)?.kind else {
@@ -32,7 +37,9 @@ pub(crate) async fn see_san(inner: &Inner, host: &Host, place: &Place, thorough:
         return Ok(());
     };
     portals.truncate(limits::WAYS_MAX);
-    let wait = host.disk_wait(place).filter(|wait| *wait >= limits::LOGIN_PROBE_AFTER);
+    let wait = host
+        .disk_wait(place)
+        .filter(|wait| *wait >= limits::LOGIN_PROBE_AFTER);
     let each = thorough || told.is_some() || wait.is_some();
     if !each && reaches(&portals).await {
         return Ok(());
@@ -53,7 +60,9 @@ pub(crate) async fn see_san(inner: &Inner, host: &Host, place: &Place, thorough:
         if !any_logs_in(inner, &disk).await {
             silent.clone_from(&portals);
         } else if !recovers(host, place, wait).await {
-            return Err(failed("the disk has no working path, but a new login to its SAN succeeds"));
+            return Err(failed(
+                "the disk has no working path, but a new login to its SAN succeeds",
+            ));
         }
     }
     tell_paths(inner, &disk, told.as_ref(), &portals, &silent);
@@ -68,7 +77,9 @@ async fn recovers(host: &Host, place: &Place, waited: Duration) -> bool {
         }
     };
     // After a long outage, connection attempts are further apart.
-    timeout(waited.min(limits::SAN_RETURN_TIME), ends).await.is_ok()
+    timeout(waited.min(limits::SAN_RETURN_TIME), ends)
+        .await
+        .is_ok()
 }
 
 /// Whether any node can log in to a disk. This node counts too: it may reach a portal that the disk was not attached with.
@@ -76,7 +87,10 @@ async fn any_logs_in(inner: &Inner, disk: &str) -> bool {
     let path = format!("/api/v1/machine/clusters/{}/login", inner.home.cluster);
     for other in others(inner) {
         let bound = limits::LOGIN_PROBE_TIME + limits::REACH_TIME;
-        if matches!(inner.member.links().call(&other, &path, &disk, bound).await, Ok(true)) {
+        if matches!(
+            inner.member.links().call(&other, &path, &disk, bound).await,
+            Ok(true)
+        ) {
             return true;
         }
     }
@@ -86,14 +100,21 @@ async fn any_logs_in(inner: &Inner, disk: &str) -> bool {
 async fn logs_in(inner: &Inner, name: &str) -> bool {
     let Some((disk, secret)) = inner.look(|state| {
         let disk = state.disks.get(name)?;
-        Some((disk.clone(), disk.chap.as_ref().and_then(|account| sealed(state, &account.secret))))
+        Some((
+            disk.clone(),
+            disk.chap
+                .as_ref()
+                .and_then(|account| sealed(state, &account.secret)),
+        ))
     }) else {
         return false;
     };
     let secret = secret.and_then(|(name, sealed)| opened(inner, &name, &sealed).ok());
     let initiator = inner.initiator();
     let login = resource::logs_in(&initiator, &disk, secret.as_ref());
-    timeout(limits::LOGIN_PROBE_TIME, login).await.unwrap_or(false)
+    timeout(limits::LOGIN_PROBE_TIME, login)
+        .await
+        .unwrap_or(false)
 }
 
 impl crate::node::Node {
@@ -107,8 +128,12 @@ impl crate::node::Node {
 fn others(inner: &Inner) -> Vec<Whereabouts> {
     let own = inner.whereabouts().host.to_string();
     inner.look(|state| {
-        let up = state.nodes.values().filter(|node| node.life != Life::Down && node.host != own);
-        up.filter_map(|node| Whereabouts::of(&node.host, &node.addresses)).collect()
+        let up = state
+            .nodes
+            .values()
+            .filter(|node| node.life != Life::Down && node.host != own);
+        up.filter_map(|node| Whereabouts::of(&node.host, &node.addresses))
+            .collect()
     })
 }
 

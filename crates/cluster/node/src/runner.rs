@@ -57,7 +57,11 @@ pub(crate) async fn run(inner: Arc<Inner>, host: Host) {
         tokio::spawn(deaths(host.clone(), news.clone())),
         tokio::spawn(introduce(Arc::clone(&inner), node)),
         tokio::spawn(crate::uplinks::report(Arc::clone(&inner), node)),
-        tokio::spawn(crate::leftovers::report(Arc::clone(&inner), host.clone(), node)),
+        tokio::spawn(crate::leftovers::report(
+            Arc::clone(&inner),
+            host.clone(),
+            node,
+        )),
         tokio::spawn(crate::portals::follow(Arc::clone(&inner))),
         tokio::spawn(crate::shutdown::resume(Arc::clone(&inner), node)),
         tokio::spawn(find_out(Arc::clone(&inner), host.clone())),

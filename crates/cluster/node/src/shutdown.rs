@@ -18,7 +18,10 @@ impl Node {
     pub async fn drain_for_shutdown(&self) {
         let inner = &self.inner;
         let Some(node) = inner.id() else { return };
-        if timeout(limits::SHUTDOWN_TIME_MAX, drain(inner, node)).await.is_err() {
+        if timeout(limits::SHUTDOWN_TIME_MAX, drain(inner, node))
+            .await
+            .is_err()
+        {
             tracing::error!("the host shuts down although roles have not stopped");
         }
     }
@@ -37,11 +40,13 @@ async fn drain(inner: &Inner, node: NodeId) {
         let now = crate::now();
         if inner.member.voter().read().await.is_ok() {
             last_quorum = now;
-            let (is_busy, is_here) = inner.look(|state| progress(state, node, now - began < limits::SHUTDOWN_IDLE_TIME));
+            let (is_busy, is_here) =
+                inner.look(|state| progress(state, node, now - began < limits::SHUTDOWN_IDLE_TIME));
             if is_busy {
                 last_move = now;
             }
-            let gives_up = now - last_move >= limits::SHUTDOWN_IDLE_TIME || now - began >= limits::SHUTDOWN_MOVE_TIME;
+            let gives_up = now - last_move >= limits::SHUTDOWN_IDLE_TIME
+                || now - began >= limits::SHUTDOWN_MOVE_TIME;
             let commands = inner.look(|state| next(state, node, gives_up));
             if commands.is_empty() && !is_here && (gives_up || !holds_the_vote(inner)) {
                 return;
@@ -72,10 +77,16 @@ fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
         let Some(at) = &standing.at else { continue };
         let stops = at.order == Order::Stop;
         // Until a VM runs on its new node, it may have to come back.
-        let has_left = at.from.is_some_and(|from| from.node == node) || standing.follows_from == Some(node);
-        let may_move = standing.is_machine() && !stops && !standing.homeless && standing.stays < cluster::limits::STAYS_MAX;
+        let has_left =
+            at.from.is_some_and(|from| from.node == node) || standing.follows_from == Some(node);
+        let may_move = standing.is_machine()
+            && !stops
+            && !standing.homeless
+            && standing.stays < cluster::limits::STAYS_MAX;
         is_busy |= has_left || at.node == node && (standing.moving.is_some() || may_move);
-        is_needed |= has_left || at.node == node || (stops || is_early) && wish(state, at.node) == Some(NodeWish::Drained);
+        is_needed |= has_left
+            || at.node == node
+            || (stops || is_early) && wish(state, at.node) == Some(NodeWish::Drained);
     }
     (is_busy, is_needed)
 }
@@ -94,10 +105,12 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
     }
     let stop = |(name, standing): (&String, &cluster::Standing)| {
         let at = standing.at.as_ref()?;
-        ((gives_up || standing.homeless) && at.node == node && at.order == Order::Run).then(|| Command::Stop {
-            name: name.clone(),
-            epoch: at.epoch,
-            cause: Cause::Moves,
+        ((gives_up || standing.homeless) && at.node == node && at.order == Order::Run).then(|| {
+            Command::Stop {
+                name: name.clone(),
+                epoch: at.epoch,
+                cause: Cause::Moves,
+            }
         })
     };
     state.roles.iter().filter_map(stop).collect()

@@ -101,7 +101,11 @@ fn has_link(interface: &Interface, all: &[Interface]) -> bool {
     }
     let ports = all.iter().filter(|one| one.master == Some(interface.index));
     // libvirt, other hypervisors and container runtimes name their ports like this.
-    let is_foreign = |name: &str| ["vnet", "tap", "veth"].iter().any(|prefix| name.starts_with(prefix));
+    let is_foreign = |name: &str| {
+        ["vnet", "tap", "veth"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    };
     let mut ports = ports
         .filter(|port| !resource::is_guest_tap(&port.name) && !is_foreign(&port.name))
         .peekable();

@@ -14,13 +14,18 @@ pub(crate) type Found = Option<((Option<Installed>, Option<Vec<u32>>), Capacity)
 
 impl Shared {
     /// What runs guests on this host, and the groups that QEMU needs for that. KVM is tested once, when it is usable.
-    pub(crate) async fn accelerator(&self, qemu: &Path) -> Result<(Accelerator, Vec<u32>), Trouble> {
+    pub(crate) async fn accelerator(
+        &self,
+        qemu: &Path,
+    ) -> Result<(Accelerator, Vec<u32>), Trouble> {
         let Some(groups) = trial::kvm_groups() else {
             tracing::info!("/dev/kvm is missing or has no group, so virtual machines are emulated");
             return Ok((Accelerator::Tcg, Vec::new()));
         };
         let directory = self.directory.join("machines");
-        let tried = self.accelerator.get_or_try_init(|| trial::accelerator(qemu, &directory));
+        let tried = self
+            .accelerator
+            .get_or_try_init(|| trial::accelerator(qemu, &directory));
         Ok(match tried.await.map_err(Trouble::Record)? {
             Accelerator::Kvm => (Accelerator::Kvm, groups),
             Accelerator::Tcg => (Accelerator::Tcg, Vec::new()),

@@ -59,7 +59,9 @@ pub async fn logs_in(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> b
             mutual: None,
         },
     };
-    let luns = FINDER.luns(initiator, &disk.target, &disk.portals, &proven).await;
+    let luns = FINDER
+        .luns(initiator, &disk.target, &disk.portals, &proven)
+        .await;
     luns.is_ok_and(|luns| luns.iter().any(|lun| lun.identity == disk.identity))
 }
 
@@ -97,7 +99,8 @@ impl Disks {
     /// Whether a disk of the same role waits for its SAN, or did until a moment ago.
     pub(crate) fn stall(&self, place: &Place) -> bool {
         self.waited.lock().iter().any(|(disk, wait)| {
-            let is_over = matches!(wait, Wait::Ended(at) if at.elapsed() >= limits::STALL_RECOVERY_TIME);
+            let is_over =
+                matches!(wait, Wait::Ended(at) if at.elapsed() >= limits::STALL_RECOVERY_TIME);
             (&disk.role, disk.epoch) == (&place.role, place.epoch) && !is_over
         })
     }
@@ -129,7 +132,10 @@ impl Host {
                     && let Ok(Some(user)) = timeout(limits::LOOK_TIME, disk.user()).await
                     && !is_here(&role)
                 {
-                    leftovers.insert(role.clone(), user.chars().take(limits::LEFTOVER_CHARS_MAX).collect());
+                    leftovers.insert(
+                        role.clone(),
+                        user.chars().take(limits::LEFTOVER_CHARS_MAX).collect(),
+                    );
                 }
             }
         }

@@ -44,15 +44,26 @@ impl Growth {
         // It may take longer than a check of the resource may.
         tokio::spawn(async move {
             let at = mounted.at.display();
-            let unused = sysfs(&mounted.device, "start").map_or(0, |start| sizes.0.saturating_sub(start + sizes.1));
+            let unused = sysfs(&mounted.device, "start")
+                .map_or(0, |start| sizes.0.saturating_sub(start + sizes.1));
             match mounted.grow().await {
-                Ok(Some(bytes)) => notes.add(Note::new(Code::FileSystemGrown, &role, &format!("{at} has {} MiB", bytes >> 20))),
+                Ok(Some(bytes)) => notes.add(Note::new(
+                    Code::FileSystemGrown,
+                    &role,
+                    &format!("{at} has {} MiB", bytes >> 20),
+                )),
                 Ok(None) => {}
-                Err(trouble) => notes.add(Note::new(Code::FileSystemNotGrown, &role, &format!("{at}: {trouble}"))),
+                Err(trouble) => notes.add(Note::new(
+                    Code::FileSystemNotGrown,
+                    &role,
+                    &format!("{at}: {trouble}"),
+                )),
             }
             if unused > limits::PARTITION_SLACK_BYTES {
                 let disk = mounted.disk.display();
-                let detail = format!("{at} is on a partition. Extend it on the role's node: growpart {disk} 1");
+                let detail = format!(
+                    "{at} is on a partition. Extend it on the role's node: growpart {disk} 1"
+                );
                 notes.add(Note::new(Code::FileSystemNotGrown, &role, &detail));
             }
         });
@@ -85,7 +96,8 @@ impl Mounted {
     async fn bytes(&self) -> Option<u64> {
         let (at, device) = (self.at.clone(), self.device.clone());
         let size = move || {
-            let is_mounted = rustix::fs::stat(&at).ok()?.st_dev == rustix::fs::stat(&device).ok()?.st_rdev;
+            let is_mounted =
+                rustix::fs::stat(&at).ok()?.st_dev == rustix::fs::stat(&device).ok()?.st_rdev;
             let system = rustix::fs::statvfs(&at).ok().filter(|_| is_mounted)?;
             Some(system.f_blocks.saturating_mul(system.f_frsize))
         };
@@ -95,6 +107,13 @@ impl Mounted {
 
 /// An attribute of a block device that counts sectors, in bytes.
 fn sysfs(device: &Path, attribute: &str) -> Option<u64> {
-    let path = Path::new("/sys/class/block").join(device.file_name()?).join(attribute);
-    fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()?.checked_mul(SECTOR)
+    let path = Path::new("/sys/class/block")
+        .join(device.file_name()?)
+        .join(attribute);
+    fs::read_to_string(path)
+        .ok()?
+        .trim()
+        .parse::<u64>()
+        .ok()?
+        .checked_mul(SECTOR)
 }

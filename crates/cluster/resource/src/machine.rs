@@ -38,7 +38,6 @@ fn disk_socket(number: u8) -> String {
     format!("disk{number}.sock")
 }
 
-
 /// A virtual machine of a role.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Guest<'a> {
@@ -446,7 +445,9 @@ impl<'a> Guest<'a> {
         let interfaces = host.net.interfaces().await.unwrap_or_default();
         for card in &self.machine.cards {
             let tap = self.tap(card.number);
-            if interfaces.iter().any(|one| one.name == tap && one.master.is_none())
+            if interfaces
+                .iter()
+                .any(|one| one.name == tap && one.master.is_none())
                 && let Err(error) = ip(&["link", "set", &tap, "master", &card.bridge, "up"]).await
             {
                 tracing::warn!(place = %self.place, %error, "a NIC is not connected to its bridge");

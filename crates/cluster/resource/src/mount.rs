@@ -109,7 +109,8 @@ impl Mount<'_> {
         };
         if !victims.is_empty() {
             let detail = format!("{}: {}", self.at.display(), named(&victims));
-            host.notes.add(Note::new(Code::ProcessesKilled, &self.place.role, &detail));
+            host.notes
+                .add(Note::new(Code::ProcessesKilled, &self.place.role, &detail));
         }
         if force(self.at, &device, limits::FLUSH_TIME).await {
             return Ok(());
@@ -153,7 +154,16 @@ impl Mount<'_> {
         }
         if !read_only && let Ok(disk) = host.records.device(self.place, self.on) {
             let (at, is_xfs) = (self.at.to_owned(), mount.fs_type == "xfs");
-            host.growth.check(self.place, Mounted { disk, device, at, is_xfs }, &host.notes);
+            host.growth.check(
+                self.place,
+                Mounted {
+                    disk,
+                    device,
+                    at,
+                    is_xfs,
+                },
+                &host.notes,
+            );
         }
         Ok(())
     }

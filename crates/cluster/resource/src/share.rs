@@ -154,10 +154,15 @@ impl Share<'_> {
     fn make(self) -> io::Result<()> {
         if let Ok(folder) = fs::metadata(self.path) {
             let is_ours = |entry: io::Result<fs::DirEntry>| {
-                entry.is_ok_and(|entry| entry.file_name() == KEPT || entry.file_name() == "lost+found")
+                entry.is_ok_and(|entry| {
+                    entry.file_name() == KEPT || entry.file_name() == "lost+found"
+                })
             };
             let is_root = self.path.join(KEPT).is_dir();
-            if is_root && (folder.uid(), folder.gid()) == (0, 0) && fs::read_dir(self.path)?.all(is_ours) {
+            if is_root
+                && (folder.uid(), folder.gid()) == (0, 0)
+                && fs::read_dir(self.path)?.all(is_ours)
+            {
                 // The sticky bit protects the server's own folder.
                 chown(self.path, None, Some(NOBODY))?;
                 fs::set_permissions(self.path, fs::Permissions::from_mode(0o1775))?;

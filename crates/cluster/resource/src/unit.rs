@@ -100,7 +100,10 @@ pub async fn is_host_stopping() -> bool {
     let Ok(systemctl) = Tool::new("systemctl", "systemd") else {
         return false;
     };
-    let said = systemctl.arg("is-system-running").status(limits::LOOK_TIME).await;
+    let said = systemctl
+        .arg("is-system-running")
+        .status(limits::LOOK_TIME)
+        .await;
     said.is_ok_and(|said| said.out.trim() == "stopping")
 }
 

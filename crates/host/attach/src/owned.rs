@@ -293,7 +293,9 @@ impl Owned {
     /// What uses the disk's block device, if anything does. May wait for a device that nobody serves.
     pub async fn user(&self) -> Option<String> {
         let directory = self.directory.clone();
-        tokio::task::spawn_blocking(move || remains::used(&directory)).await.ok()?
+        tokio::task::spawn_blocking(move || remains::used(&directory))
+            .await
+            .ok()?
     }
 
     /// Whether the disk has no working path at the moment, so that its I/O waits.

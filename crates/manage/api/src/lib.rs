@@ -58,8 +58,8 @@ pub use trust::{Fingerprint, FingerprintError};
 pub mod config {
     pub use san_config::{
         AccessRule, AccessState, Action, Authentication, Backing, CacheMode, ChapAccount,
-        ChapAlgorithm, Device, Drain, Isns, Lun, LunMapping, Naa, Portal, PortalGroup, Provisioning,
-        Redirect, ReservationsBy, Target,
+        ChapAlgorithm, Device, Drain, Isns, Lun, LunMapping, Naa, Portal, PortalGroup,
+        Provisioning, Redirect, ReservationsBy, Target,
     };
 }
 

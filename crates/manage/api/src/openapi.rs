@@ -88,8 +88,9 @@ fn for_generators(value: &mut Value) {
                 object.insert("schema".to_owned(), json!({}));
             }
             if let Some(Value::Array(choices)) = object.get_mut("oneOf") {
-                let (constants, others): (Vec<_>, Vec<_>) =
-                    choices.drain(..).partition(|choice| choice["const"].is_string());
+                let (constants, others): (Vec<_>, Vec<_>) = choices
+                    .drain(..)
+                    .partition(|choice| choice["const"].is_string());
                 *choices = others;
                 if !constants.is_empty() {
                     add_enum(object, &constants);
@@ -104,13 +105,30 @@ fn for_generators(value: &mut Value) {
 
 /// Adds constants to the choices of `schema` as one `enum`, and their descriptions to that of the schema.
 fn add_enum(schema: &mut Map<String, Value>, constants: &[Value]) {
-    let values: Vec<&Value> = constants.iter().map(|constant| &constant["const"]).collect();
-    let meaning = |constant: &Value| Some(format!("{}: {}", constant["const"], constant["description"].as_str()?));
-    let own = schema.get("description").and_then(Value::as_str).map(str::to_owned);
-    let description: Vec<String> = own.into_iter().chain(constants.iter().filter_map(meaning)).collect();
+    let values: Vec<&Value> = constants
+        .iter()
+        .map(|constant| &constant["const"])
+        .collect();
+    let meaning = |constant: &Value| {
+        Some(format!(
+            "{}: {}",
+            constant["const"],
+            constant["description"].as_str()?
+        ))
+    };
+    let own = schema
+        .get("description")
+        .and_then(Value::as_str)
+        .map(str::to_owned);
+    let description: Vec<String> = own
+        .into_iter()
+        .chain(constants.iter().filter_map(meaning))
+        .collect();
     schema.insert("description".to_owned(), json!(description.join(" ")));
     match schema.get_mut("oneOf") {
-        Some(Value::Array(others)) if !others.is_empty() => others.push(json!({ "type": "string", "enum": values })),
+        Some(Value::Array(others)) if !others.is_empty() => {
+            others.push(json!({ "type": "string", "enum": values }))
+        }
         _ => {
             schema.remove("oneOf");
             schema.insert("type".to_owned(), json!("string"));

@@ -17,17 +17,32 @@ pub fn find(document: &Document) -> Vec<Draft> {
             };
             let name = &target.name;
             let message = format!("Access rule {position} of target {name} has no effect");
-            let next = format!("correct it: sanctum access update {name} {position} --initiator NAME");
+            let next =
+                format!("correct it: sanctum access update {name} {position} --initiator NAME");
             let subject = format!("{name} rule {position}");
-            warnings.push(Draft::warning("rule-never-matches", &subject, &message).cause(&reason).next_step(&next));
+            warnings.push(
+                Draft::warning("rule-never-matches", &subject, &message)
+                    .cause(&reason)
+                    .next_step(&next),
+            );
         }
     }
-    for device in document.iscsi.devices.iter().filter(|device| !device.force_raw) {
+    for device in document
+        .iscsi
+        .devices
+        .iter()
+        .filter(|device| !device.force_raw)
+    {
         if let Backing::Image { path, .. } = &device.backing
             && let Err(error) = provision::check_signature(path)
         {
-            let message = format!("Device {} is served as a raw disk, but its file looks like another format", device.name);
-            warnings.push(Draft::warning("image-not-raw", &device.name, &message).cause(&error.to_string()));
+            let message = format!(
+                "Device {} is served as a raw disk, but its file looks like another format",
+                device.name
+            );
+            warnings.push(
+                Draft::warning("image-not-raw", &device.name, &message).cause(&error.to_string()),
+            );
         }
     }
     warnings

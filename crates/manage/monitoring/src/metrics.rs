@@ -35,7 +35,9 @@ pub fn to_prometheus(open_metrics: &str) -> String {
         .collect();
     let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
         ["#", "EOF"] => String::new(),
-        ["#", kind, name, rest] if counters.contains(name) => format!("# {kind} {name}_total {rest}\n"),
+        ["#", kind, name, rest] if counters.contains(name) => {
+            format!("# {kind} {name}_total {rest}\n")
+        }
         _ => format!("{line}\n"),
     };
     open_metrics.lines().map(convert).collect()

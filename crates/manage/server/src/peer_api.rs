@@ -370,7 +370,10 @@ async fn login(
 ) -> Answer<bool> {
     of_node(&machine, &caller, &cluster)?;
     let disk: String = parsed(&body)?;
-    let node = machine.clustered.node().ok_or_else(|| refused("this host is not a node"))?;
+    let node = machine
+        .clustered
+        .node()
+        .ok_or_else(|| refused("this host is not a node"))?;
     Ok(Json(node.logs_in(&disk).await))
 }
 

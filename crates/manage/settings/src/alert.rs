@@ -73,7 +73,9 @@ impl Mail {
     pub fn endpoint(&self) -> (&str, Option<u16>) {
         let server = user_text::trim(&self.server);
         // The colons of an IPv6 address without brackets do not introduce a port.
-        let parts = server.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
+        let parts = server
+            .rsplit_once(':')
+            .filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
         let parts = parts.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
         let (host, port) = parts.unwrap_or((server, None));
         (host.trim_matches(['[', ']']), self.port.or(port))
@@ -187,7 +189,8 @@ mod tests {
             ("[fd77::1]:25", "fd77::1", Some(25)),
             ("fd77::1", "fd77::1", None),
         ] {
-            let mail: Mail = toml::from_str(&format!("server = {server:?}\nfrom = 'a@b'\nto = []")).unwrap();
+            let mail: Mail =
+                toml::from_str(&format!("server = {server:?}\nfrom = 'a@b'\nto = []")).unwrap();
             assert_eq!(mail.endpoint(), (host, port));
         }
     }

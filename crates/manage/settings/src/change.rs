@@ -205,7 +205,9 @@ impl Store {
     pub fn propose_rollback(&self, number: u64, check: Check<'_>) -> Result<Plan, ProposeError> {
         let mut loaded = self.generation(number)?;
         let current = self.current();
-        let notes = current.map_or_else(Vec::new, |now| rollback::keep_sizes(&mut loaded, &now.document));
+        let notes = current.map_or_else(Vec::new, |now| {
+            rollback::keep_sizes(&mut loaded, &now.document)
+        });
         let mut plan = self.plan(
             loaded.document,
             loaded.text,

@@ -16,8 +16,11 @@ pub(crate) fn keep_sizes(old: &mut Loaded, now: &Document) -> Vec<String> {
     let mut edits = Vec::new();
     for (device, span) in old.document.iscsi.devices.iter_mut().zip(spans) {
         let mut devices = now.iscsi.devices.iter();
-        let same = devices.find(|other| other.name == device.name && other.backing.path() == device.backing.path());
-        if let Some(Backing::Image { size: grown, .. } | Backing::Ram { size: grown, .. }) = same.map(|same| &same.backing)
+        let same = devices.find(|other| {
+            other.name == device.name && other.backing.path() == device.backing.path()
+        });
+        if let Some(Backing::Image { size: grown, .. } | Backing::Ram { size: grown, .. }) =
+            same.map(|same| &same.backing)
             && let Backing::Image { size, .. } | Backing::Ram { size, .. } = &mut device.backing
             && let Some(span) = span
             && *size < *grown
@@ -25,7 +28,10 @@ pub(crate) fn keep_sizes(old: &mut Loaded, now: &Document) -> Vec<String> {
             *size = *grown;
             edits.push((span, grown.to_string()));
             let shown = user_text::size::show(*grown);
-            notes.push(format!("device {} keeps its size of {shown}: a device cannot shrink", device.name));
+            notes.push(format!(
+                "device {} keeps its size of {shown}: a device cannot shrink",
+                device.name
+            ));
         }
     }
     for (span, size) in edits.into_iter().rev() {
@@ -39,5 +45,9 @@ fn size_spans(text: &str) -> Option<Vec<Option<Range<usize>>>> {
     let root = DeTable::parse(text).ok()?;
     let devices = root.get_ref().get("iscsi")?.get_ref().get("device")?;
     let devices = devices.get_ref().as_array()?.iter();
-    Some(devices.map(|device| Some(device.get_ref().get("size")?.span())).collect())
+    Some(
+        devices
+            .map(|device| Some(device.get_ref().get("size")?.span()))
+            .collect(),
+    )
 }

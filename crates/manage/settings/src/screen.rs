@@ -91,7 +91,11 @@ mod tests {
 
     #[test]
     fn mistakes_after_the_last_prefix_are_not_collected() {
-        let text = format!("version = 1\n#{}\n{}", " ".repeat(100_000), "=\n".repeat(40_000));
+        let text = format!(
+            "version = 1\n#{}\n{}",
+            " ".repeat(100_000),
+            "=\n".repeat(40_000)
+        );
         let problems = check(&text).unwrap_err();
         assert_eq!((problems.list.len(), problems.more), (1, 0));
     }

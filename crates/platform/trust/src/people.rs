@@ -128,7 +128,8 @@ pub fn server_with(certificate: &Path, key: &Path) -> Result<ForPeople, TrustErr
     let known_by = chain.first().and_then(bearer);
     let known_by =
         known_by.ok_or_else(|| unusable(certificate, &"it holds no certificate in PEM"))?;
-    let own = PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| unusable(key, &error))?;
+    let own =
+        PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| unusable(key, &error))?;
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let shown = CertifiedKey::from_der(chain, own, &provider);
     Ok(ForPeople {

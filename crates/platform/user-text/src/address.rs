@@ -12,7 +12,9 @@ use crate::trim;
 /// The reason why the text is not an IP address.
 pub fn ip(text: &str) -> Result<IpAddr, String> {
     let text = trim(text);
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
     bare.unwrap_or(text).parse().map_err(|_| {
         let padded = |part: &str| part.len() > 1 && part.starts_with('0');
         let reason = if text.contains('/') {
@@ -70,7 +72,9 @@ pub fn with_prefix(text: &str) -> Result<IpNet, String> {
     if let Ok(network) = text.parse() {
         return Ok(network);
     }
-    let parts = text.split_once('/').or_else(|| text.split_once(char::is_whitespace));
+    let parts = text
+        .split_once('/')
+        .or_else(|| text.split_once(char::is_whitespace));
     let (address, length) =
         parts.ok_or("expected an address with its prefix length, such as 10.0.0.100/24")?;
     let (address, length) = (ip(address)?, trim(length));

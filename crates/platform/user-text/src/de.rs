@@ -60,7 +60,8 @@ field!(
 /// # Errors
 /// The value has another type or does not parse.
 pub fn mebibytes<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
-    let count = from.deserialize_any(Quantity(|text| crate::size::mebibytes(text).map(u64::from)))?;
+    let count =
+        from.deserialize_any(Quantity(|text| crate::size::mebibytes(text).map(u64::from)))?;
     u32::try_from(count).map_err(|_| Error::custom("the size is too large"))
 }
 
@@ -89,7 +90,8 @@ impl<'de> Deserialize<'de> for Network {
 
 impl<'de, const PORT: u16> Deserialize<'de> for Socket<PORT> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_str(Text(|text| address::any_socket(text, PORT))).map(Self)
+        from.deserialize_str(Text(|text| address::any_socket(text, PORT)))
+            .map(Self)
     }
 }
 

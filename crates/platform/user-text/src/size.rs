@@ -74,7 +74,10 @@ fn shift(unit: &str) -> Option<u32> {
 fn decimal(number: &str) -> Option<(u128, u128)> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let places = u32::try_from(fraction.len()).ok().filter(|n| *n <= 18)?;
-    Some((format!("{whole}{fraction}").parse().ok()?, 10_u128.pow(places)))
+    Some((
+        format!("{whole}{fraction}").parse().ok()?,
+        10_u128.pow(places),
+    ))
 }
 
 /// Formats bytes in the largest unit that fits, with one decimal if the value is not exact.
@@ -109,7 +112,12 @@ mod tests {
 
     #[test]
     fn errors_name_the_cause() {
-        for (text, cause) in [("1,5T", "comma"), ("10X", "unit"), ("1.5", "unit"), ("16384P", "too large")] {
+        for (text, cause) in [
+            ("1,5T", "comma"),
+            ("10X", "unit"),
+            ("1.5", "unit"),
+            ("16384P", "too large"),
+        ] {
             assert!(parse(text).unwrap_err().contains(cause), "{text}");
         }
     }

@@ -24,7 +24,9 @@ const RESIZE: i64 = 3;
 /// Errors of the file system count as no conflict: QEMU cannot lock there either.
 pub(crate) fn take(file: &OwnedFd, read_only: bool) -> bool {
     // Byte-range locks of SMB are mandatory, and would block this process's own writes to the first sector.
-    let is_smb = |about: rustix::fs::StatFs| u32::try_from(about.f_type).is_ok_and(|kind| SMB.contains(&kind));
+    let is_smb = |about: rustix::fs::StatFs| {
+        u32::try_from(about.f_type).is_ok_and(|kind| SMB.contains(&kind))
+    };
     if rustix::fs::fstatfs(file).is_ok_and(is_smb) {
         return true;
     }

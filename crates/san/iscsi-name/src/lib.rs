@@ -164,10 +164,21 @@ mod tests {
 
     #[test]
     fn initiators_may_have_malformed_names() {
-        for name in ["iqn.2008-11.org.linux-kvm:Windows 10 (test)", "iqn.2020-1.lab", "iqn.ubuntu"] {
+        for name in [
+            "iqn.2008-11.org.linux-kvm:Windows 10 (test)",
+            "iqn.2020-1.lab",
+            "iqn.ubuntu",
+        ] {
             assert_eq!(normalize_initiator(name), Ok(name.to_lowercase()));
         }
-        for name in ["", "host1", "iqn.", "iqn.a\nb", "iqn.a,i,0x1", "iqn.\u{202e}a"] {
+        for name in [
+            "",
+            "host1",
+            "iqn.",
+            "iqn.a\nb",
+            "iqn.a,i,0x1",
+            "iqn.\u{202e}a",
+        ] {
             assert!(normalize_initiator(name).is_err(), "{name:?}");
         }
     }

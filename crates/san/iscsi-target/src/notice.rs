@@ -330,12 +330,10 @@ impl fmt::Display for Notice {
                 peer,
                 reason,
                 ..
-            } => {
-                match initiator.is_empty() {
-                    true => write!(f, "login from {peer} refused: {reason}"),
-                    false => write!(f, "login of {initiator} from {peer} refused: {reason}"),
-                }
-            }
+            } => match initiator.is_empty() {
+                true => write!(f, "login from {peer} refused: {reason}"),
+                false => write!(f, "login of {initiator} from {peer} refused: {reason}"),
+            },
             Self::ConnectionsRefused {
                 count,
                 peer,

@@ -341,7 +341,12 @@ pub const fn check_challenge(challenge: &[u8]) -> Result<(), ChapError> {
 /// # Errors
 /// [`ChapError::NoCommonAlgorithm`].
 pub fn choose(offered: &str, allowed: &[Algorithm]) -> Result<Algorithm, ChapError> {
-    let known = |number| allowed.iter().copied().find(|algorithm| u64::from(algorithm.number()) == number);
+    let known = |number| {
+        allowed
+            .iter()
+            .copied()
+            .find(|algorithm| u64::from(algorithm.number()) == number)
+    };
     let mut numbers = offered.split(',').filter_map(text::number);
     numbers
         .find_map(known)

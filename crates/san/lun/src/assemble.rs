@@ -196,7 +196,10 @@ fn build_stack(
 
 /// Stores the identity that the settings name, so that it moves with the sidecar file. Returns `true` if it changed.
 fn set_identity(device: &Device, state: &mut Beside) -> bool {
-    let serial = device.serial.clone().unwrap_or_else(|| state.serial.clone());
+    let serial = device
+        .serial
+        .clone()
+        .unwrap_or_else(|| state.serial.clone());
     let naa = device.naa.map_or(state.naa, |naa| naa.0);
     let changed = (&serial, naa) != (&state.serial, state.naa);
     (state.serial, state.naa) = (serial, naa);

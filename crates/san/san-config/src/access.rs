@@ -215,7 +215,11 @@ pub fn advertised_address(portal: &Portal, local: IpAddr) -> Option<SocketAddr> 
         (IpAddr::V4(own), _) => !own.is_link_local(),
         (IpAddr::V6(own), _) => !own.is_unicast_link_local() || address == local,
     };
-    let address = if address.is_unspecified() { local } else { address };
+    let address = if address.is_unspecified() {
+        local
+    } else {
+        address
+    };
     reachable.then_some(SocketAddr::new(address, portal.port))
 }
 
@@ -362,17 +366,31 @@ mod tests {
     fn only_reachable_addresses_are_advertised() {
         let advertised = |own: &str, local: &str| {
             let portal = Portal::new("p", SocketAddr::new(own.parse().unwrap(), 3260));
-            advertised_address(&portal, local.parse().unwrap()).map(|address| address.ip().to_string())
+            advertised_address(&portal, local.parse().unwrap())
+                .map(|address| address.ip().to_string())
         };
-        for (own, local) in [("::", "10.0.0.1"), ("0.0.0.0", "fd77::1"), ("fe80::1", "10.0.0.1"), ("fe80::1", "fd77::1"), ("169.254.0.1", "10.0.0.1")] {
+        for (own, local) in [
+            ("::", "10.0.0.1"),
+            ("0.0.0.0", "fd77::1"),
+            ("fe80::1", "10.0.0.1"),
+            ("fe80::1", "fd77::1"),
+            ("169.254.0.1", "10.0.0.1"),
+        ] {
             assert_eq!(advertised(own, local), None, "{own} through {local}");
         }
-        for (own, local) in [("::", "fd77::1"), ("0.0.0.0", "10.0.0.1"), ("fe80::1", "fe80::1")] {
+        for (own, local) in [
+            ("::", "fd77::1"),
+            ("0.0.0.0", "10.0.0.1"),
+            ("fe80::1", "fe80::1"),
+        ] {
             assert_eq!(advertised(own, local).as_deref(), Some(local));
         }
         let mut behind_nat = Portal::new("p", ([10, 0, 0, 1], 3260).into());
         behind_nat.advertise = Some(([192, 0, 2, 1], 13260).into());
-        assert_eq!(advertised_address(&behind_nat, behind_nat.address), behind_nat.advertise);
+        assert_eq!(
+            advertised_address(&behind_nat, behind_nat.address),
+            behind_nat.advertise
+        );
     }
 
     #[test]

@@ -177,7 +177,9 @@ pub(crate) fn check_device<'a>(
                     ),
                     _ => String::new(),
                 };
-                let reason = format!("{size} bytes: must be a multiple of the block size, {block_size}{remedy}");
+                let reason = format!(
+                    "{size} bytes: must be a multiple of the block size, {block_size}{remedy}"
+                );
                 return fail(at("size"), reason);
             }
             if *size > limits::DEVICE_BYTES_MAX {

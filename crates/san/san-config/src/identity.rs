@@ -19,7 +19,9 @@ impl FromStr for Naa {
 
     /// Also accepts the forms that ESXi (`naa.6…`), `lsblk` (`0x6…`) and `multipath` (`36…`) print.
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = user_text::trim(text).to_lowercase().replace([':', '-', ' '], "");
+        let text = user_text::trim(text)
+            .to_lowercase()
+            .replace([':', '-', ' '], "");
         let prefixes = ["naa.", "wwn0x", "0x", "scsi3", "3"];
         let digits = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix));
         let digits = digits.unwrap_or(&text);
@@ -54,19 +56,35 @@ impl From<Naa> for String {
     }
 }
 
-pub(crate) fn check_identity(n: usize, device: &Device, before: &[Device]) -> Result<(), ConfigError> {
+pub(crate) fn check_identity(
+    n: usize,
+    device: &Device,
+    before: &[Device],
+) -> Result<(), ConfigError> {
     if let Some(serial) = &device.serial {
         let (path, most) = (format!("device[{n}].serial"), limits::SERIAL_BYTES_MAX);
         let printable = serial.bytes().all(|byte| matches!(byte, b' '..=b'~'));
         if !printable || serial.len() > most || serial.trim().is_empty() {
-            return fail(path, format!("must be 1 to {most} printable ASCII characters"));
+            return fail(
+                path,
+                format!("must be 1 to {most} printable ASCII characters"),
+            );
         }
         if let Some(twin) = before.iter().find(|other| other.serial == device.serial) {
-            return fail(path, format!("device `{}` has this serial number", twin.name));
+            return fail(
+                path,
+                format!("device `{}` has this serial number", twin.name),
+            );
         }
     }
-    match device.naa.and_then(|naa| before.iter().find(|other| other.naa == Some(naa))) {
-        Some(twin) => fail(format!("device[{n}].naa"), format!("device `{}` has this NAA identifier", twin.name)),
+    match device
+        .naa
+        .and_then(|naa| before.iter().find(|other| other.naa == Some(naa)))
+    {
+        Some(twin) => fail(
+            format!("device[{n}].naa"),
+            format!("device `{}` has this NAA identifier", twin.name),
+        ),
         None => Ok(()),
     }
 }
@@ -79,7 +97,9 @@ mod tests {
     fn identifiers_as_other_tools_print_them() {
         let clean = "6001405abcdef0000e00000000010001";
         for prefix in ["", "naa.", "0x", "wwn-0x", "3", "scsi-3"] {
-            let naa: Naa = format!(" {prefix}{}", clean.to_uppercase()).parse().unwrap();
+            let naa: Naa = format!(" {prefix}{}", clean.to_uppercase())
+                .parse()
+                .unwrap();
             assert_eq!(naa.to_string(), clean);
         }
         for wrong in ["", "5001405abcdef000", "eui.6001405abcdef000"] {

@@ -59,7 +59,11 @@ pub fn expand(rule: &AccessRule) -> Result<Vec<AccessRule>, String> {
 /// Splits an item at blanks if every word is a name. Otherwise the blanks are part of one name, as in QEMU's.
 fn names(item: &str) -> Vec<String> {
     let words: Vec<String> = item.split_whitespace().map(clean).collect();
-    let is_name = |word: &String| PREFIXES.iter().any(|prefix| word.to_lowercase().starts_with(prefix));
+    let is_name = |word: &String| {
+        PREFIXES
+            .iter()
+            .any(|prefix| word.to_lowercase().starts_with(prefix))
+    };
     match words.iter().all(is_name) {
         true => words,
         false => vec![clean(item)],
@@ -67,7 +71,8 @@ fn names(item: &str) -> Vec<String> {
 }
 
 fn clean(item: &str) -> String {
-    let unquoted = |text| user_text::trim(user_text::trim(text).trim_matches(['"', '\'', '“', '”', '‘', '’']));
+    let unquoted =
+        |text| user_text::trim(user_text::trim(text).trim_matches(['"', '\'', '“', '”', '‘', '’']));
     let item = unquoted(item);
     let name = match item.split_once('=') {
         Some((key, name)) if key.trim().eq_ignore_ascii_case("InitiatorName") => unquoted(name),
@@ -81,10 +86,13 @@ fn clean(item: &str) -> String {
 
 fn can_match(pattern: &str) -> bool {
     let pattern = pattern.to_lowercase();
-    let (head, has_star) = pattern.split_once('*').map_or((&*pattern, false), |(head, _)| (head, true));
+    let (head, has_star) = pattern
+        .split_once('*')
+        .map_or((&*pattern, false), |(head, _)| (head, true));
     let begins_with = |prefix: &&str| {
         let mut pairs = head.chars().zip(prefix.chars());
-        (has_star || head.len() > prefix.len()) && pairs.all(|(have, want)| have == want || have == '?')
+        (has_star || head.len() > prefix.len())
+            && pairs.all(|(have, want)| have == want || have == '?')
     };
     PREFIXES.iter().any(begins_with) && pattern.chars().all(iscsi_name::is_initiator_char)
 }
@@ -110,7 +118,16 @@ mod tests {
 
     #[test]
     fn patterns_that_can_match_are_kept() {
-        for text in ["*", "*:host1", "iq*", "?qn.a", "IQN.A", "iqn.a:Windows *", "iqn.a:backup all", "iqn.2008-11.org.linux-kvm:Windows 10"] {
+        for text in [
+            "*",
+            "*:host1",
+            "iq*",
+            "?qn.a",
+            "IQN.A",
+            "iqn.a:Windows *",
+            "iqn.a:backup all",
+            "iqn.2008-11.org.linux-kvm:Windows 10",
+        ] {
             assert_eq!(fault(text), None, "{text}");
         }
     }

@@ -64,7 +64,8 @@ fn is_at(portal: &Portal, address: SocketAddr, local: SocketAddr) -> bool {
 /// What one portal says, without a look at where that leads.
 fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) -> Route {
     let own = portals.iter().find(|own| own.name == portal);
-    let is_elsewhere = |to: SocketAddr| to != local && own.is_none_or(|own| own.advertise != Some(to));
+    let is_elsewhere =
+        |to: SocketAddr| to != local && own.is_none_or(|own| own.advertise != Some(to));
     if let Some(drain) = own.and_then(|own| own.drain) {
         let elsewhere = drain.to.filter(|to| is_elsewhere(*to));
         return elsewhere.map_or(Route::Closed, |address| Route::Redirect {

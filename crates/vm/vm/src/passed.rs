@@ -31,7 +31,11 @@ pub fn secret_file(number: u8) -> String {
 /// QEMU's initiator sends its `lun` unchanged as the first two bytes of the LUN field. From 256 on, these need the
 /// flat addressing method.
 const fn lun_field(number: u16) -> u16 {
-    if number < 256 { number } else { 0x4000 | number }
+    if number < 256 {
+        number
+    } else {
+        0x4000 | number
+    }
 }
 
 /// What QEMU is told of them. Each has a controller of its own, in the place that any disk with its number has.
@@ -71,6 +75,9 @@ mod tests {
 
     #[test]
     fn high_lun_numbers_use_flat_addressing() {
-        assert_eq!([0, 255, 256, 16383].map(lun_field), [0, 255, 0x4100, 0x7fff]);
+        assert_eq!(
+            [0, 255, 256, 16383].map(lun_field),
+            [0, 255, 0x4100, 0x7fff]
+        );
     }
 }

@@ -263,7 +263,9 @@ impl Setup<'_> {
 /// Whether NICs of a machine type, such as `pc-q35-8.2`, offer UDP segmentation offload by default.
 fn offers_uso(kind: &str) -> bool {
     let version = kind.rsplit('-').next().unwrap_or_default().split('.');
-    version.map(|number| number.parse::<u32>().unwrap_or(0)).ge([8, 2])
+    version
+        .map(|number| number.parse::<u32>().unwrap_or(0))
+        .ge([8, 2])
 }
 
 pub(crate) fn nbd(served: &Served) -> Value {

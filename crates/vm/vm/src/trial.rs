@@ -65,7 +65,10 @@ pub async fn accelerator(program: &Path, directory: &Path) -> std::io::Result<Ac
         .arg("--signal=KILL")
         .arg(limits::TRIAL_TIME.as_secs_f64().to_string())
         .arg(PRLIMIT)
-        .args([format!("--cpu={}", limits::TRIAL_CPU_TIME.as_secs()), "--core=0".to_owned()])
+        .args([
+            format!("--cpu={}", limits::TRIAL_CPU_TIME.as_secs()),
+            "--core=0".to_owned(),
+        ])
         .arg(program)
         .args(["-machine", "pc,accel=kvm", "-nodefaults", "-no-user-config"])
         .args(["-display", "none", "-m", "16", "-bios"])

@@ -254,11 +254,16 @@ impl Update {
             portal: self.portal.or(old.portal).filter(|name| !name.is_empty()),
             action: self.action.map_or(old.action, Action::from),
             luns: (!self.luns.is_empty()).then_some(self.luns).or(old.luns),
-            authentication: (!self.proof.is_silent()).then(|| self.proof.into()).or(old.authentication),
+            authentication: (!self.proof.is_silent())
+                .then(|| self.proof.into())
+                .or(old.authentication),
         };
         let client = super::settings::expecting(context, Some(generation));
         let applied = client.set_rule(target, position, &rule).await?;
-        context.output.done(&applied, &format!("rule {position} of {target} changed: {rule}"))
+        context.output.done(
+            &applied,
+            &format!("rule {position} of {target} changed: {rule}"),
+        )
     }
 }
 

@@ -129,10 +129,20 @@ impl Command {
                 let sentence = format!("portal {} {listens} {address}", portal.name);
                 context.output.done(&applied, &sentence)
             }
-            Self::Update { name, address, advertise } => {
-                let to = PortalChange { enabled: None, address, advertise };
+            Self::Update {
+                name,
+                address,
+                advertise,
+            } => {
+                let to = PortalChange {
+                    enabled: None,
+                    address,
+                    advertise,
+                };
                 let applied = client.change_portal(&name, &to).await?;
-                context.output.done(&applied, &format!("portal {name} changed"))
+                context
+                    .output
+                    .done(&applied, &format!("portal {name} changed"))
             }
             Self::Remove { name } => {
                 let applied = client.remove_portal(&name).await?;
@@ -142,7 +152,13 @@ impl Command {
             }
             Self::Enable { name } => {
                 let applied = client
-                    .change_portal(&name, &PortalChange { enabled: Some(true), ..PortalChange::default() })
+                    .change_portal(
+                        &name,
+                        &PortalChange {
+                            enabled: Some(true),
+                            ..PortalChange::default()
+                        },
+                    )
                     .await?;
                 context
                     .output
@@ -150,7 +166,13 @@ impl Command {
             }
             Self::Disable { name } => {
                 let applied = client
-                    .change_portal(&name, &PortalChange { enabled: Some(false), ..PortalChange::default() })
+                    .change_portal(
+                        &name,
+                        &PortalChange {
+                            enabled: Some(false),
+                            ..PortalChange::default()
+                        },
+                    )
                     .await?;
                 context
                     .output

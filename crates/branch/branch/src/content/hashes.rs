@@ -350,7 +350,9 @@ impl Hashes {
         let keys: Vec<Key> = {
             let kept = self.0.state.lock();
             let files = kept.files.iter().map(|(key, _)| *key);
-            files.chain(kept.recent.iter().map(|(key, _)| *key)).collect()
+            files
+                .chain(kept.recent.iter().map(|(key, _)| *key))
+                .collect()
         };
         for key in keys {
             self.forget(&key);

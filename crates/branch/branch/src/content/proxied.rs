@@ -110,7 +110,10 @@ pub(crate) async fn answer(
     }
     if !remote.mapping.request(request.headers_mut()) {
         // RFC 4918, 9.8.5.
-        return text(StatusCode::BAD_GATEWAY, "the Destination is outside this published path");
+        return text(
+            StatusCode::BAD_GATEWAY,
+            "the Destination is outside this published path",
+        );
     }
     let socket = WebSocket::requested(&mut request);
     let (mut parts, body) = request.into_parts();
@@ -379,7 +382,13 @@ impl Asked<'_> {
         let headers = &self.parts.headers;
         let control = headers.typed_get::<CacheControl>();
         // A client that returns for the hashes repeats its headers.
-        let first = matches!(self.told.wish, Wish::Information { returned: false, .. });
+        let first = matches!(
+            self.told.wish,
+            Wish::Information {
+                returned: false,
+                ..
+            }
+        );
         first && !headers.contains_key(header::RANGE) && control.is_some_and(|it| it.no_cache())
     }
 
@@ -466,12 +475,17 @@ impl Asked<'_> {
             Ok(Made::Later(making)) => {
                 promise(&self.told.wish, &mut head);
                 let mut left = length;
-                let taken = self.shared.ways.origins.passed(body).inspect_frame(move |frame| {
-                    left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
-                    if left == 0 {
-                        making.go_on();
-                    }
-                });
+                let taken = self
+                    .shared
+                    .ways
+                    .origins
+                    .passed(body)
+                    .inspect_frame(move |frame| {
+                        left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len) as u64);
+                        if left == 0 {
+                            making.go_on();
+                        }
+                    });
                 self.send(head, taken.boxed_unsync())
             }
             Err(error) => {

@@ -247,7 +247,9 @@ fn opened(root: &Path) -> io::Result<OwnedFd> {
 fn beneath(root: &OwnedFd, path: &Path, how: OFlags) -> rustix::io::Result<OwnedFd> {
     match strictly_beneath(root, path, how) {
         // The kernel refuses every absolute link, also one whose target is inside.
-        Err(Errno::XDEV) => strictly_beneath(root, &without_links(root, path).ok_or(Errno::XDEV)?, how),
+        Err(Errno::XDEV) => {
+            strictly_beneath(root, &without_links(root, path).ok_or(Errno::XDEV)?, how)
+        }
         opened => opened,
     }
 }

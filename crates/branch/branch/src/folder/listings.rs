@@ -54,7 +54,11 @@ impl Listings {
     }
 
     /// Returns the entries of a directory. After [`limits::LISTING_TIME`] the server is asked whether they have changed.
-    pub(super) async fn get(&self, visitor: &Visitor, address: &str) -> Result<Entries, VisitError> {
+    pub(super) async fn get(
+        &self,
+        visitor: &Visitor,
+        address: &str,
+    ) -> Result<Entries, VisitError> {
         let cached = self.0.lock().get(address).cloned();
         if let Some(cached) = &cached
             && cached.checked.elapsed() < limits::LISTING_TIME

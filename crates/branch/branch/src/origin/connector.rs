@@ -74,13 +74,19 @@ impl Service<Uri> for Connector {
                 Some(proxy) => {
                     let is_plain = destination.scheme() != Some(&Scheme::HTTPS);
                     let stream: Result<_, BodyError> = match is_plain {
-                        true => tcp(Reach::Named).call(proxy.clone()).await.map_err(Into::into),
+                        true => tcp(Reach::Named)
+                            .call(proxy.clone())
+                            .await
+                            .map_err(Into::into),
                         false => {
                             let mut tunnel = Tunnel::new(proxy.clone(), tcp(Reach::Named));
                             tunnel.call(destination).await.map_err(Into::into)
                         }
                     };
-                    (stream.map_err(|source| UpstreamError { proxy, source })?, is_plain)
+                    (
+                        stream.map_err(|source| UpstreamError { proxy, source })?,
+                        is_plain,
+                    )
                 }
             };
             let tcp = stream.into_inner();

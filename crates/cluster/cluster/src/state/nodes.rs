@@ -239,7 +239,12 @@ impl State {
         Ok(())
     }
 
-    fn set_leftovers(&mut self, at: Millis, id: NodeId, roles: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    fn set_leftovers(
+        &mut self,
+        at: Millis,
+        id: NodeId,
+        roles: &BTreeMap<String, String>,
+    ) -> Result<(), Refusal> {
         let name = self.node_mut(id)?.name.clone();
         check::size(&name, roles)?;
         let before = match roles.is_empty() {

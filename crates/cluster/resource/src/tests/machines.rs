@@ -205,7 +205,9 @@ async fn a_machine_that_its_guest_has_shut_down() {
 /// Writes to an I/O port of the guest, as its kernel would, until the guest has reached a state.
 async fn write_port(world: &World, command_line: &'static str, state: RunState) {
     let orders = machine();
-    let monitor = guest(&orders).unwrap().monitor(&world.host.0, sockets::MONITOR);
+    let monitor = guest(&orders)
+        .unwrap()
+        .monitor(&world.host.0, sockets::MONITOR);
     let mut monitor = monitor.await.unwrap();
     let reached = async {
         while monitor.ask(&QueryStatus {}).await.unwrap().status != state {

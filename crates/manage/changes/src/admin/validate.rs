@@ -27,7 +27,11 @@ impl Admin {
     }
 
     /// As [`Self::check_with`], for an earlier revision: its access rules were accepted once and are not judged again.
-    pub fn check_stored(&self, document: &Document, secrets: &NewSecrets) -> Result<(), CheckError> {
+    pub fn check_stored(
+        &self,
+        document: &Document,
+        secrets: &NewSecrets,
+    ) -> Result<(), CheckError> {
         let now = self.store().current();
         let now = now.as_ref().map(|loaded| &loaded.document);
         check_group(document, now)?;
@@ -65,16 +69,32 @@ impl Admin {
     /// A served device keeps its serial number and NAA identifier, and no other device gets them.
     fn check_identities(&self, document: &Document) -> Result<(), CheckError> {
         let devices = &document.iscsi.devices;
-        if devices.iter().all(|device| device.serial.is_none() && device.naa.is_none()) {
+        if devices
+            .iter()
+            .all(|device| device.serial.is_none() && device.naa.is_none())
+        {
             return Ok(());
         }
         let names: HashSet<&str> = devices.iter().map(|device| device.name.as_str()).collect();
         let mut served = self.san().devices();
         served.retain(|live| !live.serial.is_empty() && names.contains(live.name.as_str()));
         for (n, device) in devices.iter().enumerate() {
-            let wanted = [("serial", device.serial.clone()), ("naa", device.naa.map(String::from))];
-            for (key, wanted) in wanted.into_iter().filter_map(|(key, value)| Some((key, value?))) {
-                let has_it = |live: &DeviceInfo| wanted == *if key == "naa" { &live.naa } else { &live.serial };
+            let wanted = [
+                ("serial", device.serial.clone()),
+                ("naa", device.naa.map(String::from)),
+            ];
+            for (key, wanted) in wanted
+                .into_iter()
+                .filter_map(|(key, value)| Some((key, value?)))
+            {
+                let has_it = |live: &DeviceInfo| {
+                    wanted
+                        == *if key == "naa" {
+                            &live.naa
+                        } else {
+                            &live.serial
+                        }
+                };
                 let reason = match served.iter().find(|live| (live.name == device.name) != has_it(live)) {
                     None => continue,
                     Some(live) if has_it(live) => format!("device `{}` has this identity", live.name),
@@ -135,14 +155,22 @@ pub fn check_new(
 fn check_new_rules(document: &Document, now: Option<&Document>) -> Result<(), CheckError> {
     let targets = now.iter().flat_map(|now| &now.iscsi.targets);
     let stored: HashSet<(&str, &str)> = targets
-        .flat_map(|target| target.access.iter().map(|rule| (&*target.name, &*rule.initiator)))
+        .flat_map(|target| {
+            target
+                .access
+                .iter()
+                .map(|rule| (&*target.name, &*rule.initiator))
+        })
         .collect();
     for (t, target) in document.iscsi.targets.iter().enumerate() {
         for (r, rule) in target.access.iter().enumerate() {
             if !stored.contains(&(&*target.name, &*rule.initiator))
                 && let Some(reason) = pattern::fault(&rule.initiator)
             {
-                return Err(CheckError::new(format!("target[{t}].access[{r}].initiator"), reason));
+                return Err(CheckError::new(
+                    format!("target[{t}].access[{r}].initiator"),
+                    reason,
+                ));
             }
         }
     }

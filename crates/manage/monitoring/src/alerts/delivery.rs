@@ -112,7 +112,10 @@ async fn by_mail(mail: Mail, told: &Told) -> Result<(), Failed> {
 fn hello_name(domain: &str) -> ClientId {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = host.trim();
-    let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
+    let is_name = !host.is_empty()
+        && host
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
     ClientId::Domain(match (is_name, host.contains('.')) {
         (true, true) => host.to_owned(),
         (true, false) => format!("{host}.{domain}"),

@@ -69,7 +69,10 @@ async fn replace(
     Body(rule): Body<AccessRule>,
 ) -> Answer<Applied> {
     let rules = as_meant(&rule)?;
-    let what = format!("change access rule {position} of target {target} to: {}", listed(&rules));
+    let what = format!(
+        "change access rule {position} of target {target} to: {}",
+        listed(&rules)
+    );
     let changed = admin.edit(by, what, move |document| {
         let target = find(document, &target)?;
         take(target, position)?;
@@ -90,9 +93,15 @@ fn listed(rules: &[AccessRule]) -> String {
     Vec::from_iter(rules.iter().map(ToString::to_string)).join("; ")
 }
 
-fn insert_all(target: &mut Target, position: Option<usize>, rules: Vec<AccessRule>) -> Result<(), Problem> {
+fn insert_all(
+    target: &mut Target,
+    position: Option<usize>,
+    rules: Vec<AccessRule>,
+) -> Result<(), Problem> {
     let mut rules = rules.into_iter().enumerate();
-    rules.try_for_each(|(n, rule)| insert(target, position.map(|first| first.saturating_add(n)), rule))
+    rules.try_for_each(|(n, rule)| {
+        insert(target, position.map(|first| first.saturating_add(n)), rule)
+    })
 }
 
 async fn remove(

@@ -110,7 +110,11 @@ async fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
         None => draft,
     });
     if let Some(node) = app.cluster().node() {
-        let note = Note::new(cluster::events::Code::Changed, about, &format!("{who} {what}"));
+        let note = Note::new(
+            cluster::events::Code::Changed,
+            about,
+            &format!("{who} {what}"),
+        );
         // The change is made. Without quorum, only this host's event names the user.
         let _ = tokio::time::timeout(limits::AUDIT_TIME, ask(&node, Command::Note { note })).await;
     }

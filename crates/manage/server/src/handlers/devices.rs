@@ -337,7 +337,14 @@ async fn remove(
         let next = "remove the device alone; its file stays";
         needs(&by, UserRole::Administrator, "delete this file", next)?;
     }
-    let what = format!("remove device {name}{}", if delete_file { " and delete its file" } else { "" });
+    let what = format!(
+        "remove device {name}{}",
+        if delete_file {
+            " and delete its file"
+        } else {
+            ""
+        }
+    );
     let removed = admin.alone(move |admin| async move {
         let (looking, device) = (admin.clone(), name.clone());
         let edit = move |document: &mut Document| {

@@ -37,11 +37,20 @@ async fn of_devices(State(app): State<App>) -> Answer<BTreeMap<String, Rates>> {
 async fn metrics(State(app): State<App>, headers: HeaderMap) -> Result<impl IntoResponse, Failed> {
     // A host that is not a cluster member has no cluster metrics.
     let text = monitoring::metrics::render(&app, known(&app).ok())?;
-    let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    let plain = accept.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"));
+    let accept = headers
+        .get(header::ACCEPT)
+        .and_then(|value| value.to_str().ok());
+    let plain =
+        accept.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"));
     let (kind, text) = match plain {
-        true => ("text/plain; version=0.0.4; charset=utf-8", monitoring::metrics::to_prometheus(&text)),
-        false => ("application/openmetrics-text; version=1.0.0; charset=utf-8", text),
+        true => (
+            "text/plain; version=0.0.4; charset=utf-8",
+            monitoring::metrics::to_prometheus(&text),
+        ),
+        false => (
+            "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            text,
+        ),
     };
     Ok(([(header::CONTENT_TYPE, kind)], text))
 }

@@ -60,13 +60,19 @@ async fn change(
     by: By,
     Body(to): Body<PortalChange>,
 ) -> Answer<Applied> {
-    let advertise = to.advertise.as_deref().map(|text| match user_text::trim(text) {
-        "" => Ok(None),
-        text => user_text::address::socket(text, 3260).map(Some),
-    });
+    let advertise = to
+        .advertise
+        .as_deref()
+        .map(|text| match user_text::trim(text) {
+            "" => Ok(None),
+            text => user_text::address::socket(text, 3260).map(Some),
+        });
     let advertise = advertise.transpose().map_err(|reason| {
-        Problem::new(Code::InvalidRequest, format!("invalid advertised address: {reason}"))
-            .next("give an address such as 192.0.2.1:3260")
+        Problem::new(
+            Code::InvalidRequest,
+            format!("invalid advertised address: {reason}"),
+        )
+        .next("give an address such as 192.0.2.1:3260")
     })?;
     let what = match (to.enabled, to.address, advertise) {
         (Some(true), None, None) => format!("enable portal {name}"),

@@ -175,9 +175,9 @@ async fn roll_back(
 ) -> Answer<SettingsApplied> {
     let what = format!("roll back to generation {generation}");
     let changed = admin.carry_out(by, what, move |admin| {
-        let plan = admin
-            .store()
-            .propose_rollback(generation, &|document| admin.check_stored(document, &Vec::new()));
+        let plan = admin.store().propose_rollback(generation, &|document| {
+            admin.check_stored(document, &Vec::new())
+        });
         let plan = plan.map_err(|error| errors::propose(&error))?;
         Ok((plan, Vec::new()))
     });

@@ -90,16 +90,30 @@ pub(super) async fn portals(
 fn portals_of(app: &App, target: &str, known: &[SocketAddr]) -> Result<Vec<SocketAddr>, Problem> {
     let current = app.current()?;
     let (iscsi, listen) = (&current.document.iscsi, &current.document.service.listen);
-    let target = iscsi.targets.iter().find(|one| one.name.eq_ignore_ascii_case(target));
+    let target = iscsi
+        .targets
+        .iter()
+        .find(|one| one.name.eq_ignore_ascii_case(target));
     let live = app.san().portals();
-    let portals = iscsi.portals.iter().filter(|portal| target.is_some_and(|target| target.answers_on(&portal.name)));
+    let portals = iscsi
+        .portals
+        .iter()
+        .filter(|portal| target.is_some_and(|target| target.answers_on(&portal.name)));
     let (mut reachable, mut local) = (Vec::new(), Vec::new());
     for portal in portals {
-        let listens = live.iter().any(|live| live.name == portal.name && live.listening);
+        let listens = live
+            .iter()
+            .any(|live| live.name == portal.name && live.listening);
         // The advertised address is for initiators behind NAT, and nodes may not reach it.
-        let portal = &api::config::Portal { advertise: None, ..portal.clone() };
+        let portal = &api::config::Portal {
+            advertise: None,
+            ..portal.clone()
+        };
         // A portal on all addresses is reached at those that other hosts use for this one.
-        for address in listen.iter().filter_map(|own| advertised_address(portal, own.ip())) {
+        for address in listen
+            .iter()
+            .filter_map(|own| advertised_address(portal, own.ip()))
+        {
             if (listens || known.contains(&address)) && !reachable.contains(&address) {
                 reachable.push(address);
             }
@@ -107,7 +121,11 @@ fn portals_of(app: &App, target: &str, known: &[SocketAddr]) -> Result<Vec<Socke
         local.extend(listens.then(|| portal.socket_address()));
     }
     // Loopback portals serve a cluster whose only node is this host.
-    Ok(if reachable.is_empty() && known.is_empty() { local } else { reachable })
+    Ok(if reachable.is_empty() && known.is_empty() {
+        local
+    } else {
+        reachable
+    })
 }
 
 fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {

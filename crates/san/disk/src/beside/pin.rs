@@ -54,11 +54,13 @@ impl Pin {
     /// [`DeviceError::OtherDisk`].
     pub fn check(&self, store: &BesideStore) -> Result<(), DeviceError> {
         match self.stored().zip(self.found(store)) {
-            Some((stored, found)) if stored.path == found.path && stored != found => Err(DeviceError::OtherDisk {
-                path: stored.path,
-                expected: stored.disk,
-                found: found.disk,
-            }),
+            Some((stored, found)) if stored.path == found.path && stored != found => {
+                Err(DeviceError::OtherDisk {
+                    path: stored.path,
+                    expected: stored.disk,
+                    found: found.disk,
+                })
+            }
             _ => Ok(()),
         }
     }
@@ -68,11 +70,21 @@ impl Pin {
     /// # Errors
     /// The record cannot be written.
     pub fn save(&self, store: &BesideStore) -> std::io::Result<()> {
-        let Some(found) = self.found(store).filter(|found| self.stored().as_ref() != Some(found)) else {
+        let Some(found) = self
+            .found(store)
+            .filter(|found| self.stored().as_ref() != Some(found))
+        else {
             return Ok(());
         };
-        self.file.parent().map_or(Ok(()), |directory| DirBuilder::new().recursive(true).mode(0o700).create(directory))?;
-        Files.replace(&self.file, &serde_json::to_vec(&found)?).map_err(|it| it.source)
+        self.file.parent().map_or(Ok(()), |directory| {
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory)
+        })?;
+        Files
+            .replace(&self.file, &serde_json::to_vec(&found)?)
+            .map_err(|it| it.source)
     }
 
     /// `None` if the image is missing or its sidecar file is damaged: opening the device reports that.

@@ -15,7 +15,10 @@ const COMMIT_TIME: Duration = Duration::from_secs(10);
 pub(super) const UNSEEN_BYTES: u64 = 1 << 30;
 
 pub(crate) fn holds(file: impl AsFd) -> bool {
-    #[expect(clippy::useless_conversion, reason = "the field's type differs by architecture")]
+    #[expect(
+        clippy::useless_conversion,
+        reason = "the field's type differs by architecture"
+    )]
     let is_zfs = |system: rustix::fs::StatFs| i64::from(system.f_type) == MAGIC;
     rustix::fs::fstatfs(file).is_ok_and(is_zfs)
 }

@@ -80,7 +80,9 @@ pub(super) fn parse_list(list: &[u8]) -> Result<Vec<InitiatorPort>, Sense> {
 
 /// Only a name that somebody can log in with: it goes into documents and before people's eyes.
 fn parse_name(name: &str) -> Option<InitiatorPort> {
-    let possible = |c: char| c == ' ' || c.is_alphanumeric() || (c.is_ascii_graphic() && !matches!(c, ',' | ';'));
+    let possible = |c: char| {
+        c == ' ' || c.is_alphanumeric() || (c.is_ascii_graphic() && !matches!(c, ',' | ';'))
+    };
     let possible = (1..=limits::INITIATOR_NAME).contains(&name.len()) && name.chars().all(possible);
     possible.then(|| InitiatorPort {
         name: name.to_lowercase(),

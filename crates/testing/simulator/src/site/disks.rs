@@ -132,7 +132,9 @@ impl Disks {
     /// For how long a host has had no path to the SAN; `None` if it has one.
     pub(super) fn cut_off(&self, host: usize) -> Option<Duration> {
         let outage = self.outages.lock().get(&host).cloned()?;
-        outage.contains(&Instant::now()).then(|| outage.start.elapsed())
+        outage
+            .contains(&Instant::now())
+            .then(|| outage.start.elapsed())
     }
 
     /// The SAN's process is killed, and comes back.

@@ -177,10 +177,14 @@ impl Hands {
     fn alone_lost_the_san(&self) -> bool {
         let site = &self.site;
         let reaches = |other: usize| {
-            let answers = site.machines[other].service().is_some() && site.wires.joins(self.own, other);
+            let answers =
+                site.machines[other].service().is_some() && site.wires.joins(self.own, other);
             answers && site.disks.cut_off(other).is_none()
         };
-        let is_lost = site.disks.cut_off(self.own).is_some_and(|time| time >= SAN_PROBE_TIME);
+        let is_lost = site
+            .disks
+            .cut_off(self.own)
+            .is_some_and(|time| time >= SAN_PROBE_TIME);
         is_lost && (0..site.plan.nodes).any(reaches)
     }
 

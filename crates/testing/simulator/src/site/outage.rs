@@ -41,11 +41,14 @@ impl Site {
         sleep(OUTAGE).await;
         let landings = self.disks.landings();
         let waits = || (self.disks.landings() == landings).then(|| "the next write".to_owned());
-        self.until(WELL_WITHIN, || waits().or_else(|| self.unwell())).await?;
+        self.until(WELL_WITHIN, || waits().or_else(|| self.unwell()))
+            .await?;
         let after = self.placements();
         match after == before && self.tally.lock().started == starts {
             true => Ok(()),
-            false => Err(format!("RESTART: roles were at {before:?}, and are at {after:?}")),
+            false => Err(format!(
+                "RESTART: roles were at {before:?}, and are at {after:?}"
+            )),
         }
     }
 
@@ -56,12 +59,18 @@ impl Site {
         service.voter.look(|database| {
             let roles = database.state.roles.iter();
             let placed = roles.filter_map(|(name, role)| Some((name, role.at.as_ref()?)));
-            placed.map(|(name, at)| (name.clone(), (at.node, at.epoch))).collect()
+            placed
+                .map(|(name, at)| (name.clone(), (at.node, at.epoch)))
+                .collect()
         })
     }
 
     /// Waits until nothing is `missing`.
-    async fn until(&self, bound: Duration, missing: impl Fn() -> Option<String>) -> Result<(), String> {
+    async fn until(
+        &self,
+        bound: Duration,
+        missing: impl Fn() -> Option<String>,
+    ) -> Result<(), String> {
         let end = now() + bound;
         while let Some(what) = missing() {
             if now() > end {

@@ -108,7 +108,9 @@ impl Get {
     async fn save(&self, way: &Way) -> Result<Got, Failure> {
         let file = self.file.clone().map_or_else(|| named(&self.url), Ok)?;
         let file = match file.is_symlink() && file.is_file() {
-            true => file.canonicalize().map_err(|error| cannot_write(&file, &error))?,
+            true => file
+                .canonicalize()
+                .map_err(|error| cannot_write(&file, &error))?,
             false => file,
         };
         // Renaming over a device, a pipe or a link without a target would destroy it.
@@ -345,7 +347,8 @@ impl Target {
         let _ = fs::remove_file(&self.state);
         if fs::symlink_metadata(&self.file).is_ok_and(|old| old.is_file() && old.nlink() > 1) {
             // A rename would leave the file's other names with the old content.
-            let copied = fs::copy(&self.part, &self.file).and_then(|_| File::open(&self.file)?.sync_all());
+            let copied =
+                fs::copy(&self.part, &self.file).and_then(|_| File::open(&self.file)?.sync_all());
             copied.map_err(|error| cannot_write(&self.file, &error))?;
             fs::remove_file(&self.part).map_err(failed)?;
         } else {
@@ -357,8 +360,11 @@ impl Target {
 
 /// Whether `file` is `-`, or another name of the standard output, such as `/dev/stdout`.
 fn is_standard_output(file: &Path) -> bool {
-    let both = rustix::fs::stat(file).ok().zip(rustix::fs::fstat(io::stdout()).ok());
-    file == Path::new("-") || both.is_some_and(|(one, other)| (one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
+    let both = rustix::fs::stat(file)
+        .ok()
+        .zip(rustix::fs::fstat(io::stdout()).ok());
+    file == Path::new("-")
+        || both.is_some_and(|(one, other)| (one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
 }
 
 fn cannot_write(file: &Path, error: &io::Error) -> Failure {

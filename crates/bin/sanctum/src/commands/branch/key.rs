@@ -81,7 +81,11 @@ impl Command {
             // The first release kept the byte order mark of a passphrase file in the passphrase.
             let passphrase = Secret::new(format!("{}{}", user_text::MARK, passphrase.expose()));
             let marked = KeyChange::Exported { key, passphrase };
-            context.client.set_branch_key(&marked).await.map_err(|_| error)?;
+            context
+                .client
+                .set_branch_key(&marked)
+                .await
+                .map_err(|_| error)?;
         }
         context.output.done(
             &(),

@@ -158,7 +158,10 @@ fn fields(disk: &ClusterDiskView) -> Vec<(&'static str, String)> {
         ("name", disk.name.clone()),
         ("unit", disk.unit.clone()),
         ("identity", disk.identity.clone()),
-        ("portals", Vec::from_iter(disk.portals.iter().map(ToString::to_string)).join(", ")),
+        (
+            "portals",
+            Vec::from_iter(disk.portals.iter().map(ToString::to_string)).join(", "),
+        ),
         ("role", or(&disk.role, "none uses it")),
         ("owner", or(&disk.owner, "nobody may write to it now")),
         ("fenced by", fence),

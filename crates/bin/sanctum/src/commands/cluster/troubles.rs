@@ -165,13 +165,20 @@ fn node(view: &ClusterView, node: &NodeView) -> Option<Trouble> {
 fn obstacles(node: &NodeView) -> Vec<Trouble> {
     let name = &node.name;
     let links = node.links_down.iter().map(|link| {
-        bad(format!("node {name} has no link on {link}"), "check the cable and the switch port".to_owned())
+        bad(
+            format!("node {name} has no link on {link}"),
+            "check the cable and the switch port".to_owned(),
+        )
     });
     let leftovers = node.leftovers.iter().map(|(role, user)| {
-        let what = format!("node {name} cannot take role {role}: its disk is still in use there ({user})");
+        let what =
+            format!("node {name} cannot take role {role}: its disk is still in use there ({user})");
         care(what, format!("on {name}, unmount it or end the process"))
     });
-    links.chain(leftovers).filter(|_| node.state != "down").collect()
+    links
+        .chain(leftovers)
+        .filter(|_| node.state != "down")
+        .collect()
 }
 
 fn witness(view: &ClusterView) -> Option<Trouble> {

@@ -150,11 +150,17 @@ pub(in super::super) async fn wait_on(
 }
 
 /// Fails if a role runs on another node than the one it was sent to.
-pub(in super::super) fn check_arrival(name: &str, node: Option<&str>, to: Option<&str>) -> Result<(), Failure> {
+pub(in super::super) fn check_arrival(
+    name: &str,
+    node: Option<&str>,
+    to: Option<&str>,
+) -> Result<(), Failure> {
     match node.zip(to) {
         Some((node, to)) if !node.eq_ignore_ascii_case(to.trim()) => {
             let what = format!("role {name} did not reach {to}: it runs on {node}");
-            Err(Problem::new(Code::Refused, what).next("see why: sanctum cluster events").into())
+            Err(Problem::new(Code::Refused, what)
+                .next("see why: sanctum cluster events")
+                .into())
         }
         _ => Ok(()),
     }

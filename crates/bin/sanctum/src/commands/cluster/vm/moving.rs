@@ -116,7 +116,13 @@ impl Move {
         let goal = Goal::Moved {
             before: before.epoch,
         };
-        settle::wait_on(context, (&self.vm, how.to.as_deref()), goal, Patience::of(self.seconds)).await
+        settle::wait_on(
+            context,
+            (&self.vm, how.to.as_deref()),
+            goal,
+            Patience::of(self.seconds),
+        )
+        .await
     }
 }
 
@@ -166,7 +172,11 @@ async fn follow(
         let is_up = matches!(now.state.as_str(), "online" | "paused");
         let is_idle = is_up && now.moves_to.is_none() && !waits;
         // It may have been on its way to another node when this was asked for, and goes on from there.
-        let is_wanted = now.node.as_deref().zip(to).is_some_and(|(node, to)| node.eq_ignore_ascii_case(to));
+        let is_wanted = now
+            .node
+            .as_deref()
+            .zip(to)
+            .is_some_and(|(node, to)| node.eq_ignore_ascii_case(to));
         if now.epoch != before.epoch && is_up && (is_wanted || is_idle) {
             return Ok(End::Moved(Box::new(now)));
         }
