@@ -30,7 +30,7 @@ pub fn node_named(state: &State, name: &str) -> Result<NodeId, Error> {
         .iter()
         .filter(|(_, node)| node.name.eq_ignore_ascii_case(typed));
     let only = similar.next().filter(|_| similar.next().is_none());
-    let found = state.node_named(typed).or(only.map(|(id, _)| *id));
+    let found = state.node_named(typed).or_else(|| only.map(|(id, _)| *id));
     found.ok_or_else(|| Error::UnknownNode(name.to_owned()))
 }
 

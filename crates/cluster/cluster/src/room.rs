@@ -695,7 +695,7 @@ impl State {
         let latest = (self.settings.feature_level >= crate::OUTAGES).then_some(HARDWARE);
         machine.hardware = machine
             .hardware
-            .or(before.map_or(latest, |before| before.hardware));
+            .or_else(|| before.map_or(latest, |before| before.hardware));
         if machine.hardware > Some(HARDWARE) {
             return Err(check::senseless(
                 name,
@@ -732,9 +732,10 @@ impl State {
                 // Nodes below this feature level do not report that they lack these.
                 let common = latest.is_some()
                     && qemus().all(|qemu| qemu.accelerated && !qemu.lacks.contains(name));
-                let wanted = before.map_or(common.then_some(true), |before| {
-                    before.features.get(name).copied()
-                });
+                let wanted = match before {
+                    Some(before) => before.features.get(name).copied(),
+                    None => common.then_some(true),
+                };
                 if let Some(on) = wanted {
                     machine.features.entry(name.to_owned()).or_insert(on);
                 }

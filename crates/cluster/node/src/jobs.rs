@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::agent::Failed;
 use cluster::events::{Code, Note};
-use cluster::model::{Again, Disk, Epoch, Kind, Life, Node, NodeId, Order, Role, Wish};
+use cluster::model::{Again, Disk, Epoch, Kind, NodeId, Order, Role, Wish};
 use cluster::{Job, Place, State, key};
 use consensus::ClusterId;
 use iscsi::chap;

@@ -549,6 +549,8 @@ mod tests {
                 spc3: Some(true),
                 space_threshold: None,
                 force_raw: false,
+                serial: None,
+                naa: None,
             };
             let text = serde_json::to_string(&sent).unwrap();
             assert_eq!(serde_json::from_str::<NewDevice>(&text).unwrap(), sent);

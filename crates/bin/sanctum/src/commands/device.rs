@@ -377,9 +377,8 @@ impl Command {
             }
             Self::ClearReservations { name } => {
                 client.clear_reservations(&name).await?;
-                context
-                    .output
-                    .done(&(), &format!("reservations of device {name} cleared"))
+                let sentence = format!("reservations of device {name} cleared");
+                context.output.done(&(), &sentence)
             }
             Self::Release { name } => release(context, &name).await,
             Self::Delete {

@@ -139,10 +139,7 @@ impl Command {
                     address,
                     advertise,
                 };
-                let applied = client.change_portal(&name, &to).await?;
-                context
-                    .output
-                    .done(&applied, &format!("portal {name} changed"))
+                change(context, &name, &to, "changed").await
             }
             Self::Remove { name } => {
                 let applied = client.remove_portal(&name).await?;
@@ -150,34 +147,8 @@ impl Command {
                     .output
                     .done(&applied, &format!("portal {name} removed"))
             }
-            Self::Enable { name } => {
-                let applied = client
-                    .change_portal(
-                        &name,
-                        &PortalChange {
-                            enabled: Some(true),
-                            ..PortalChange::default()
-                        },
-                    )
-                    .await?;
-                context
-                    .output
-                    .done(&applied, &format!("portal {name} enabled"))
-            }
-            Self::Disable { name } => {
-                let applied = client
-                    .change_portal(
-                        &name,
-                        &PortalChange {
-                            enabled: Some(false),
-                            ..PortalChange::default()
-                        },
-                    )
-                    .await?;
-                context
-                    .output
-                    .done(&applied, &format!("portal {name} disabled"))
-            }
+            Self::Enable { name } => change(context, &name, &enabled(true), "enabled").await,
+            Self::Disable { name } => change(context, &name, &enabled(false), "disabled").await,
             Self::Drain {
                 name,
                 to,
@@ -195,6 +166,25 @@ impl Command {
             }
         }
     }
+}
+
+fn enabled(on: bool) -> PortalChange {
+    PortalChange {
+        enabled: Some(on),
+        ..PortalChange::default()
+    }
+}
+
+async fn change(
+    context: &Context,
+    name: &str,
+    to: &PortalChange,
+    done: &str,
+) -> Result<(), Failure> {
+    let applied = context.client.change_portal(name, to).await?;
+    context
+        .output
+        .done(&applied, &format!("portal {name} {done}"))
 }
 
 async fn drain(context: &Context, name: &str, drain: Drain, wait: bool) -> Result<(), Failure> {

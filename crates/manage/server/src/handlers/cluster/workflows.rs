@@ -41,7 +41,7 @@ async fn report(
     by: &By,
     subject: &str,
     what: &str,
-    progress: &Progress,
+    progress: Progress,
 ) -> Json<ProcessReport> {
     let report = progress.report();
     let rest = match report.has_failure() {
@@ -76,7 +76,7 @@ async fn create(
     let mut progress = progress();
     lifecycle::create(app.cluster(), cluster, &mut progress).await?;
     let what = format!("made the cluster {}", new.name);
-    Ok(report(&app, &by, &new.name, &what, &progress).await)
+    Ok(report(&app, &by, &new.name, &what, progress).await)
 }
 
 async fn destroy(
@@ -86,7 +86,7 @@ async fn destroy(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     let name = lifecycle::destroy(app.cluster(), force, &mut progress).await?;
-    Ok(report(&app, &by, &name, "ended the cluster", &progress).await)
+    Ok(report(&app, &by, &name, "ended the cluster", progress).await)
 }
 
 async fn force(
@@ -97,7 +97,7 @@ async fn force(
     let mut progress = progress();
     lifecycle::force_quorum(app.cluster(), &confirm, &mut progress).await?;
     let what = "made this node decide alone";
-    Ok(report(&app, &by, "cluster", what, &progress).await)
+    Ok(report(&app, &by, "cluster", what, progress).await)
 }
 
 async fn add_node(
@@ -108,7 +108,7 @@ async fn add_node(
     let mut progress = progress();
     let name = nodes::add(app.cluster(), token.expose(), &mut progress).await?;
     let what = format!("took {name} into the cluster");
-    Ok(report(&app, &by, &name, &what, &progress).await)
+    Ok(report(&app, &by, &name, &what, progress).await)
 }
 
 async fn remove_node(
@@ -120,7 +120,7 @@ async fn remove_node(
     let mut progress = progress();
     nodes::evict(app.cluster(), &name, force, &mut progress).await?;
     let what = format!("put {name} out of the cluster");
-    Ok(report(&app, &by, &name, &what, &progress).await)
+    Ok(report(&app, &by, &name, &what, progress).await)
 }
 
 async fn set_witness(
@@ -131,14 +131,14 @@ async fn set_witness(
     let mut progress = progress();
     let name = witness::set(app.cluster(), token.expose(), &mut progress).await?;
     let what = format!("chose {name} as the cluster's witness");
-    Ok(report(&app, &by, &name, &what, &progress).await)
+    Ok(report(&app, &by, &name, &what, progress).await)
 }
 
 async fn remove_witness(State(app): State<App>, by: By) -> Answer<ProcessReport> {
     let mut progress = progress();
     let name = witness::remove(app.cluster(), &mut progress).await?;
     let what = format!("took the cluster's witness {name} away");
-    Ok(report(&app, &by, &name, &what, &progress).await)
+    Ok(report(&app, &by, &name, &what, progress).await)
 }
 
 async fn add_disk(
@@ -167,7 +167,7 @@ async fn add_disk(
         Box::pin(added).await?;
     }
     let what = format!("added the cluster disk {}", new.name);
-    Ok(report(&app, &by, &new.name, &what, &progress).await)
+    Ok(report(&app, &by, &new.name, &what, progress).await)
 }
 
 /// Logs in to a third-party array and reads the identity of the LUN.
@@ -205,5 +205,5 @@ async fn remove_disk(
     let mut progress = progress();
     disks::remove(app.cluster(), &name, &mut progress).await?;
     let what = format!("let the cluster disk {name} go");
-    Ok(report(&app, &by, &name, &what, &progress).await)
+    Ok(report(&app, &by, &name, &what, progress).await)
 }

@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(Rules::default().applied_to(before), before);
         let rules = Rules {
             at_once: Some(4),
-            rate: Some(rate("100MB").unwrap()),
+            rate: Some(size::parse("100MB").unwrap()),
             encrypted: Some(false),
             ..Rules::default()
         };
@@ -146,10 +146,10 @@ mod tests {
         slows down   on
         ");
         let unbound = Rules {
-            rate: Some(rate("0").unwrap()),
+            rate: Some(size::parse("0").unwrap()),
             ..Rules::default()
         };
         assert_eq!(unbound.applied_to(before), before);
-        assert!(rate("fast").is_err());
+        assert!(size::parse("fast").is_err());
     }
 }
