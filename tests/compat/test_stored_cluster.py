@@ -1,6 +1,7 @@
 """The cluster stores of nodes and a witness that the release wrote open with all of their contents."""
 
-from compat import compare, release, scenes, transcript
+from compat import compare, level4, release, scenes, transcript
+from harness import wait
 
 
 def definitions(roles):
@@ -21,3 +22,22 @@ def test_node_has_its_roles_without_the_other_members(network):
 def test_witness_gives_quorum_and_the_change_that_a_node_missed(network):
     scenes.stored_cluster(network)
     assert transcript.replay(network, "read-cluster") == []
+
+
+def assert_level_4(node):
+    recorded = release.load("transcripts/read-cluster")["node2$ sanctum cluster role list"]["values"]
+    assert compare.differences(definitions(recorded), definitions(node.sanctum("cluster role list"))) == []
+    assert str(level4.DISK_TIMEOUT) in node.check("sanctum cluster disk-timeout")
+    assert "hardware = 1" in node.check("sanctum cluster role show mail --definition")
+
+
+def test_upgrade_to_level_4_keeps_the_roles(network):
+    assert_level_4(level4.upgrade(network))
+
+
+def test_stores_at_level_4_open(network):
+    for name in level4.MEMBERS:
+        network.restore(name, level4.FIXTURES).start()
+    node = network.hosts["node2"]
+    wait.until("quorum", lambda: node.sanctum("cluster status")["quorum"], 60)
+    assert_level_4(node)

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 35] = [
+const PACKAGES: [&str; 36] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -40,6 +40,7 @@ const PACKAGES: [&str; 35] = [
     "resource-agents",
     "nginx-light",
     "postgresql-15",
+    "prometheus",
     "samba",
     "smbclient",
     "bind9",

@@ -179,3 +179,31 @@ async fn who_is_no_qemu() {
     drop(monitor);
     endless.await.unwrap();
 }
+
+/// An idle Windows guest takes the first press as a wake-up.
+#[tokio::test]
+async fn the_power_button_is_pressed_until_the_guest_shuts_down() {
+    let (monitor, mut peer, directory) = meet(GREETING).await;
+    let mut monitor = monitor.unwrap();
+    let guest = tokio::spawn(async move {
+        let mut presses = 0;
+        loop {
+            let (name, id) = peer.hear().await;
+            presses += u32::from(name == "system_powerdown");
+            let answer = match (name.as_str(), presses) {
+                ("query-status", 0 | 1) => r#"{"status": "running", "running": true}"#,
+                ("query-status", _) => r#"{"status": "shutdown", "running": false}"#,
+                ("query-chardev", _) => "[]",
+                _ => "{}",
+            };
+            peer.say(&format!("{{\"return\": {answer}, \"id\": {id}}}\n")).await;
+            if answer.contains("shutdown") {
+                return (presses, peer);
+            }
+        }
+    });
+    let agent = directory.path().join("agent.sock");
+    let shutdown = crate::guest::shut_down(&mut monitor, &agent);
+    timeout(6 * limits::POWER_BUTTON_INTERVAL, shutdown).await.unwrap().unwrap();
+    assert_eq!(guest.await.unwrap().0, 2);
+}

@@ -1,0 +1,31 @@
+"""The PostgreSQL example of docs/cluster.md, with Debian's package and its systemd unit."""
+
+from cluster.clustered import add_disk, sanctum
+from cluster.manual import command
+from cluster.site import ROLE
+from harness.model import MIB
+from harness.runner import case
+from units.node import SLOW, guest_node
+
+
+@case(seconds=1800)
+def test_postgresql_runs_on_the_disk_of_its_role(context):
+    with guest_node(context, "postgresql") as (place, guest):
+        (other,) = place.nodes
+        add_disk(place, "data", "--format", "ext4", size=256 * MIB)
+        # The other node has no systemd.
+        sanctum(other, "cluster", "node", "drain", other.label, seconds=SLOW)
+        first = command("sanctum cluster role add db --ip 10.0.1.50/24 --disk data --mount /srv/data")
+        for line in (
+            first,
+            command("pg_createcluster"),
+            command("sanctum cluster role stop db"),
+            command("sanctum cluster role remove db"),
+            command(f"{first} --unit"),
+        ):
+            guest.run(line.replace("10.0.1.50", ROLE), 2 * SLOW).good()
+        guest.until(f"pg_isready -h {ROLE} -p 5433", SLOW)
+        query = "cd / && runuser -u postgres -- psql -p 5433 -Atc 'show data_directory'"
+        assert guest.run(query, SLOW).good().strip() == "/srv/data/db"
+        guest.run("sanctum cluster role stop db", SLOW).good()
+        guest.run("! pg_isready -p 5433 && ! test -e /srv/data/db").good()
