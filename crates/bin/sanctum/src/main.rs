@@ -27,7 +27,10 @@ use crate::failure::Failure;
 
 /// Lets every flag with listed values take them in any letter case.
 fn ignoring_case(command: clap::Command) -> clap::Command {
-    let command = command.mut_args(|arg| arg.ignore_case(true));
+    let command = command.mut_args(|arg| {
+        let takes_values = arg.get_action().takes_values();
+        arg.ignore_case(takes_values)
+    });
     command.mut_subcommands(ignoring_case)
 }
 
