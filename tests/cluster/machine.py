@@ -80,6 +80,8 @@ class Machine:
         self.directory = directory / label
         #: Its data directory and its /srv, as they are seen from outside.
         self.data, self.srv = self.directory / "sanctum", self.directory / "srv"
+        #: The kernel tells a loop device by the path of its file alone, and the hosts of all tests have one kernel.
+        self.run_dir = f"/run/t{os.getpid()}-{label}"
         self.data.mkdir(parents=True, mode=0o700)
         self.srv.mkdir(mode=0o755)
         self.install(programs.directory())
@@ -199,8 +201,7 @@ class Machine:
 
     def serve(self) -> None:
         """Starts its service and waits until it answers."""
-        # The kernel tells a loop device by the path of its file alone, and all hosts here have one kernel.
-        words = [*cli.service_command(self.programs, DATA), "--run-dir", f"/run/sanctum-{self.label}"]
+        words = [*cli.service_command(self.programs, DATA), "--run-dir", self.run_dir]
         service = self.service = self.start(words, _SERVICE)
 
         def answers() -> bool:

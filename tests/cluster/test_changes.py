@@ -38,9 +38,12 @@ def test_nodes_learn_a_new_portal(context):
 
         def is_writable():
             writes = ["timeout", "2", "sh", "-c", f"mountpoint -q {MOUNT} && date >{MOUNT}/x && sync {MOUNT}/x"]
-            return role(first, "data")["state"] == "online" and owner(place, "data").run(writes, check=False).returncode == 0
+            return (
+                role(first, "data")["state"] == "online"
+                and owner(place, "data").run(writes, check=False).returncode == 0
+            )
 
-        wait.until("the role restarts", lambda: "new addresses" in events(other), 90, step=1)
+        wait.until("the role restarts", lambda: "a new login" in events(other), 90, step=1)
         wait.until("the role uses the new portal", is_writable, 90, step=1)
 
 
@@ -58,7 +61,7 @@ def test_a_leftover_mount_is_reported(context):
         holder = other.start(["sh", "-c", f"cd {MOUNT} && echo ready && exec tail -f /dev/null"])
         wait.until("a process uses the mount", lambda: "ready" in holder.output())
         first.run(back, seconds=90)
-        wait.until("an event about the process", lambda: "processes-killed" in events(first))
+        wait.until("an event about the process", lambda: "tail (" in events(first))
         assert "root" in str([event for event in ask(first, "cluster", "events") if "move" in str(event).lower()])
 
 
@@ -69,7 +72,7 @@ def test_a_file_system_grows_with_its_disk(context):
         place.san.cli.grow("data", 640 * MIB)
         size = ["df", "--block-size=1M", "--output=size", MOUNT]
         wait.until("more space", lambda: int(first.run(size).stdout.split()[1]) > 500, 120, step=1)
-        wait.until("an event", lambda: "file-system-grown" in events(first))
+        wait.until("an event", lambda: f"{MOUNT} has" in events(first))
 
 
 @case(seconds=240)
@@ -105,6 +108,8 @@ def test_a_node_gets_new_addresses_and_a_new_host_name(context):
             card = place.segments[network].cables[other.label].left.name
             other.run(["sh", "-c", f"ip address flush dev {card} && ip address add {address}/24 dev {card}"])
         sanctum(other, "host", "listen", *addresses)
-        wait.until("the new addresses", lambda: addresses[0] in str(status(first)["nodes"]) and is_whole(place), 60, step=0.5)
+        wait.until(
+            "the new addresses", lambda: addresses[0] in str(status(first)["nodes"]) and is_whole(place), 60, step=0.5
+        )
         sanctum(first, "cluster", "node", "resume", other.label)
         sanctum(first, "cluster", "role", "move", "data", "--to", other.label)

@@ -20,7 +20,8 @@ def test_a_user_writes_to_a_share_and_finds_the_file_on_the_other_node(context):
         sanctum(place.nodes[0], *add[1:-1], place.nodes[1].label)
         for node in place.nodes:
             node.run(command("useradd").split())
-        owner(place, "files").run(command("smbpasswd").split(), stdin=f"{PASSWORD}\n{PASSWORD}\n")
+        host = owner(place, "files")
+        host.run(command("smbpasswd").replace("/run/sanctum/node", host.run_dir).split(), stdin=f"{PASSWORD}\n{PASSWORD}\n")
         client = ["smbclient", f"//{ROLE}/files", "-U", f"anna%{PASSWORD}", "-c"]
         place.client.run([*client, f"mkdir folder; put {__file__} folder/copy"])
         sanctum(place.nodes[0], "cluster", "role", "move", "files")

@@ -14,6 +14,7 @@ from harness.model import MIB
 from harness.runner import case
 
 PORT = 7700
+UPLINK_DOWN = 507
 POSTGRES_PROGRAMS = "/usr/lib/postgresql/15/bin"
 
 
@@ -71,6 +72,31 @@ def test_a_role_fails_after_the_disk_timeout_and_returns_with_the_san(context):
         wait.until("the role is back", lambda: placement(place, "data")[1] == "online", 120)
 
 
+@case(seconds=240)
+def test_a_power_cut_of_the_san_fails_a_flush_only_if_writes_may_be_lost(context):
+    with site(context) as place:
+        place.start_san()
+        place.start_nodes()
+        form(place)
+        add_disk(place, "data")
+        show = ["--program", "/bin/sh", "--", "-c", "ln -sf $0 /run/disk; exec tail -f /dev/null", "{disk:data}"]
+        sanctum(place.nodes[0], "cluster", "role", "add", "data", "--disk=data", *show)
+        node = owner(place, "data")
+        write = ["dd", "if=/dev/urandom", "of=/run/disk", "bs=4096", "count=1", "oflag=direct", "conv=nocreat"]
+        wait.until("the disk", lambda: node.run(write, check=False).returncode == 0)
+
+        def flushes_after_a_power_cut():
+            place.power_off(place.san)
+            place.power_on(place.san)
+            place.san.serve()
+            return node.run(["sync", "/run/disk"], check=False, seconds=90).returncode == 0
+
+        node.run(["sync", "/run/disk"])
+        assert flushes_after_a_power_cut()
+        node.run(write)
+        assert not flushes_after_a_power_cut()
+
+
 @case(seconds=300)
 def test_roles_follow_the_client_link(context):
     with site(context, bridge=BRIDGE) as place:
@@ -96,7 +122,7 @@ def test_roles_follow_the_client_link(context):
             assert counter.starts == 1
             place.unplug(owner(place, "data"), PUBLIC)
             stays(8, lambda: placement(place, "data"))
-        assert "uplink-down" in str(ask(place.nodes[0], "cluster", "events"))
+        assert UPLINK_DOWN in [event["number"] for event in ask(place.nodes[0], "cluster", "events")]
 
 
 #: Runs PostgreSQL on the role's file system, and creates the database at the first start.
@@ -140,6 +166,8 @@ def test_postgresql_and_a_vm_live_through_three_minutes_without_the_san(context)
             add_machine(place, "guest", definition("guest"))
             counter.goes_on()
             commits_more()
+            place.san.run(["sh", "-c", "kill $(cat /run/sanctumd.pid)"])
+            place.san.service.popen.wait(60)
             place.power_off(place.san)
             stays(180, lambda: (placement(place, "db"), placement(place, "guest")))
             place.power_on(place.san)

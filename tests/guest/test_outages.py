@@ -40,7 +40,7 @@ def test_fsync_fails_after_a_power_cut_that_lost_cached_writes(context):
                 file.write(bytes(4 * 4096))
             place.power_on(place.san)
             place.san.serve()
-            assert "Input/output error" in guest.run(fsync(node), 120).output
+            assert "Remote I/O error" in guest.run(fsync(node), 120).output
             guest.run(f"{write(node)} && {fsync(node)}").good()
 
 

@@ -28,6 +28,7 @@ LONG = (
     "cluster/test_machines.py::test_people_have_its_serial_line",
     "cluster/test_manual.py::*",
     "cluster/test_moving.py::*",
+    "cluster/test_outages.py::test_a_power_cut_*",
     "cluster/test_outages.py::test_a_role_fails_after_*",
     "cluster/test_outages.py::test_a_role_waits_for_a_frozen_*",
     "cluster/test_outages.py::test_postgresql_*",

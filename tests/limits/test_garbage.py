@@ -58,6 +58,6 @@ def test_garbage_is_refused_within_the_memory_bound(context):
             else:
                 assert done.returncode in (1, 2), (reader, kind, done.stderr[:500])
             assert len(done.stdout + done.stderr) < 20_000, (reader, kind)
-            assert peak(server.pid) < MEMORY_MAX, (reader, kind)
+            assert peak(server.pid()) < MEMORY_MAX, (reader, kind)
         context.note(f"{reader}: at most {slowest[0]:.2f} s ({slowest[1]})")
-    context.note(f"peak of the service: {peak(server.pid) // MIB} MiB")
+    context.note(f"peak of the service: {peak(server.pid()) // MIB} MiB")

@@ -28,7 +28,9 @@ def test_an_outage_of_a_minute_is_no_io_error(context):
     with fresh(context) as tree:
         furnish(tree)
         tree.apt("install", "udev", "open-iscsi", "multipath-tools")
-        tree.place("/etc/multipath.conf").write_text(re.search("```multipath.conf\n(.*?)```", MANUAL.read_text(), re.S)[1])
+        tree.place("/etc/multipath.conf").write_text(
+            re.search("```multipath.conf\n(.*?)```", MANUAL.read_text(), re.S)[1]
+        )
         with booted(context, tree, MODULES) as guest:
             guest.run("systemctl start multipathd iscsid", 120).good()
             for port in (server.port, second):

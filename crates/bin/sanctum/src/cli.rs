@@ -314,7 +314,7 @@ mod tests {
     ];
 
     const BAD_OF_MACHINES: &[&str] = &[
-        "vm create a --disk b --memory 1000",
+        "vm create a --disk b --memory 4X",
         "vm create a --file f --disk b",
         "vm create a --file f --after b",
         "vm create a --disk b --variables-on c",

@@ -133,6 +133,8 @@ pub struct Core {
     anchors: u64,
     /// Changes that were acknowledged, counted.
     changes: u64,
+    /// A flush has succeeded while all paths were ready, so the writes of earlier handles are stable too.
+    has_flushed: bool,
     /// Ghosts in flight in sessions that live.
     ghosts: usize,
     now: Instant,
@@ -182,6 +184,7 @@ impl Core {
             deferred: None,
             anchors: 0,
             changes: 0,
+            has_flushed: false,
             all_down: true,
             closing: Closing::No,
             pool: Pool::new(PoolLimits {

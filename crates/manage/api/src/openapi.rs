@@ -76,16 +76,22 @@ pub fn document() -> Value {
         },
     });
     for_generators(&mut document);
+    document["components"]["schemas"]["TextMap"] =
+        json!({ "type": "object", "additionalProperties": { "type": "string" } });
     for_readers(&mut document);
     document
 }
 
-/// Rewrites valid schemas that client generators cannot read: `true`, and a choice between constants.
+/// Rewrites valid schemas that client generators cannot read: `true`, a choice between constants, and a map without a name.
 fn for_generators(value: &mut Value) {
     match value {
         Value::Object(object) => {
             if object.get("schema") == Some(&Value::Bool(true)) {
                 object.insert("schema".to_owned(), json!({}));
+            }
+            if object.get("additionalProperties") == Some(&json!({ "type": "string" })) {
+                object.retain(|key, _| key != "type" && key != "additionalProperties");
+                object.insert("$ref".to_owned(), json!("#/components/schemas/TextMap"));
             }
             if let Some(Value::Array(choices)) = object.get_mut("oneOf") {
                 let (constants, others): (Vec<_>, Vec<_>) = choices
@@ -192,7 +198,9 @@ fn described(
         Answer::Stream(shape) => ("200", done("text/event-stream", plain(shape(answers)))),
         Answer::Text => {
             let text = json!({ "type": "string" });
-            ("200", done("application/openmetrics-text", text))
+            let mut done = done("application/openmetrics-text", text.clone());
+            done["content"]["text/plain"] = json!({ "schema": text });
+            ("200", done)
         }
         Answer::Socket => (
             "101",

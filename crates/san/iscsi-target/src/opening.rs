@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use disk::beside::Pin;
 use disk::{BesideStore, DeviceError, Disk, Kind};
 use lun::{DeviceKey, Exposure, Exposures, LogicalUnit};
 use parking_lot::Mutex;
@@ -151,9 +152,7 @@ impl Service {
             if pending {
                 ready.pending.push(device.name.clone());
             }
-            let opened = opened.and_then(|unit| {
-                alone(device, &unit, ready.units.values()).map(|()| self.opened(unit))
-            });
+            let opened = opened.and_then(|unit| self.admit(device, unit, ready.units.values()));
             let trouble = match &opened {
                 Ok(unit) => unit.trouble(),
                 Err(reason) => Some(reason.clone()),
@@ -261,9 +260,7 @@ impl Service {
         let exposure = Exposure::of(config, &device.name);
         let outcome = self.open_within(device, key, &exposure, patience).await;
         let outcome = outcome.map_err(|reason| reason.to_string())?;
-        let unit = outcome.opened?;
-        alone(device, &unit, others)?;
-        Ok(self.opened(unit))
+        self.admit(device, outcome.opened?, others)
     }
 
     /// The same with what [`Service::open_disk`] has opened.
@@ -280,13 +277,24 @@ impl Service {
         let unit = self.opening(assemble).await;
         let unit = unit.map_err(|_| not_switched(&device.name))?;
         let unit = unit.map_err(|reason| device_error(device, reason))?;
-        alone(device, &unit, others).map_err(|reason| device_error(device, reason))?;
-        Ok(self.opened(unit))
+        self.admit(device, unit, others)
+            .map_err(|reason| device_error(device, reason))
     }
 
-    fn opened(&self, unit: LogicalUnit) -> Arc<LogicalUnit> {
+    /// Accepts an opened unit unless it has the identity of one of `others`.
+    fn admit<'a>(
+        &self,
+        device: &Device,
+        unit: LogicalUnit,
+        others: impl Iterator<Item = &'a Arc<LogicalUnit>>,
+    ) -> Result<Arc<LogicalUnit>, String> {
+        if let Err(reason) = alone(device, &unit, others) {
+            // It is not served under this identity, so it must be free to get another one.
+            let _ = std::fs::remove_file(Pin::file(&device.name, &self.inner.options.data_dir));
+            return Err(reason);
+        }
         self.tell_doubt(&unit);
-        Arc::new(unit)
+        Ok(Arc::new(unit))
     }
 
     pub(crate) fn tell_doubt(&self, unit: &LogicalUnit) {

@@ -316,7 +316,7 @@ fn a_disk_that_is_full() {
     let service = site.start();
     let before = site.dir().join("images").read_dir().unwrap().count();
     service
-        .run("device create image vast --size 512T --provisioning preallocated")
+        .run("device create image vast --size 15T --provisioning preallocated")
         .fails(1, &["no space for", "vast.img", "free some space"]);
     assert_eq!(service.generation(), 1);
     assert_eq!(

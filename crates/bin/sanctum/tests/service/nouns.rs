@@ -244,6 +244,8 @@ fn a_device_that_is_made_anew_is_another_one() {
     let iso = iso.display();
     let serial =
         |name: &str| service.json(&format!("device show {name}"))["live"]["serial"].clone();
+    let files = || site.dir().join("devices").read_dir().unwrap().count();
+    let before = files();
     for create in [
         "ram scratch --size 8M".to_owned(),
         format!("iso scratch --path {iso}"),
@@ -251,8 +253,7 @@ fn a_device_that_is_made_anew_is_another_one() {
         service.run(&format!("device create {create}")).ok();
         let first = serial("scratch");
         service.run("device delete scratch").ok();
-        let devices = site.dir().join("devices");
-        assert_eq!(devices.read_dir().unwrap().count(), 0, "{create}");
+        assert_eq!(files(), before, "{create}");
         service.run(&format!("device create {create}")).ok();
         assert_ne!(serial("scratch"), first, "{create}");
         assert_eq!(

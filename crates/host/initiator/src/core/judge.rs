@@ -295,7 +295,10 @@ impl Core {
     /// After a deferred error our target also fails the path's next flush. The path's probe takes that failure now;
     /// otherwise a caller would hear of the same loss again, perhaps weeks later.
     pub(super) fn report_of_lost_writes(&mut self, index: usize, sense: SenseInfo) {
-        self.lost_writes(sense.code);
+        // The target knows only that this nexus has written. If all of that was flushed, nothing is lost.
+        if !self.has_flushed || self.paths.iter().any(|path| path.owes(self.changes)) {
+            self.lost_writes(sense.code);
+        }
         if !sense.deferred {
             return;
         }
@@ -327,6 +330,7 @@ impl Core {
             return self.complete(key, told);
         }
         if self.is_stable(index, request.changes) {
+            self.has_flushed |= self.paths.iter().all(super::path::Path::is_ready);
             return self.complete(key, Ok(Answer::Done));
         }
         if let Some(request) = self.requests.get_mut(key) {

@@ -586,7 +586,7 @@ mod tests {
             [
                 (
                     "settings-changed",
-                    "test changed the settings: remove device d"
+                    "test changed the settings: remove device d and delete its file"
                 ),
                 ("file-deleted", &deleted),
             ]

@@ -76,8 +76,8 @@ fn wrong_values_are_told_in_plain_words() {
             ("number too large", swap("number = 0", "number = 70000")),
             ("number negative", swap("number = 0", "number = -1")),
             (
-                "device size in quotes",
-                swap("size = 1073741824", "size = \"1 GiB\"")
+                "device size with an unknown unit",
+                swap("size = 1073741824", "size = \"1 GiX\"")
             ),
             (
                 "device size negative",

@@ -240,7 +240,7 @@ fn sizes_and_places_that_cannot_be() {
     // More than the file system can address.
     let refused = create_image(&path, 1 << 60, Thin, &mut |_, _| true);
     assert!(
-        matches!(refused, Err(DeviceError::NoSpace { .. })),
+        matches!(refused, Err(DeviceError::Size { reason, .. }) if reason.contains("file system")),
         "{refused:?}"
     );
     let nowhere = directory.path().join("missing/a.img");

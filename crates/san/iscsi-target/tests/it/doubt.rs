@@ -117,6 +117,9 @@ fn a_device_that_is_removed_and_added_anew_keeps_what_it_was_given_since() {
     assert!(now.owes(&writer));
     assert!(now.reservations.is_some());
     assert_eq!(now.writers.unwrap().nexuses.len(), 1);
+    // Only a registered initiator may flush under this reservation.
+    let (register, keys) = reserve_out(0, 0, 0, 0xa0a, true);
+    assert_eq!(a.run(register, Some(keys), 0).status, 0);
     assert!(is_failed_flush(&settled(&mut a)));
     assert!(!is_doubt(&settled(&mut a)));
     world.wait_for("the note beside the device", || {

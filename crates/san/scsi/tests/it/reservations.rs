@@ -505,8 +505,8 @@ fn who_cannot_log_in_is_not_registered() {
     let mut host = Host::disk(100);
     let strangers = [
         ("iqn.2026-01.test.host:\u{1b}[2J", [7; 6]),
-        ("iqn.2026-01.test.host:a b", [7; 6]),
-        ("iqn.2026-01.test.host:a/../b", [7; 6]),
+        ("iqn.2026-01.test.host:a,b", [7; 6]),
+        ("iqn.2026-01.test.host:a;b", [7; 6]),
         // It would be everybody of this name.
         ("iqn.2026-01.test.host:b", [0xff; 6]),
     ];

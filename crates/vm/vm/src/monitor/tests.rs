@@ -196,7 +196,8 @@ async fn the_power_button_is_pressed_until_the_guest_shuts_down() {
                 ("query-chardev", _) => "[]",
                 _ => "{}",
             };
-            peer.say(&format!("{{\"return\": {answer}, \"id\": {id}}}\n")).await;
+            peer.say(&format!("{{\"return\": {answer}, \"id\": {id}}}\n"))
+                .await;
             if answer.contains("shutdown") {
                 return (presses, peer);
             }
@@ -204,6 +205,9 @@ async fn the_power_button_is_pressed_until_the_guest_shuts_down() {
     });
     let agent = directory.path().join("agent.sock");
     let shutdown = crate::guest::shut_down(&mut monitor, &agent);
-    timeout(6 * limits::POWER_BUTTON_INTERVAL, shutdown).await.unwrap().unwrap();
+    timeout(6 * limits::POWER_BUTTON_INTERVAL, shutdown)
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(guest.await.unwrap().0, 2);
 }
