@@ -23,6 +23,11 @@ def with_file_system(place, *words, file_system="ext4", size=64 * MIB):
     return first, next(node for node in place.nodes if node is not first)
 
 
+def warnings(node):
+    """The status up to its list of events."""
+    return sanctum(node, "cluster", "status", check=False).partition("\nTIME ")[0]
+
+
 def events(node):
     return str(ask(node, "cluster", "events"))
 
@@ -53,11 +58,11 @@ def test_a_leftover_mount_is_reported(context):
         first, other = with_file_system(place)
         first.run(["sh", "-c", f"mkdir /mnt/bound && mount --bind {MOUNT} /mnt/bound"])
         sanctum(first, "cluster", "role", "move", "data", "--to", other.label.upper())
-        wait.until("a warning", lambda: "/mnt/bound" in sanctum(other, "cluster", "status", check=False), 30)
+        wait.until("a warning", lambda: "/mnt/bound" in warnings(other), 30)
         back = [str(first.programs / "sanctum"), "cluster", "role", "move", "data", "--to", first.label]
         assert first.run(back, check=False, seconds=90).returncode == 1
         first.run(["umount", "/mnt/bound"])
-        wait.until("no warning", lambda: "/mnt/bound" not in sanctum(other, "cluster", "status", check=False), 30)
+        wait.until("no warning", lambda: "/mnt/bound" not in warnings(other), 30)
         holder = other.start(["sh", "-c", f"cd {MOUNT} && echo ready && exec tail -f /dev/null"])
         wait.until("a process uses the mount", lambda: "ready" in holder.output())
         first.run(back, seconds=90)
@@ -108,8 +113,7 @@ def test_a_node_gets_new_addresses_and_a_new_host_name(context):
             card = place.segments[network].cables[other.label].left.name
             other.run(["sh", "-c", f"ip address flush dev {card} && ip address add {address}/24 dev {card}"])
         sanctum(other, "host", "listen", *addresses)
-        wait.until(
-            "the new addresses", lambda: addresses[0] in str(status(first)["nodes"]) and is_whole(place), 60, step=0.5
-        )
+        wait.until("the new addresses", lambda: addresses[0] in str(status(first)["nodes"]), 60, step=0.5)
         sanctum(first, "cluster", "node", "resume", other.label)
+        wait.until("all nodes take part", lambda: is_whole(place), 60, step=0.5)
         sanctum(first, "cluster", "role", "move", "data", "--to", other.label)

@@ -21,7 +21,9 @@ def test_a_user_writes_to_a_share_and_finds_the_file_on_the_other_node(context):
         for node in place.nodes:
             node.run(command("useradd").split())
         host = owner(place, "files")
-        host.run(command("smbpasswd").replace("/run/sanctum/node", host.run_dir).split(), stdin=f"{PASSWORD}\n{PASSWORD}\n")
+        host.run(
+            command("smbpasswd").replace("/run/sanctum/node", host.run_dir).split(), stdin=f"{PASSWORD}\n{PASSWORD}\n"
+        )
         client = ["smbclient", f"//{ROLE}/files", "-U", f"anna%{PASSWORD}", "-c"]
         place.client.run([*client, f"mkdir folder; put {__file__} folder/copy"])
         sanctum(place.nodes[0], "cluster", "role", "move", "files")

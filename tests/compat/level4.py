@@ -19,9 +19,7 @@ def upgrade(network: Network) -> Host:
     """Upgrades the released cluster and stores what needs level 4. Returns node2."""
     node = scenes.stored_cluster(network)
     network.restore("node1", release.FIXTURES).start()
-    wait.until(
-        "the upgrade", lambda: node.run(["sanctum", "cluster", "upgrade", "--yes"]).returncode == 0, 60, step=0.5
-    )
+    wait.until("the upgrade", lambda: node.run(["sanctum", "cluster", "upgrade"]).returncode == 0, 60, step=0.5)
     node.check(f"sanctum cluster disk-timeout {DISK_TIMEOUT}")
     definition = node.check("sanctum cluster role show mail --definition")
     node.check(

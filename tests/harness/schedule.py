@@ -68,6 +68,7 @@ LONG = (
     "hostile/test_doubts.py::*",
     "libiscsi/test_conformance.py::*CompareAndWrite.Simple*",
     "limits/test_crowds.py::test_thousands_*",
+    "limits/test_garbage.py::*",
     "machines/test_demo.py::*",
     "machines/test_devices.py::*",
     "machines/test_evacuation.py::*",

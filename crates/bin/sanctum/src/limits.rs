@@ -105,3 +105,6 @@ pub(crate) const GET_LOOK: std::time::Duration = std::time::Duration::from_milli
 
 /// Bytes of a cache below which whoever names them has meant something else.
 pub(crate) const CACHE_BYTES_MIN: u64 = 16 << 20;
+
+/// Characters in one line of an error about a role file.
+pub(crate) const ROLE_ERROR_CHARS_MAX: usize = 400;

@@ -7,6 +7,7 @@ use api::{Code, Problem};
 use toml::{Table, Value};
 
 use crate::failure::Failure;
+use crate::limits::ROLE_ERROR_CHARS_MAX;
 
 /// What all resources stand under.
 const RESOURCES: &str = "resources";
@@ -14,8 +15,12 @@ const RESOURCES: &str = "resources";
 /// Reads what [`written`] writes.
 pub(super) fn read_role(text: &str) -> Result<RoleText, Problem> {
     toml::from_str(text).map_err(|error| {
+        // The error quotes the whole line, which can be the whole file.
+        let shown = error.to_string();
+        let lines = shown.trim_end().lines();
+        let lines = lines.map(|line| String::from_iter(line.chars().take(ROLE_ERROR_CHARS_MAX)));
         Problem::new(Code::InvalidRequest, "this is no role")
-            .detail(error.to_string().trim_end())
+            .detail(Vec::from_iter(lines).join("\n"))
             .next("see how one is written: sanctum cluster role show ROLE --definition")
     })
 }
