@@ -106,6 +106,9 @@ def test_a_restored_node_says_why_it_is_out_and_can_forget(context):
 def test_a_node_gets_new_addresses_and_a_new_host_name(context):
     with site(context) as place:
         first, other = with_file_system(place)
+        for address, cause in ((place.address(other), other.label), ("10.88.1.255", "broadcast")):
+            add = [str(first.programs / "sanctum"), "cluster", "role", "add", "web", f"--ip={address}/24"]
+            assert cause in first.run(add, check=False).stderr
         sanctum(first, "cluster", "node", "drain", other.label)
         other.run(["hostname", "renamed"])
         addresses = [f"{net}.77" for net in NETS.values()]

@@ -68,6 +68,11 @@ def test_a_role_fails_after_the_disk_timeout_and_returns_with_the_san(context):
         add_writer(place, "data", PORT)
         place.san.kill_service()
         wait.until("the role fails", lambda: placement(place, "data")[1] != "online", 60)
+        wait.until("the role waits", lambda: placement(place, "data")[1] == "starting", 60)
+        stays(10, lambda: placement(place, "data"))
+        sanctum(place.nodes[0], "cluster", "role", "stop", "data")
+        place.nodes[0].start([str(place.nodes[0].programs / "sanctum"), "cluster", "role", "start", "data"])
+        wait.until("the role waits again", lambda: placement(place, "data")[1] == "starting", 60)
         place.san.serve()
         wait.until("the role is back", lambda: placement(place, "data")[1] == "online", 120)
 

@@ -34,6 +34,8 @@ def garbage(size):
     yield "nested arrays", repeated("[", "a=")
     yield "one dotted key", repeated("a.")
     yield "one long array", repeated("1,", "a=[")
+    deep = b"".join(b"k%07d.a.a.a.a.a.a.a=1\n" % n for n in range(size // 52))
+    yield "deep keys after comments", repeated("#" * 99 + "\n")[: size // 2] + b"\n" + deep
     yield "one long word", repeated("a")
 
 

@@ -12,7 +12,7 @@ from packages.tree import fresh, needs_root
 from units.machine import booted, furnish
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs/linux.md"
-MODULES = ["dm_multipath", "dm_service_time", "scsi_dh_alua", "crc32c_generic"]
+MODULES = ["dm_multipath", "dm_service_time", "crc32c_generic"]
 OUTAGE = 60
 
 

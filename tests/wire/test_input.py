@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from harness import ports
+from harness import ports, wait
 from harness.cli import CommandFailed
 from harness.model import MIB
 from harness.runner import case
@@ -120,3 +120,30 @@ def test_another_image_at_the_same_path_is_not_served(context):
     server.start()
     assert "another disk" in str(server.cli.device("vm"))
     assert [file.name for file in pool.iterdir()] == ["vm.img"]
+
+
+@case(needs=("sanctum",))
+def test_an_image_that_is_replaced_while_it_is_served_is_reported(context):
+    cli, path, backup = sanctum(own(context)).cli, context.directory / "vm.img", context.directory / "backup.img"
+    cli.run("device", "create", "image", "vm", "--size", "8M", "--path", str(path))
+    backup.write_bytes(bytes(8 * MIB))
+    backup.rename(path)
+    with pytest.raises(CommandFailed, match="still use the old file"):
+        cli.load("vm")
+    wait.until("an event", lambda: "image-replaced" in str(cli.events()), 60, step=0.5)
+
+
+@case(needs=("sanctum",))
+def test_mistakes_that_are_hard_to_see_are_named(context):
+    server, target = sanctum(context), serve(context, simple("unseen"))
+    cli = server.cli
+    for line, name in (("name = \u201csan\u201d", "U\\+201C"), ('name\u00a0= "san"', "U\\+00A0")):
+        with pytest.raises(CommandFailed, match=name):
+            cli.diff(f"version = 1\n[service]\n{line}\n")
+    with pytest.raises(CommandFailed, match="0.0.0.0/0"):
+        cli.run("access", "add", target.name, "deny", "--network", "0.0.0.0")
+    with pytest.raises(CommandFailed, match="has this port"):
+        cli.run("portal", "add", "everywhere", f"0.0.0.0:{server.port}")
+    add = [cli.program, "--socket", cli.socket, "chap", "add", "blank", "--secret-stdin"]
+    assert b"ends with a blank" in subprocess.run(add, input=b"test-only-secret \r\n", capture_output=True).stderr
+    cli.remove_account("blank")

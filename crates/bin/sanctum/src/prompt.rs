@@ -96,6 +96,7 @@ pub(crate) fn secret_from_stdin() -> Result<Secret, Failure> {
             "pipe one line into it",
         ));
     }
+    warn_of_blanks(&secret);
     Ok(Secret::new(secret))
 }
 
@@ -108,6 +109,7 @@ pub(crate) fn secret_from_file(file: &Path) -> Result<Secret, Failure> {
     let opened = File::open(file)
         .map_err(|error| Failure::local(format!("cannot read the secret from {from}"), &error))?;
     let secret = line(BufReader::new(opened), &from, limits::SECRET_BYTES_MAX)?;
+    warn_of_blanks(&secret);
     if secret.is_empty() {
         return Err(Failure::usage(
             format!("the first line of {from} is empty"),
@@ -188,6 +190,15 @@ impl Drop for Changed {
     fn drop(&mut self) {
         // The process is about to go on or end; a terminal that is gone needs nothing.
         let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.0);
+    }
+}
+
+/// `echo secret > file` in cmd.exe writes a trailing blank. It is kept, because stored secrets may have one.
+fn warn_of_blanks(secret: &str) {
+    if user_text::trim(secret) != secret {
+        eprintln!(
+            "warning: the secret begins or ends with a blank or an invisible character, which counts as part of it"
+        );
     }
 }
 

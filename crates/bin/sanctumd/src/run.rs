@@ -467,6 +467,7 @@ fn started(admin: &Admin, loaded: &Loaded) {
             events.record(warning);
         }
     });
+    tokio::spawn(changes::warnings::watch_images(admin.clone()));
     tracing::info!(?portals, socket = %socket.display(), generation = loaded.generation.number, "ready");
     notify(&[NotifyState::Ready]);
     let mut out = std::io::stdout().lock();

@@ -12,10 +12,49 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::jobs::{failed, opened, sealed};
+use crate::jobs::{failed, is_here, opened, sealed};
 use crate::limits;
 use crate::links::Place as Whereabouts;
 use crate::node::Inner;
+
+/// The name and portals of a disk resource, and the last event about its paths.
+fn disk_of(inner: &Inner, place: &Place) -> Option<(String, Vec<SocketAddr>, Option<Note>)> {
+    inner.look(|state| {
+        let role = &state.roles.get(&place.role)?.role;
+        let Kind::Disk { disk } = &role.resources.get(&place.resource)?.kind else {
+            return None;
+        };
+        let mut portals = state.disks.get(disk)?.portals.clone();
+        portals.truncate(limits::WAYS_MAX);
+        Some((disk.clone(), portals, state.lost_paths.get(disk).cloned()))
+    })
+}
+
+/// Delays the start of a disk while no node reaches its SAN, until the role is stopped or moved. Otherwise the role
+/// would fail on every node and be given up, for example when the nodes boot faster than the SAN.
+pub(crate) async fn await_san(inner: &Inner, place: &Place) -> Result<(), Failed> {
+    let mut deadline = None;
+    while let Some((disk, portals, told)) = disk_of(inner, place) {
+        if deadline.is_some() && !is_here(inner, &place.role, place.epoch) {
+            return Err(failed(
+                "the role left this node while it waited for its SAN",
+            ));
+        }
+        let is_reached = reaches(&portals).await;
+        if is_reached || others_reach(inner, &portals).await {
+            // A SAN that has just come back needs a moment to answer every node and to open its devices.
+            let is_settling = deadline.is_some_and(|deadline| crate::now() < deadline);
+            if !is_settling || is_reached && logs_in(inner, &disk).await {
+                break;
+            }
+        } else {
+            deadline = Some(crate::now() + limits::SAN_RETURN_TIME);
+            tell_paths(inner, &disk, told.as_ref(), &portals, &portals);
+        }
+        sleep(limits::REACH_TIME).await;
+    }
+    Ok(())
+}
 
 /// A disk whose SAN does not answer waits for it, and so do its users: when the SAN is back they go on. Where
 /// other nodes reach it, it is this node that is cut off, and the role is better off there.
@@ -25,18 +64,9 @@ pub(crate) async fn see_san(
     place: &Place,
     thorough: bool,
 ) -> Result<(), Failed> {
-    let disk = inner.look(|state| {
-        let role = &state.roles.get(&place.role)?.role;
-        let Kind::Disk { disk } = &role.resources.get(&place.resource)?.kind else {
-            return None;
-        };
-        let told = state.lost_paths.get(disk).cloned();
-        Some((disk.clone(), state.disks.get(disk)?.portals.clone(), told))
-    });
-    let Some((disk, mut portals, told)) = disk else {
+    let Some((disk, portals, told)) = disk_of(inner, place) else {
         return Ok(());
     };
-    portals.truncate(limits::WAYS_MAX);
     let wait = host
         .disk_wait(place)
         .filter(|wait| *wait >= limits::LOGIN_PROBE_AFTER);

@@ -29,9 +29,8 @@ pub fn service(error: &ServiceError) -> Problem {
             .next("nothing was changed; look at `sanctum device list` and at the system log"),
         ServiceError::NotUndone { .. } => Problem::new(Code::Internal, text)
             .next("apply the settings once more when the disk answers"),
-        ServiceError::LoadFailed { device, .. } => Problem::new(Code::Refused, text).next(format!(
-            "mend what is said of {device}, then: sanctum device load {device}"
-        )),
+        ServiceError::LoadFailed { device, .. } => Problem::new(Code::Refused, text)
+            .next(format!("correct this, then: sanctum device load {device}")),
         ServiceError::Reserved { device, .. } => Problem::new(Code::Refused, text).next(format!(
             "see who holds them: sanctum device show {device}; to have them gone: \
                  sanctum device clear-reservations {device}"
@@ -51,7 +50,7 @@ pub fn service(error: &ServiceError) -> Problem {
         ServiceError::Device { device, .. } => Problem::new(Code::Refused, text)
             .causes(error)
             .next(format!(
-                "mend what is said of {device} and repeat; nothing was changed"
+                "correct this for {device} and repeat; nothing was changed"
             )),
         _ => Problem::new(Code::Internal, text)
             .causes(error)
@@ -126,10 +125,7 @@ pub fn provision(error: &ProvisionError) -> Problem {
         ),
         Fault::Cancelled => (Code::Cancelled, ""),
         Fault::Invalid => (Code::InvalidRequest, "choose another size"),
-        _ => (
-            Code::Refused,
-            "mend what is said of the file, or choose another --path",
-        ),
+        _ => (Code::Refused, "correct this, or choose another --path"),
     };
     Problem::new(code, error.to_string())
         .causes(error)

@@ -5,6 +5,9 @@ use std::time::Duration;
 pub(crate) use auth::limits::{CHANGES_MAX, OTHERS_CONNECTIONS_MAX, REQUESTS_EACH};
 pub(crate) use services::limits::BRANCH_STOP_MAX;
 
+/// Between two checks whether the paths of served images still lead to the open files.
+pub const IMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Accounts that a refused document's next step names.
 pub(crate) const ACCOUNTS_NAMED_MAX: usize = 5;
 

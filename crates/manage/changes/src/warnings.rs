@@ -1,9 +1,13 @@
-//! Warnings about stored settings that an earlier release accepted and a new change would not.
+//! Warnings about settings that are in force: those that a new change could not store, and images that were replaced.
+
+use std::collections::HashMap;
 
 use events::Draft;
 use iscsi_target::provision;
 use san_config::{Backing, pattern};
 use settings::Document;
+
+use crate::{Admin, limits};
 
 /// Returns an event for each access rule that can never match, and for each image in another format than raw.
 /// Reads the image files, and so may wait for a disk.
@@ -46,4 +50,40 @@ pub fn find(document: &Document) -> Vec<Draft> {
         }
     }
     warnings
+}
+
+/// Records an event for each served image whose path no longer leads to the open file. Never returns.
+pub async fn watch_images(admin: Admin) {
+    // A change of the settings can cause one mismatch, so the second in a row is reported.
+    let mut seen: HashMap<String, u64> = HashMap::new();
+    loop {
+        tokio::time::sleep(limits::IMAGE_CHECK_INTERVAL).await;
+        let looking = admin.clone();
+        let replaced = tokio::task::spawn_blocking(move || replaced_images(&looking));
+        let counted = replaced.await.into_iter().flatten().map(|name| {
+            let count = seen.get(&name).map_or(1, |count| count + 1);
+            (name, count)
+        });
+        seen = counted.collect();
+        for (name, _) in seen.iter().filter(|(_, count)| **count == 2) {
+            let message = format!("The image file of device {name} was replaced, moved or deleted");
+            let draft = Draft::error("image-replaced", name, &message);
+            admin
+                .events()
+                .record(draft.next_step(provision::REPLACED_ADVICE));
+        }
+    }
+}
+
+/// Blocks.
+fn replaced_images(admin: &Admin) -> Vec<String> {
+    let Some(current) = admin.store().current() else {
+        return Vec::new();
+    };
+    let devices = current.document.iscsi.devices.iter();
+    let replaced = devices.filter(|device| {
+        let file = admin.san().file_of(&device.name);
+        file.is_some_and(|file| provision::is_replaced(&device.backing, file))
+    });
+    replaced.map(|device| device.name.clone()).collect()
 }

@@ -24,8 +24,8 @@ pub const DOCUMENT_TOKENS: usize = 3_500_000;
 /// TOML tokens in one key with its value.
 pub const STATEMENT_TOKENS: usize = 200_000;
 
-/// The part of a large document that is checked first, in bytes.
-pub const FIRST_PREFIX_BYTES: usize = 64 * 1024;
+/// The part of a large document that is checked first, in TOML tokens.
+pub const FIRST_PREFIX_TOKENS: usize = 16 * 1024;
 
 /// Longest unknown word for which a similar one is suggested, in bytes.
 pub const SUGGESTION_BYTES: usize = 64;

@@ -112,7 +112,10 @@ pub(crate) fn syntax(errors: &[toml::de::Error], lines: &Lines<'_>) -> Problems 
             }
             text => text,
         };
-        lines.problem(offset(error), "", reason)
+        match user_text::lookalike(lines.line_at(offset(error))) {
+            Some(hint) => lines.problem(offset(error), "", format!("{reason}; {hint}")),
+            None => lines.problem(offset(error), "", reason),
+        }
     });
     Problems::new(problems.collect())
 }

@@ -135,6 +135,13 @@ impl<'a> Lines<'a> {
         (line, column + 1)
     }
 
+    /// The text of the line that holds `offset`.
+    pub(crate) fn line_at(&self, offset: usize) -> &'a str {
+        let before = self.starts.partition_point(|start| *start <= offset);
+        let start = self.starts[before.saturating_sub(1)];
+        self.text[start..].lines().next().unwrap_or_default()
+    }
+
     pub(crate) fn problem(
         &self,
         offset: usize,

@@ -36,13 +36,13 @@ pub(crate) fn check(text: &str) -> Result<(), Problems> {
     }
 }
 
-/// Prefixes that end between two statements, each about twice as long as the one before.
+/// Prefixes that end between two statements, each with about twice as many tokens as the one before.
 fn prefixes(text: &str) -> Result<Vec<&str>, Problems> {
     let refuse = |at: usize, reason: String| {
         let before = text.get(..at).unwrap_or_default();
         Problems::from(Lines::new(before).problem(at, "", reason))
     };
-    let (mut prefixes, mut next_cut) = (Vec::new(), limits::FIRST_PREFIX_BYTES);
+    let (mut prefixes, mut next_cut) = (Vec::new(), limits::FIRST_PREFIX_TOKENS);
     let (mut depth, mut statement_start, mut statement_tokens) = (0_usize, 0, 0);
     for (count, token) in Source::new(text).lex().enumerate() {
         statement_tokens += 1;
@@ -63,9 +63,9 @@ fn prefixes(text: &str) -> Result<Vec<&str>, Problems> {
             }
             TokenKind::Newline if depth == 0 => {
                 (statement_start, statement_tokens) = (token.span().end(), 0);
-                if statement_start >= next_cut {
+                if count >= next_cut {
                     prefixes.extend(text.get(..statement_start));
-                    next_cut = statement_start * 2;
+                    next_cut = count * 2;
                 }
             }
             _ => {}
@@ -85,16 +85,16 @@ mod tests {
             let text = format!("version = 1\n{mistakes}");
             let problems = crate::parse(text.as_bytes()).unwrap_err();
             assert_eq!(problems.list.len(), limits::PROBLEMS);
-            assert!(problems.more < limits::FIRST_PREFIX_BYTES, "{problems}");
+            assert!(problems.more < limits::FIRST_PREFIX_TOKENS, "{problems}");
         }
     }
 
     #[test]
     fn mistakes_after_the_last_prefix_are_not_collected() {
         let text = format!(
-            "version = 1\n#{}\n{}",
-            " ".repeat(100_000),
-            "=\n".repeat(40_000)
+            "version = 1\n{}{}",
+            "\n".repeat(limits::FIRST_PREFIX_TOKENS),
+            "=\n".repeat(1000)
         );
         let problems = check(&text).unwrap_err();
         assert_eq!((problems.list.len(), problems.more), (1, 0));

@@ -98,7 +98,13 @@ pub fn network(text: &str) -> Result<IpNet, String> {
         return with_prefix(text);
     }
     let reason = "expected a network such as 10.0.0.0/24 or fd00::/64, or one address";
-    ip(text).map(IpNet::from).map_err(|_| reason.to_owned())
+    let address = ip(text).map_err(|_| reason.to_owned())?;
+    match address.is_unspecified() {
+        true => Err(format!(
+            "no host has this address; for every address write {address}/0"
+        )),
+        false => Ok(address.into()),
+    }
 }
 
 #[cfg(test)]

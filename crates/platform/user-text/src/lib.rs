@@ -179,6 +179,27 @@ pub fn read_line(mut source: impl BufRead, limit: u64) -> Result<String, ReadErr
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
+/// Names the first character in a faulty line that is invisible or looks like an ASCII one.
+#[must_use]
+pub fn lookalike(line: &str) -> Option<String> {
+    line.chars().find_map(|c| {
+        let (name, remedy) = match c {
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "write a straight quote (\")"),
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a typographic dash", "write a hyphen (-)"),
+            ' ' | '\t' | '\n' => return None,
+            _ if c.is_whitespace() => ("a special space", "write an ordinary space"),
+            _ if c.is_control() || trim(c.encode_utf8(&mut [0; 4])).is_empty() => {
+                ("an invisible character", "remove it")
+            }
+            _ => return None,
+        };
+        Some(format!(
+            "the line contains {name} (U+{:04X}): {remedy}",
+            u32::from(c)
+        ))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

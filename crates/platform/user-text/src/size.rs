@@ -16,7 +16,10 @@ const MIB: u64 = 1 << 20;
 pub fn parse(text: &str) -> Result<u64, String> {
     let text = crate::trim(text);
     if text.contains(',') {
-        return Err("a size has no comma; write 1.5T or 1500G".to_owned());
+        return Err(
+            "a size has no comma; write a decimal point, as in 1.5G, and no thousands separator"
+                .to_owned(),
+        );
     }
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');
     let (number, unit) = text.split_at(end.unwrap_or(text.len()));

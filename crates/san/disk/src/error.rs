@@ -12,7 +12,7 @@ use crate::request::CacheMode;
 #[non_exhaustive]
 pub enum DeviceError {
     /// There is nothing at the path.
-    #[error("{path} does not exist; create the image first, or correct the path")]
+    #[error("{path} does not exist; mount its file system, connect the disk, or correct the path")]
     Missing {
         /// The path given.
         path: PathBuf,
@@ -53,7 +53,7 @@ pub enum DeviceError {
     #[error(
         "{path} is now another disk ({found}) than the one that was served ({expected}). Connect the \
          right disk or correct the path in the settings, then load the device. To serve the new disk, \
-         delete the device and create it again"
+         delete the device and create it again (an image with --existing; --naa and --serial keep an identity)"
     )]
     OtherDisk {
         /// The device node.
@@ -94,8 +94,8 @@ pub enum DeviceError {
     },
     /// The image file is shorter than the settings say; it is never grown silently.
     #[error(
-        "{path} holds {have} bytes but the settings say {want}; restore the file, or correct the \
-         size (a shorter file means that data is missing)"
+        "{path} holds {have} bytes but the settings say {want}; restore the file (a shorter one means that \
+         data is missing). If it is a backup from before the device grew: truncate --size {want} {path}"
     )]
     TooShort {
         /// The file.

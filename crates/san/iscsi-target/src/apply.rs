@@ -503,7 +503,19 @@ fn bind_new(
             Ok(socket) => ready.sockets.push((place, socket)),
             // It was deaf before; it is tried again by itself.
             Err(_) if before.config.portals.contains(portal) => {}
-            Err(source) => {
+            Err(mut source) => {
+                let mut ours = held.sockets.keys();
+                if source.kind() == std::io::ErrorKind::AddrInUse
+                    && let Some((address, _)) = ours.find(|(address, _)| {
+                        address.port() == place.0.port()
+                            && (address.ip().is_unspecified() || place.0.ip().is_unspecified())
+                    })
+                {
+                    let reason = format!(
+                        "the portal at {address} has this port. Disable that portal, repeat the change, then enable it if you still need it"
+                    );
+                    source = std::io::Error::new(source.kind(), reason);
+                }
                 return Err(ServiceError::Listen {
                     portal: portal.name.clone(),
                     address: portal.socket_address(),

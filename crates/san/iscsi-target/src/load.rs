@@ -19,7 +19,7 @@ use crate::limits;
 use crate::listeners::Listeners;
 use crate::notice::Notice;
 use crate::opening::{NotOpened, Patience, within};
-use crate::provision::Fault;
+use crate::provision::{self, Fault};
 use crate::service::{self, Service, ServiceError, failed, not_switched};
 
 /// What became of a device that is loaded by itself.
@@ -142,6 +142,8 @@ impl Service {
             Some(disk) if disk.broken().is_none() => {
                 if Kind::of(&device.backing).external {
                     self.take_size(unit, device, disk).await?;
+                } else {
+                    self.check_not_replaced(unit, device).await?;
                 }
             }
             broken => {
@@ -354,6 +356,25 @@ impl Service {
         unit.set_stack(Some(taken.stack));
         self.tell_doubt(unit);
         published.map_err(|failure| service::failed(&device.name, failure))
+    }
+
+    async fn check_not_replaced(
+        &self,
+        unit: &LogicalUnit,
+        device: &Device,
+    ) -> Result<(), ServiceError> {
+        let (Some(file), backing) = (unit.file(), device.backing.clone()) else {
+            return Ok(());
+        };
+        let replaced = self.open_alone(device, move |_| provision::is_replaced(&backing, file));
+        if replaced.await.map_err(|reason| reason.of(device))? {
+            let reason = format!(
+                "its file was replaced, moved or deleted: {}",
+                provision::REPLACED_ADVICE
+            );
+            return Err(device_error(device, reason));
+        }
+        Ok(())
     }
 
     /// A physical disk, or the volume under it, may have grown.

@@ -155,6 +155,23 @@ pub fn remove_image(path: &Path, image: FileId) -> Result<(), ProvisionError> {
     Ok(disk::remove_image(path, image)?)
 }
 
+/// What to do when [`is_replaced`] holds.
+pub const REPLACED_ADVICE: &str = "initiators still use the old file, and what they write to it is lost when the service \
+stops. To keep the old file, move it back or copy the LUN from an initiator. To serve the new file, disconnect \
+the initiators and restart the service";
+
+/// Whether an image's path no longer leads to the file that is open. Blocks.
+#[must_use]
+pub fn is_replaced(backing: &disk::Backing, open: FileId) -> bool {
+    let disk::Backing::Image { path, .. } = backing else {
+        return false;
+    };
+    match FileId::at(path) {
+        Ok(found) => found != open,
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
 /// Whether [`remove_image`] would find that very file at the path, or none: to be asked before what
 /// cannot be taken back.
 ///

@@ -116,7 +116,10 @@ impl Apply {
         };
         let name = match (&self.name, file.file_stem()) {
             (Some(name), _) => name.clone(),
-            (None, Some(stem)) if file != Path::new("-") => stem.to_string_lossy().into_owned(),
+            (None, Some(stem)) if file != Path::new("-") => {
+                let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+                stem.to_string_lossy().replace(|c| !is_allowed(c), "-")
+            }
             _ => "policy".to_owned(),
         };
         let text = PolicyText {

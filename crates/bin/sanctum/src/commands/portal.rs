@@ -235,7 +235,10 @@ async fn list(context: &Context) -> Result<(), Failure> {
             };
             vec![
                 portal.name.clone(),
-                portal.socket_address().to_string(),
+                match portal.advertise {
+                    Some(outer) => format!("{} (advertised as {outer})", portal.socket_address()),
+                    None => portal.socket_address().to_string(),
+                },
                 portal.interface.clone().unwrap_or_default(),
                 portal.group.to_string(),
                 state.to_owned(),

@@ -98,14 +98,15 @@ pub(crate) async fn answer(
     )
 }
 
-/// Returns the path of the `index.html` that answers for a directory. A client that asks for JSON gets the listing.
+/// Returns the path of the `index.html` that answers for a directory. A client that accepts only JSON gets the listing.
 async fn index_page(
     tree: &Tree,
     policy: &Policy,
     directory: &Path,
     request: &request::Parts,
 ) -> Option<PathBuf> {
-    if !request.uri.path().ends_with('/') || listing::wants_json(request) {
+    let accepts_any = joined(&request.headers, "accept").contains("*/*");
+    if !request.uri.path().ends_with('/') || listing::wants_json(request) && !accepts_any {
         return None;
     }
     let page = policy.spelling(tree, directory.join("index.html")).await;

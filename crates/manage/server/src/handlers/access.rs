@@ -43,6 +43,9 @@ async fn decide(
     let mut document = admin.current()?.document.clone();
     let portals = std::mem::take(&mut document.iscsi.portals);
     let target = find(&mut document, &target)?;
+    // The same cleaning as for a rule, so that a pasted name is judged as the login would be.
+    let names = san_config::pattern::parse(&initiator).unwrap_or_default();
+    let initiator = <[String; 1]>::try_from(names).map_or(initiator, |[name]| name);
     Ok(Json(san_config::decide(
         target, &portals, &initiator, address,
     )))

@@ -21,7 +21,7 @@ use changes::By;
 use cluster::State as Database;
 use cluster::command::{Answer as Answered, Command};
 use cluster::events::Note;
-use cluster::model::{Network, NodeId, NodeWish, Role, Wish};
+use cluster::model::{Kind, Network, NodeId, NodeWish, Role, Wish};
 use cluster_ops::members::{self, look};
 use events::Draft;
 use node::member::{AskError, Member};
@@ -310,10 +310,33 @@ fn role(state: &Database, name: &str, text: RoleText, wish: Wish) -> Result<Role
         delay: text.delay,
         wish,
     };
+    check_addresses(state, &role)?;
     vms::give_addresses(state, name, &mut role.resources)?;
     let settled = state.settle(name, &mut role);
     settled.map_err(|refusal| cluster_problem(&AskError::from(refusal).into()))?;
     Ok(role)
+}
+
+/// Refuses addresses that a role can never take.
+fn check_addresses(state: &Database, role: &Role) -> Result<(), Problem> {
+    for resource in role.resources.values() {
+        let Kind::Address { address, prefix } = resource.kind else {
+            continue;
+        };
+        let mut nodes = state.nodes.values();
+        let owner = nodes.find(|node| node.addresses.iter().any(|own| own.ip() == address));
+        let what = match (owner, address) {
+            (Some(node), _) => format!("{address} is an address of node {}", node.name),
+            (None, IpAddr::V4(ip))
+                if prefix < 31 && ip.to_bits().trailing_ones() >= 32 - u32::from(prefix) =>
+            {
+                format!("{address} is the broadcast address of its /{prefix} network")
+            }
+            (None, _) => continue,
+        };
+        return Err(Problem::new(Code::InvalidRequest, what).next("give the role a free address"));
+    }
+    Ok(())
 }
 
 async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> Answer<ClusterView> {

@@ -20,12 +20,22 @@ use crate::{limits, output, progress, size};
 #[derive(Args, Debug)]
 pub(crate) struct Get {
     /// The content: http://… or https://…
+    #[arg(value_parser = typed_url)]
     url: String,
     /// The file; named as the content unless given, and - is the standard output
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, short_alias = 'o', long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
     through: Through,
+}
+
+/// Removes blanks around a URL and, as curl and wget do, assumes HTTP if it has no scheme.
+fn typed_url(text: &str) -> Result<String, String> {
+    match user_text::trim(text) {
+        "" => Err("the URL is empty".to_owned()),
+        url if url.contains("://") => Ok(url.to_owned()),
+        url => Ok(format!("http://{url}")),
+    }
 }
 
 /// What became of it.

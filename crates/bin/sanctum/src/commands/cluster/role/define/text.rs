@@ -19,6 +19,7 @@ pub(super) fn read_role(text: &str) -> Result<RoleText, Problem> {
         let shown = error.to_string();
         let lines = shown.trim_end().lines();
         let lines = lines.map(|line| String::from_iter(line.chars().take(ROLE_ERROR_CHARS_MAX)));
+        let lines = lines.chain(user_text::lookalike(&shown));
         Problem::new(Code::InvalidRequest, "this is no role")
             .detail(Vec::from_iter(lines).join("\n"))
             .next("see how one is written: sanctum cluster role show ROLE --definition")
