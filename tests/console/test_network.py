@@ -252,6 +252,7 @@ def test_tests_can_be_given_up(context: Context) -> None:
 def test_tokens_of_who_has_left_are_named(context: Context) -> None:
     """What an administrator has made for programs, also by way of other tokens, is told when they are removed."""
     with site(context) as there:
+        there.add("anna", "administrator")
         there.add("bob", "administrator")
         words = (
             "host",

@@ -131,7 +131,7 @@ def test_wrong_input_is_told_at_its_field(context: Context) -> None:
         refuses("Location", "disk.img", "a whole path begins with /", "")
         for _ in range(3):
             window.press("Next")
-        refuses("Only from this network", "10.0.0.1", "such as 10.0.0.0/24", "")
+        refuses("Only from this network", "10.0.0", "such as 10.0.0.0/24", "")
         window.choose("CHAP account", "A new account")
         window.type("User", "x")
         refuses("Secret", "short", "12 to 16 characters: Windows", SECRET)

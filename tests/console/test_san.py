@@ -158,7 +158,7 @@ def _rules(window: Window) -> None:
     window.done()
     window.press("Add rule")
     window.type("Initiator", VISITOR)
-    window.type("Network", "10.44.0.2")
+    window.type("Network", "10.44.0")
     window.sees("such as 10.0.0.0/24")
     window.type("Network", "")
     window.press("It is not let in")

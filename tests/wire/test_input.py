@@ -84,6 +84,8 @@ def test_a_disk_keeps_its_serial_number_and_naa(context):
     for same in (("--serial", "beaf11"), ("--naa", f"naa.{naa.upper()}")):
         with pytest.raises(CommandFailed, match="old"):
             server.cli.run(*create, "copy", *same)
+    with pytest.raises(CommandFailed, match="1 to 64"):
+        server.cli.run(*create, "long", "--serial", "x" * 65)
     server.cli.run("target", "create", target)
     server.cli.add_lun(target, "old", 0)
     server.cli.run("access", "add", target, "allow")

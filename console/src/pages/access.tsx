@@ -158,7 +158,9 @@ function Rules({ target }: { target: string }) {
             </Button>
           )}
           {adding && <RuleForm target={target} count={rules.length} onClose={() => setAdding(false)} />}
-          {editing && <RuleForm target={target} count={rules.length} editing={editing} onClose={() => setEditing(undefined)} />}
+          {editing && (
+            <RuleForm target={target} count={rules.length} editing={editing} onClose={() => setEditing(undefined)} />
+          )}
           {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
         </>
       )}
@@ -237,7 +239,13 @@ function RuleForm({ target, count, editing, onClose }: RuleFormProps) {
         ]}
       />
       {!editing && (
-        <TextField label="Place in the order" type="number" value={position} onChange={setPosition} wrong={wrongPlace} />
+        <TextField
+          label="Place in the order"
+          type="number"
+          value={position}
+          onChange={setPosition}
+          wrong={wrongPlace}
+        />
       )}
     </FormDialog>
   );

@@ -9,5 +9,7 @@ test("a CHAP user name stays one word in PowerShell", () => {
 });
 
 test("a CHAP user name and an IPv6 portal stay one word in a shell", () => {
-  expect(commands("Linux", "a'; id")).toContain("-p '[fd77::1]:3260' -o update -n node.session.auth.username -v 'a'\\''; id'");
+  expect(commands("Linux", "a'; id")).toContain(
+    "-p '[fd77::1]:3260' -o update -n node.session.auth.username -v 'a'\\''; id'",
+  );
 });

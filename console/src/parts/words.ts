@@ -66,7 +66,8 @@ export function withPrefix(text: string): { address: string; prefix: number } | 
 }
 
 /** Whether a text is a network or one address. */
-export const isNetworkOrHost = (text: string) => isNetwork(text) || /^\[?[0-9a-f]*[:.][0-9a-f:.]+\]?$/i.test(text.trim());
+export const isNetworkOrHost = (text: string) =>
+  isNetwork(text) || /^(\d+(\.\d+){3}|\[?[0-9a-f]*:[0-9a-f:.]+\]?)$/i.test(text.trim());
 
 /** An address, with or without its port, as the service wants it: with one, and IPv6 in brackets. */
 export function portalOf(text: string, port = 3260): string {

@@ -14,10 +14,10 @@ import { Listing } from "../../parts/listing";
 import { useMay } from "../../parts/session";
 import { Theirs } from "../../parts/theirs";
 import { Answered } from "../../parts/trouble";
-import { ClusterUse } from "./cluster-use";
 import { View } from "../../parts/view";
 import { portalOf, some } from "../../parts/words";
 import { removal } from "../targets";
+import { ClusterUse } from "./cluster-use";
 import { RedirectField, waysOf } from "./redirect";
 
 type Target = Schemas["TargetView"];

@@ -343,7 +343,11 @@ async function make(
       authentication: { accounts: user ? [user] : [] },
       lun: [{ number: 0, device }],
       access: [
-        { initiator: wish.initiator.trim() || "*", action: "allow" as const, ...(wish.network && { network: wish.network }) },
+        {
+          initiator: wish.initiator.trim() || "*",
+          action: "allow" as const,
+          ...(wish.network && { network: wish.network }),
+        },
       ],
     };
     await once((headers) => client.POST("/api/v1/targets", { body: target, headers }));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backing::{Backing, CacheMode};
 use crate::defaults::{is_default, is_yes, yes};
-use crate::identity::{Naa, check_identity};
+use crate::identity::Naa;
 use crate::limits;
 use crate::validate::{ConfigError, fail, no_longer};
 
@@ -245,4 +245,33 @@ fn check_block_size(path: &str, block_size: u32) -> Result<(), ConfigError> {
         return Ok(());
     }
     fail(path, format!("{block_size}: must be 512 or 4096"))
+}
+
+fn check_identity(n: usize, device: &Device, before: &[Device]) -> Result<(), ConfigError> {
+    if let Some(serial) = &device.serial {
+        let (path, most) = (format!("device[{n}].serial"), limits::SERIAL_BYTES_MAX);
+        let printable = serial.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        if !printable || serial.len() > most || serial.trim().is_empty() {
+            return fail(
+                path,
+                format!("must be 1 to {most} printable ASCII characters"),
+            );
+        }
+        if let Some(twin) = before.iter().find(|other| other.serial == device.serial) {
+            return fail(
+                path,
+                format!("device `{}` has this serial number", twin.name),
+            );
+        }
+    }
+    match device
+        .naa
+        .and_then(|naa| before.iter().find(|other| other.naa == Some(naa)))
+    {
+        Some(twin) => fail(
+            format!("device[{n}].naa"),
+            format!("device `{}` has this NAA identifier", twin.name),
+        ),
+        None => Ok(()),
+    }
 }

@@ -1,13 +1,9 @@
-//! The serial number and NAA identifier that a device takes over from another target.
+//! The NAA identifier that a device takes over from another target.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-
-use crate::device::Device;
-use crate::limits;
-use crate::validate::{ConfigError, fail};
 
 /// An NAA identifier of type 6 (16 bytes).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -53,39 +49,6 @@ impl TryFrom<String> for Naa {
 impl From<Naa> for String {
     fn from(naa: Naa) -> Self {
         naa.to_string()
-    }
-}
-
-pub(crate) fn check_identity(
-    n: usize,
-    device: &Device,
-    before: &[Device],
-) -> Result<(), ConfigError> {
-    if let Some(serial) = &device.serial {
-        let (path, most) = (format!("device[{n}].serial"), limits::SERIAL_BYTES_MAX);
-        let printable = serial.bytes().all(|byte| matches!(byte, b' '..=b'~'));
-        if !printable || serial.len() > most || serial.trim().is_empty() {
-            return fail(
-                path,
-                format!("must be 1 to {most} printable ASCII characters"),
-            );
-        }
-        if let Some(twin) = before.iter().find(|other| other.serial == device.serial) {
-            return fail(
-                path,
-                format!("device `{}` has this serial number", twin.name),
-            );
-        }
-    }
-    match device
-        .naa
-        .and_then(|naa| before.iter().find(|other| other.naa == Some(naa)))
-    {
-        Some(twin) => fail(
-            format!("device[{n}].naa"),
-            format!("device `{}` has this NAA identifier", twin.name),
-        ),
-        None => Ok(()),
     }
 }
 
