@@ -27,7 +27,7 @@ def test_witness_gives_quorum_and_the_change_that_a_node_missed(network):
 def assert_level_4(node):
     recorded = release.load("transcripts/read-cluster")["node2$ sanctum cluster role list"]["values"]
     assert compare.differences(definitions(recorded), definitions(node.sanctum("cluster role list"))) == []
-    assert str(level4.DISK_TIMEOUT) in node.check("sanctum cluster disk-timeout")
+    assert node.sanctum("cluster status")["disk_timeout"] == level4.DISK_TIMEOUT
     assert "hardware = 1" in node.check("sanctum cluster role show mail --definition")
 
 

@@ -26,6 +26,8 @@ class Mail(socketserver.StreamRequestHandler):
         self.wfile.write(b"220 listener\r\n")
         for line in iter(self.rfile.readline, b""):
             word = line.split()[0].upper()
+            if word == b"EHLO":
+                note(line.decode())
             if word == b"DATA":
                 self.wfile.write(b"354 go on\r\n")
                 lines = list(iter(self.rfile.readline, b".\r\n"))

@@ -172,6 +172,10 @@ def _rules(window: Window) -> None:
     window.sees("The rule was moved")
     window.press("Ask the rules")
     window.sees("not let in")
+    window.act(VISITOR, "Edit")
+    window.type("Network", "192.0.2.0/255.255.255.0")
+    window.press("Save")
+    window.sees("192.0.2.0/24")
 
 
 @case(seconds=120)

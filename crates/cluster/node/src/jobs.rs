@@ -46,7 +46,7 @@ pub(crate) async fn carry_out(
             host.await_arrival(&place, comes).await?;
             tracing::debug!(%place, comes, "nothing of it is on its way");
             if !comes {
-                crate::reach::await_san(&inner, &place).await?;
+                crate::reach::await_san(&inner, &place).await;
             }
             let (orders, gate) = orders(&inner, &place)?;
             let is_machine = matches!(orders.kind, Kind::Machine { .. });

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::jobs::{failed, is_here, opened, sealed};
+use crate::jobs::{failed, opened, sealed};
 use crate::limits;
 use crate::links::Place as Whereabouts;
 use crate::node::Inner;
@@ -30,16 +30,13 @@ fn disk_of(inner: &Inner, place: &Place) -> Option<(String, Vec<SocketAddr>, Opt
     })
 }
 
-/// Delays the start of a disk while no node reaches its SAN, until the role is stopped or moved. Otherwise the role
+/// Delays the start of a disk while no node reaches its SAN, until a stop or a move aborts the start. Otherwise the role
 /// would fail on every node and be given up, for example when the nodes boot faster than the SAN.
-pub(crate) async fn await_san(inner: &Inner, place: &Place) -> Result<(), Failed> {
+pub(crate) async fn await_san(inner: &Inner, place: &Place) {
     let mut deadline = None;
-    while let Some((disk, portals, told)) = disk_of(inner, place) {
-        if deadline.is_some() && !is_here(inner, &place.role, place.epoch) {
-            return Err(failed(
-                "the role left this node while it waited for its SAN",
-            ));
-        }
+    while let Some((disk, portals, told)) = disk_of(inner, place)
+        && !portals.is_empty()
+    {
         let is_reached = reaches(&portals).await;
         if is_reached || others_reach(inner, &portals).await {
             // A SAN that has just come back needs a moment to answer every node and to open its devices.
@@ -53,7 +50,6 @@ pub(crate) async fn await_san(inner: &Inner, place: &Place) -> Result<(), Failed
         }
         sleep(limits::REACH_TIME).await;
     }
-    Ok(())
 }
 
 /// A disk whose SAN does not answer waits for it, and so do its users: when the SAN is back they go on. Where

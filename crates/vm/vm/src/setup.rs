@@ -322,6 +322,30 @@ mod tests {
     }
 
     #[test]
+    fn only_new_hardware_has_a_panic_device_and_neither_sleep_nor_uso() {
+        for hardware in [None, Some(1)] {
+            let machine = serde_json::from_value(json!({
+                "identity": "5f0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d", "kind": "pc-q35-8.2", "processors": 1, "model": "qemu64",
+                "memory": 64, "hardware": hardware, "cards": [{"number": 0, "bridge": "br0", "address": "52:54:00:12:34:56"}]
+            }));
+            let setup = Setup {
+                name: "mail",
+                machine: &machine.unwrap(),
+                disks: &BTreeMap::new(),
+                passed: &BTreeMap::new(),
+                taps: &[(0, "tap0".to_owned())].into(),
+                uefi: None,
+                accelerator: Accelerator::Tcg,
+                arrives: false,
+            };
+            let words = format!("{:?}", setup.arguments());
+            for word in ["pvpanic", "disable_s3=1", "disable_s4=1", "host_uso"] {
+                assert_eq!(words.contains(word), hardware.is_some(), "{word}");
+            }
+        }
+    }
+
+    #[test]
     fn the_clock_has_local_time_where_that_is_wanted() {
         for local_time in [false, true] {
             let machine = serde_json::from_value(json!({

@@ -417,6 +417,23 @@ fn what_a_definition_leaves_to_the_cluster() {
     );
 }
 
+#[test]
+fn a_baseline_has_the_mitigations_that_all_nodes_have() {
+    let mut state = nodes(&[4096, 4096]);
+    for node in [A, B] {
+        qemu(&mut state, node).accelerated = true;
+    }
+    qemu(&mut state, B).lacks.insert("spec-ctrl".to_owned());
+    let mut role = machine(&mut state, "a", 64);
+    if let Kind::Machine { machine } = &mut role.resources.get_mut("machine").unwrap().kind {
+        BASELINE.clone_into(&mut machine.model);
+    }
+    state.settle("a", &mut role).unwrap();
+    let features = &role.machine().unwrap().features;
+    let has = ["md-clear", "ssbd", "spec-ctrl"].map(|name| features.get(name) == Some(&true));
+    assert_eq!(has, [true, true, false]);
+}
+
 /// Members of the first release could not read any of this.
 #[test]
 fn machines_need_all_members() {

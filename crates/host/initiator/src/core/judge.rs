@@ -295,8 +295,10 @@ impl Core {
     /// After a deferred error our target also fails the path's next flush. The path's probe takes that failure now;
     /// otherwise a caller would hear of the same loss again, perhaps weeks later.
     pub(super) fn report_of_lost_writes(&mut self, index: usize, sense: SenseInfo) {
-        // The target knows only that this nexus has written. If all of that was flushed, nothing is lost.
-        if !self.has_flushed || self.paths.iter().any(|path| path.owes(self.changes)) {
+        // After a restart the target knows only that this nexus has written. If all of that was flushed, nothing is
+        // lost. A report in an older session always counts: a flush over another path may have missed the loss.
+        let is_old = self.paths.get(index).is_none_or(|path| path.attested);
+        if is_old || !self.has_flushed || self.paths.iter().any(|path| path.owes(self.changes)) {
             self.lost_writes(sense.code);
         }
         if !sense.deferred {

@@ -117,3 +117,16 @@ async fn a_clock_is_set() {
         })
     ));
 }
+
+#[tokio::test]
+async fn the_agent_is_asked_to_shut_down() {
+    static ASKED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+    let (_directory, path) = guest(b"", |name, _| {
+        if name == "guest-shutdown" {
+            ASKED.notify_one();
+        }
+        Value::Null
+    });
+    shut_down(&path).await.unwrap();
+    timeout(limits::AGENT_TIME, ASKED.notified()).await.unwrap();
+}
