@@ -31,7 +31,7 @@ def stays(seconds, observe):
 
 def placement(place, name):
     view = role(place.nodes[0], name)
-    return view["node"], view["state"]
+    return view.get("node"), view["state"]
 
 
 @case(seconds=600)

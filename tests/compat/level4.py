@@ -22,9 +22,7 @@ def upgrade(network: Network) -> Host:
     wait.until("the upgrade", lambda: node.run(["sanctum", "cluster", "upgrade"]).returncode == 0, 60, step=0.5)
     node.check(f"sanctum cluster disk-timeout {DISK_TIMEOUT}")
     definition = node.check("sanctum cluster role show mail --definition")
-    node.check(
-        "sanctum cluster role edit mail --file -", definition.replace("\nmemory =", "\nhardware = 1\nmemory =", 1)
-    )
+    node.check("sanctum cluster role edit mail --file -", definition.replace(" memory =", " hardware = 1, memory =", 1))
     return node
 
 
