@@ -385,12 +385,13 @@ async fn open_branch_cache(
     Ok(Some(Arc::new(started.await?)))
 }
 
-/// Starts the performance history and the alerts. They end when the set is dropped.
+/// Starts the performance history, the alerts and the check of image files. They end when the set is dropped.
 fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let mut monitors = JoinSet::new();
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
     monitors.spawn_on(alerts::follow(Admin::clone(app)), runtime);
+    monitors.spawn_on(changes::warnings::watch_images(Admin::clone(app)), runtime);
     monitors
 }
 
@@ -467,7 +468,6 @@ fn started(admin: &Admin, loaded: &Loaded) {
             events.record(warning);
         }
     });
-    tokio::spawn(changes::warnings::watch_images(admin.clone()));
     tracing::info!(?portals, socket = %socket.display(), generation = loaded.generation.number, "ready");
     notify(&[NotifyState::Ready]);
     let mut out = std::io::stdout().lock();

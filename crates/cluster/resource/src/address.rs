@@ -33,7 +33,14 @@ impl Address {
         {
             return Err(Trouble::Duplicate { address, by });
         }
-        host.net.hold(wanted, lease(host).await?).await?;
+        // On a busy host a lease can expire before its turn. That is no failure: the next one will do.
+        let end = Instant::now() + self.patience / 4;
+        loop {
+            match host.net.hold(wanted, lease(host).await?).await {
+                Err(NetError::Late(_)) if Instant::now() < end => {}
+                held => break held?,
+            }
+        }
         match host.net.announce(address).await {
             Err(NetError::NoEthernet { .. }) => Ok(()),
             announced => Ok(announced?),

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use events::Draft;
-use iscsi_target::provision;
-use san_config::{Backing, pattern};
+use iscsi_target::provision::{self, FileId};
+use san_config::{Backing, Device, pattern};
 use settings::Document;
 
 use crate::{Admin, limits};
@@ -58,12 +58,19 @@ pub async fn watch_images(admin: Admin) {
     let mut seen: HashMap<String, u64> = HashMap::new();
     loop {
         tokio::time::sleep(limits::IMAGE_CHECK_INTERVAL).await;
-        let looking = admin.clone();
-        let replaced = tokio::task::spawn_blocking(move || replaced_images(&looking));
-        let counted = replaced.await.into_iter().flatten().map(|name| {
-            let count = seen.get(&name).map_or(1, |count| count + 1);
-            (name, count)
+        let mut open = open_files(&admin);
+        let replaced = tokio::task::spawn_blocking(move || {
+            open.retain(|(device, file)| provision::is_replaced(&device.backing, *file));
+            open
         });
+        let counted = replaced
+            .await
+            .into_iter()
+            .flatten()
+            .map(|(Device { name, .. }, _)| {
+                let count = seen.get(&name).map_or(1, |count| count + 1);
+                (name, count)
+            });
         seen = counted.collect();
         for (name, _) in seen.iter().filter(|(_, count)| **count == 2) {
             let message = format!("The image file of device {name} was replaced, moved or deleted");
@@ -75,15 +82,11 @@ pub async fn watch_images(admin: Admin) {
     }
 }
 
-/// Blocks.
-fn replaced_images(admin: &Admin) -> Vec<String> {
-    let Some(current) = admin.store().current() else {
-        return Vec::new();
-    };
-    let devices = current.document.iscsi.devices.iter();
-    let replaced = devices.filter(|device| {
-        let file = admin.san().file_of(&device.name);
-        file.is_some_and(|file| provision::is_replaced(&device.backing, file))
-    });
-    replaced.map(|device| device.name.clone()).collect()
+fn open_files(admin: &Admin) -> Vec<(Device, FileId)> {
+    let current = admin.store().current();
+    let devices = current
+        .iter()
+        .flat_map(|current| &current.document.iscsi.devices);
+    let open = |device: &Device| Some((device.clone(), admin.san().file_of(&device.name)?));
+    devices.filter_map(open).collect()
 }

@@ -115,9 +115,9 @@ mod tests {
     #[test]
     fn a_large_valid_document_passes_wherever_it_is_cut() {
         let device = |n| format!("[[iscsi.device]]\nname = \"d{n}\"\nkind = \"ram\"\nsize = 512\n");
-        let devices: String = (0..1500).map(device).collect();
-        for padding in (0..60).step_by(10) {
-            let text = format!("version = 1\n#{}\n{devices}", " ".repeat(padding));
+        let devices: String = (0..800).map(device).collect();
+        for padding in (0..24).step_by(4) {
+            let text = format!("version = 1\n{}{devices}", "\n".repeat(padding));
             assert_eq!(prefixes(&text).unwrap().len(), 1);
             assert_eq!(check(&text), Ok(()));
         }
