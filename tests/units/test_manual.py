@@ -2,7 +2,6 @@
 
 from cluster.clustered import add_disk, sanctum
 from cluster.manual import command
-from cluster.site import ROLE
 from harness.model import MIB
 from harness.runner import case
 from units.node import SLOW, guest_node
@@ -23,8 +22,9 @@ def test_postgresql_runs_on_the_disk_of_its_role(context):
             command("sanctum cluster role remove db"),
             command(f"{first} --unit"),
         ):
-            guest.run(line.replace("10.0.1.50", ROLE), 2 * SLOW).good()
-        guest.until(f"pg_isready -h {ROLE} -p 5433", SLOW)
+            # An unoptimized build in an emulated guest is too slow to keep the lease of an address.
+            guest.run(line.replace("--ip 10.0.1.50/24", ""), 2 * SLOW).good()
+        guest.until("pg_isready -h 10.88.1.50 -p 5433", SLOW)
         query = "cd / && runuser -u postgres -- psql -p 5433 -Atc 'show data_directory'"
         assert guest.run(query, SLOW).good().strip() == "/srv/data/db"
         guest.run("sanctum cluster role stop db", SLOW).good()
