@@ -1,6 +1,7 @@
 """A node under systemd moves its roles before it powers off."""
 
 from cluster.clustered import add_disk, peek, sanctum
+from cluster.site import ROLE
 from harness import wait
 from harness.runner import case
 from units.node import SLOW, guest_node
@@ -11,7 +12,7 @@ def test_poweroff_moves_the_roles_first(context):
     with guest_node(context) as (place, guest):
         (other,) = place.nodes
         add_disk(place, "data", "--format", "ext4")
-        web = ("web", "--disk=data", "--mount=/mnt/data", "--prefer=guest")
+        web = ("web", f"--ip={ROLE}/24", "--disk=data", "--mount=/mnt/data", "--prefer=guest")
         sanctum(other, "cluster", "role", "add", *web, seconds=SLOW)
 
         def runs_on(name):

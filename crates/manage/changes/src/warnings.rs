@@ -1,4 +1,4 @@
-//! Warnings about settings that are in force: those that a new change could not store, and images that were replaced.
+//! Warnings about the active settings: rules and images that a new change would refuse, and replaced image files.
 
 use std::collections::HashMap;
 

@@ -325,6 +325,23 @@ fn mangled() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
+/// What a rollback to `old` must give: a device that has grown keeps its size.
+fn with_grown_sizes(old: &Document, now: &Document) -> Document {
+    let mut wanted = old.clone();
+    for device in &mut wanted.iscsi.devices {
+        let mut devices = now.iscsi.devices.iter();
+        let same =
+            devices.find(|it| it.name == device.name && it.backing.path() == device.backing.path());
+        if let Some(Backing::Image { size: grown, .. } | Backing::Ram { size: grown, .. }) =
+            same.map(|it| &it.backing)
+            && let Backing::Image { size, .. } | Backing::Ram { size, .. } = &mut device.backing
+        {
+            *size = (*size).max(*grown);
+        }
+    }
+    wanted
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -412,10 +429,8 @@ proptest! {
             store.commit(plan, "tester", "next").expect("committed");
         }
         let number = pick.index(documents.len()) + 2;
-        let wanted = &documents[number - 2];
+        let wanted = &with_grown_sizes(&documents[number - 2], &documents[documents.len() - 1]);
         let plan = store.propose_rollback(number as u64, &anything).expect("a plan");
-        // A device that has grown keeps its size.
-        prop_assume!(plan.notes.is_empty());
         prop_assert_eq!(plan.is_empty(), documents.last() == Some(wanted));
         let generation = store.commit(plan, "tester", "back").expect("committed");
         prop_assert_eq!(generation.number, documents.len() as u64 + 2);
