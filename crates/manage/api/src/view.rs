@@ -188,8 +188,11 @@ pub struct RuleView {
 pub struct SettingsShown {
     /// Their generation.
     pub generation: u64,
-    /// The document, in TOML, without secrets.
+    /// The settings document (TOML) as it is stored, with the key names of the first release.
     pub text: String,
+    /// The same document with the standard key names, comments and layout unchanged. Older hosts omit this field.
+    #[serde(default)]
+    pub standard_text: String,
 }
 
 /// What applying a document would change.

@@ -21,6 +21,7 @@ use aws_lc_rs::digest::{Digest, SHA256, digest};
 use crate::diff::{self, Change};
 use crate::document::{Document, WriteError};
 use crate::limits;
+use crate::names::{released_text, standard_text};
 use crate::parse;
 use crate::policy::Policy;
 use crate::problem::{CheckError, Problem, Problems};
@@ -131,7 +132,7 @@ pub enum CommitError {
 pub struct Plan {
     /// The document after the change.
     pub document: Document,
-    /// The document as it will be written.
+    /// The document as it will be written, with the released names.
     pub text: String,
     /// The generation that the plan changes; none where there is none yet.
     pub base: Option<u64>,
@@ -328,7 +329,7 @@ impl Store {
         let new_text = document.to_text()?;
         let old_table = old_document.map_or_else(|| Ok(toml::Table::new()), Document::to_table)?;
         let old_name = match &current {
-            Some(loaded) => format!("generation {}", loaded.generation.number),
+            Some(loaded) => format!("revision {}", loaded.generation.number),
             None => "nothing".to_owned(),
         };
         let new_table = document.to_table()?;
@@ -338,7 +339,12 @@ impl Store {
         refusals.extend(document.check().and_then(|()| check(&document)).err());
         Ok(Plan {
             base: current.as_ref().map(|loaded| loaded.generation.number),
-            diff: diff::unified(&old_text, &new_text, &old_name, "proposed"),
+            diff: diff::unified(
+                &standard_text(&old_text),
+                &standard_text(&new_text),
+                &old_name,
+                "proposed",
+            ),
             changes: diff::changes(&old_table, &new_table),
             checks: refusals
                 .iter()
@@ -350,7 +356,7 @@ impl Store {
             replaces: current_bytes.map(|bytes| digest(&SHA256, &bytes)),
             rescue: false,
             document,
-            text,
+            text: released_text(&text),
         })
     }
 }

@@ -50,7 +50,9 @@
 //! device = "disk1"
 //! ```
 //!
-//! A text that somebody wrote is kept as written, comments included. An edit made through the typed
+//! Some keys have a standard name beside the released one ([`standard_text`]); the released name is stored.
+//!
+//! A text that somebody wrote is otherwise kept as written, comments included. An edit made through the typed
 //! document (by the command line or the console) writes the canonical form, without comments.
 //!
 //! # Sketch
@@ -76,6 +78,7 @@ mod diff;
 mod document;
 mod export;
 pub mod limits;
+mod names;
 mod parse;
 mod policy;
 mod problem;
@@ -94,6 +97,7 @@ pub use change::{ActivateError, Check, CommitError, Plan, ProposeError, StageErr
 pub use diff::{Change, unified};
 pub use document::{Document, PORT, Ring, Role, ServiceSettings, VERSION, WriteError};
 pub use export::{ExportError, ImportError, Imported, SealedSecrets, export, import};
+pub use names::standard_text;
 pub use parse::parse;
 pub use policy::{Policy, PolicyError};
 pub use problem::{CheckError, Problem, Problems};

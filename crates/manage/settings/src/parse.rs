@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use crate::document::{Document, VERSION, version_reason};
 use crate::limits;
 use crate::problem::{CheckError, Lines, Problem, Problems};
-use crate::{screen, shape};
+use crate::{names, screen, shape};
 
 /// Reads a document in any encoding that [`user_text`] accepts.
 ///
@@ -25,12 +25,12 @@ pub fn parse(bytes: &[u8]) -> Result<Document, Problems> {
 /// Parses decoded text. Token limits do not apply, so that every stored document opens.
 pub(crate) fn parse_text(text: &str) -> Result<Document, Problems> {
     let lines = Lines::new(text);
-    let (root, errors) = DeTable::parse_recoverable(text);
+    let (mut root, errors) = DeTable::parse_recoverable(text);
     if !errors.is_empty() {
         return Err(syntax(&errors, &lines));
     }
     version(root.get_ref(), &lines)?;
-    let unknown = shape::unknown_keys(&root, &lines);
+    let unknown = shape::unknown_keys(&mut root, &lines);
     if !unknown.is_empty() {
         return Err(Problems::new(unknown));
     }
@@ -40,7 +40,7 @@ pub(crate) fn parse_text(text: &str) -> Result<Document, Problems> {
         if is_private(&path) {
             return lines.problem(at, path, "expected a text in quotes").into();
         }
-        humanize(error.message()).at(&lines, at, path).into()
+        humanize(error.message(), &path).at(&lines, at, path).into()
     })
 }
 
@@ -72,7 +72,8 @@ pub(crate) fn text(bytes: &[u8], most: u64) -> Result<Cow<'_, str>, Problems> {
 /// Where in the text a check's refusal points, as a problem.
 pub(crate) fn locate(text: &str, error: &CheckError) -> Problem {
     let lines = Lines::new(text);
-    let (root, _) = DeTable::parse_recoverable(text);
+    let (mut root, _) = DeTable::parse_recoverable(text);
+    names::to_released(root.get_mut(), &lines);
     // The service's own checks begin with the iSCSI section.
     let whole = error
         .path
@@ -88,7 +89,7 @@ pub(crate) fn locate(text: &str, error: &CheckError) -> Problem {
     Problem {
         line: 0,
         column: 0,
-        path: error.path.clone(),
+        path: names::standard_path(&error.path),
         reason: error.reason.clone(),
         suggestion: None,
     }
@@ -155,23 +156,25 @@ impl Reason {
 }
 
 /// Serde's message in the words of somebody who has not written Rust.
-pub(crate) fn humanize(message: &str) -> Reason {
+pub(crate) fn humanize(message: &str, path: &str) -> Reason {
     let plain = |text: String| Reason {
         text,
         suggestion: None,
     };
     if let Some(field) = message.strip_prefix("missing field ") {
-        return plain(format!("required key {field} is missing"));
+        let key = names::standard(path, field.trim_matches('`'));
+        return plain(format!("required key `{key}` is missing"));
     }
     if let Some(rest) = message.strip_prefix("unknown variant ")
         && let Some((found, known)) = rest.split_once(", expected ")
     {
-        let words: Vec<&str> = known.split('`').skip(1).step_by(2).collect();
+        let words = known.split('`').skip(1).step_by(2);
+        let words: Vec<&str> = words.map(|word| names::standard(path, word)).collect();
         let suggestion = shape::nearest(found.trim_matches('`'), words.iter().copied());
         let quoted: Vec<_> = words.iter().map(|word| format!("\"{word}\"")).collect();
         return Reason {
             text: format!(
-                "unknown value \"{}\"; there are {}",
+                "unknown value \"{}\"; expected one of {}",
                 found.trim_matches('`'),
                 quoted.join(", ")
             ),

@@ -20,6 +20,7 @@ use crate::change::{Check, Plan, ProposeError};
 use crate::diff::{self, Change};
 use crate::document::{Document, is_label};
 use crate::limits;
+use crate::names;
 use crate::parse;
 use crate::problem::{CheckError, Problem, Problems};
 use crate::storage::{ReplaceError, remove_leftover, replace};
@@ -51,7 +52,7 @@ pub struct Policy {
     pub who: String,
     /// When.
     pub when: Timestamp,
-    /// The part of a document, as it was written.
+    /// The part of a document, as it was written but with the released names.
     pub text: String,
     fixed: Table,
 }
@@ -95,7 +96,8 @@ impl Policy {
         }
         let document = parse::parse(text.as_bytes())?;
         let text = &*parse::text(text.as_bytes(), limits::DOCUMENT_BYTES)?;
-        let written: Table = text
+        let released = names::released_text(text);
+        let written: Table = released
             .parse()
             .map_err(|error: toml::de::Error| nowhere("", error.message()))?;
         let table = document
@@ -120,7 +122,7 @@ impl Policy {
             name: name.to_owned(),
             who: who.to_owned(),
             when,
-            text: text.to_owned(),
+            text: released,
             fixed,
         })
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits;
+use crate::{limits, names};
 
 /// One thing wrong with a document.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -152,7 +152,7 @@ impl<'a> Lines<'a> {
         Problem {
             line,
             column,
-            path: path.into(),
+            path: names::standard_path(&path.into()),
             reason: reason.into(),
             suggestion: None,
         }

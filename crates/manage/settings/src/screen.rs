@@ -16,7 +16,7 @@ pub(crate) fn check(text: &str) -> Result<(), Problems> {
     let prefixes = prefixes(text)?;
     for prefix in &prefixes {
         let lines = Lines::new(prefix);
-        let (root, errors) = DeTable::parse_recoverable(prefix);
+        let (mut root, errors) = DeTable::parse_recoverable(prefix);
         if !errors.is_empty() {
             return Err(parse::syntax(&errors, &lines));
         }
@@ -24,7 +24,7 @@ pub(crate) fn check(text: &str) -> Result<(), Problems> {
             parse::version(root.get_ref(), &lines)?;
         }
         // A few problems prove nothing: the last table of a prefix may lack required keys.
-        let unknown = shape::unknown_keys(&root, &lines);
+        let unknown = shape::unknown_keys(&mut root, &lines);
         if unknown.len() >= limits::PROBLEMS_COUNTED {
             return Err(Problems::new(unknown));
         }

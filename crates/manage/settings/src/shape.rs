@@ -16,9 +16,9 @@ use toml::de::{DeTable, DeValue};
 use self::device::KINDS;
 use self::probe::Shape;
 use crate::document::Document;
-use crate::limits;
 use crate::parse::humanize;
 use crate::problem::{Lines, Problem};
+use crate::{limits, names};
 
 static DOCUMENT: LazyLock<Shape> = LazyLock::new(Shape::of::<Document>);
 
@@ -27,11 +27,11 @@ pub(crate) fn is_section(key: &str) -> bool {
     matches!(&*DOCUMENT, Shape::Table(keys) if keys.iter().any(|(known, _)| *known == key))
 }
 
-/// Finds all unknown keys, and what is wrong with devices.
-pub(crate) fn unknown_keys(root: &Spanned<DeTable<'_>>, lines: &Lines<'_>) -> Vec<Problem> {
+/// Converts standard names to released names, then finds all unknown keys and invalid devices.
+pub(crate) fn unknown_keys(root: &mut Spanned<DeTable<'_>>, lines: &Lines<'_>) -> Vec<Problem> {
     let mut walk = Walk {
         lines,
-        problems: Vec::new(),
+        problems: names::to_released(root.get_mut(), lines),
     };
     if let Shape::Table(keys) = &*DOCUMENT {
         walk.table(root.get_ref(), keys, "");
@@ -71,9 +71,8 @@ impl Walk<'_> {
     fn table(&mut self, table: &DeTable<'_>, keys: &[(&'static str, Shape)], path: &str) {
         for (key, value) in table {
             let name: &str = key.get_ref();
-            let path = join(path, name);
             match keys.iter().find(|(known, _)| *known == name) {
-                Some((_, shape)) => self.value(value, shape, &path),
+                Some((_, shape)) => self.value(value, shape, &join(path, name)),
                 None => self.unknown(key, path, keys.iter().map(|(known, _)| *known)),
             }
         }
@@ -82,18 +81,21 @@ impl Walk<'_> {
     fn unknown<'k>(
         &mut self,
         key: &Spanned<std::borrow::Cow<'_, str>>,
-        path: String,
+        table: &str,
         known: impl Iterator<Item = &'k str> + Clone,
     ) {
         if self.is_full() {
             return;
         }
-        let suggestion = nearest(key.get_ref(), known.clone());
+        let standard = |name: &'k str| names::standard(table, name);
+        let suggestion = nearest(key.get_ref(), known.clone().map(standard))
+            .or_else(|| nearest(key.get_ref(), known.clone()).map(standard));
         let reason = if suggestion.is_some() {
             "unknown key".to_owned()
         } else {
-            format!("unknown key; known here: {}", list(known))
+            format!("unknown key; expected one of {}", list(known.map(standard)))
         };
+        let path = join(table, key.get_ref());
         self.problems.push(Problem {
             suggestion: suggestion.map(str::to_owned),
             ..self.lines.problem(key.span().start, path, reason)
@@ -112,19 +114,19 @@ impl Walk<'_> {
         let own = || kind.keys.iter();
         for (key, value) in table {
             let name: &str = key.get_ref();
-            let path = join(path, name);
+            let key_path = join(path, name);
             if let Some(known) = own().find(|known| known.name == name) {
                 if let Err(error) = kind.check(known, value) {
                     let at = value.span().start;
-                    let problem = humanize(error.message());
-                    self.problems.push(problem.at(self.lines, at, path));
+                    let problem = humanize(error.message(), &key_path);
+                    self.problems.push(problem.at(self.lines, at, key_path));
                 }
             } else if KINDS
                 .iter()
                 .any(|kind| kind.keys.iter().any(|k| k.name == name))
             {
                 let reason = format!("a device of kind \"{}\" has no such key", kind.name);
-                let problem = self.lines.problem(key.span().start, path, reason);
+                let problem = self.lines.problem(key.span().start, key_path, reason);
                 self.problems.push(problem);
             } else {
                 self.unknown(key, path, own().map(|known| known.name.as_str()));

@@ -33,10 +33,17 @@ pub(super) fn routes() -> Routes {
 
 async fn show(State(admin): State<Admin>) -> Answer<SettingsShown> {
     let current = admin.current()?;
-    Ok(Json(SettingsShown {
-        generation: current.generation.number,
-        text: current.text.clone(),
-    }))
+    shown(current.generation.number, current.text.clone()).await
+}
+
+async fn shown(generation: u64, text: String) -> Answer<SettingsShown> {
+    // A document can be several megabytes long.
+    let shown = blocking(move || SettingsShown {
+        generation,
+        standard_text: settings::standard_text(&text),
+        text,
+    });
+    Ok(Json(shown.await?))
 }
 
 async fn of_generation(
@@ -47,11 +54,7 @@ async fn of_generation(
         let loaded = admin.store().generation(number);
         loaded.map_err(|error| errors::generation(&error))
     });
-    let loaded = looked.await?;
-    Ok(Json(SettingsShown {
-        generation: number,
-        text: loaded.text,
-    }))
+    shown(number, looked.await?.text).await
 }
 
 async fn history(State(admin): State<Admin>) -> Answer<Vec<HistoryEntry>> {
@@ -87,10 +90,7 @@ async fn export(
     let current = admin.current()?;
     let generation = current.generation.number;
     let Some(passphrase) = passphrase else {
-        return Ok(Json(SettingsShown {
-            generation,
-            text: current.text.clone(),
-        }));
+        return shown(generation, current.text.clone()).await;
     };
     let passphrase = SecretString::from(passphrase.expose());
     // Slow on purpose: the passphrase is made hard to guess.
@@ -104,7 +104,7 @@ async fn export(
     };
     admin.audit(&by, &deed, None);
     traced(&admin, &deed).await?;
-    Ok(Json(SettingsShown { generation, text }))
+    shown(generation, text).await
 }
 
 /// The event of a deed is on disk; where it is not, an event more says that nothing was handed out.

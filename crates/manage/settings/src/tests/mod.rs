@@ -6,6 +6,7 @@ mod disk;
 mod encodings;
 mod generations;
 mod hang;
+mod names;
 mod policy;
 mod properties;
 mod secrets;
