@@ -94,10 +94,10 @@ pub(crate) fn within<T: Send + 'static>(
             // Nobody listens any more once the bound has passed.
             let _ = sender.send(work());
         })
-        .map_err(|error| format!("no thread for it: {error}"))?;
+        .map_err(|error| format!("cannot start a thread: {error}"))?;
     receiver
         .recv_timeout(bound)
-        .unwrap_or_else(|_| Err(format!("no answer within {} s", bound.as_secs())))
+        .unwrap_or_else(|_| Err(format!("timed out after {} s", bound.as_secs())))
 }
 
 /// Settings that rules look at.
@@ -148,7 +148,7 @@ pub fn gather(roots: &Roots, wishes: &Wishes) -> Facts {
             firewall,
             storage: storage.join().unwrap_or_else(|_| disk::broken(wishes)),
             names: names.join().unwrap_or_else(|_| names::broken()),
-            clock: clock.join().unwrap_or_else(|_| broken("the clock")),
+            clock: clock.join().unwrap_or_else(|_| broken("clock status")),
             tools: tools.join().unwrap_or_default(),
             installer: tools::installer(),
             daemons: tools::daemons(roots),
@@ -160,7 +160,10 @@ pub fn gather(roots: &Roots, wishes: &Wishes) -> Facts {
 }
 
 fn broken<T>(how: &str) -> Fact<T> {
-    Fact::unknown(how, "the collector broke off: please report this")
+    Fact::unknown(
+        how,
+        "internal error in the data collector; please report this as a bug",
+    )
 }
 
 fn host_name(roots: &Roots) -> String {
@@ -210,7 +213,7 @@ mod tests {
         let answer: Result<(), String> = within(Duration::from_millis(20), move || {
             wait.recv().map_err(|error| error.to_string())
         });
-        assert!(answer.unwrap_err().contains("no answer"));
+        assert!(answer.unwrap_err().contains("timed out"));
         drop(keep);
     }
 }

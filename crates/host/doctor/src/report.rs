@@ -115,7 +115,7 @@ impl Report {
     fn heading(&self) -> String {
         if self.title.is_empty() {
             let hosts: Vec<&str> = self.hosts.iter().map(|host| host.host.as_str()).collect();
-            return format!("Check-up of {}", hosts.join(", "));
+            return format!("Readiness report for {}", hosts.join(", "));
         }
         self.title.clone()
     }

@@ -38,43 +38,43 @@ macro_rules! checks {
 }
 
 checks! {
-    "cpu" "Processor" Inventory ALL Host(system::cpu);
+    "cpu" "CPU" Inventory ALL Host(system::cpu);
     "interfaces" "Network interfaces" Inventory ALL Host(network::interfaces);
     "kernel" "Kernel" System ALL Host(system::kernel);
     "io-uring" "io_uring" System ALL Host(system::io_uring);
-    "open-files" "Limit of open files" System ALL Host(system::open_files);
-    "locked-memory" "Limit of locked memory" System SERVERS Host(system::locked_memory);
-    "aio" "Asynchronous I/O requests" System NODE Host(system::aio);
+    "open-files" "Open file limit" System ALL Host(system::open_files);
+    "locked-memory" "Locked memory limit" System SERVERS Host(system::locked_memory);
+    "aio" "Asynchronous I/O limit" System NODE Host(system::aio);
     "memory" "Memory" System ALL Host(system::memory);
     "overcommit" "Swap and overcommit" System ALL Host(system::overcommit);
     "clock" "Clock" System ALL Host(system::clock);
     "tools" "Programs" System ALL Host(system::tools);
-    "names" "Own name" Network ALL Host(network::names);
-    "name-servers" "Name servers" Network ALL Host(network::name_servers);
-    "reverse-names" "Names of own addresses" Network SERVERS Host(network::reverse);
-    "separation" "Separate networks" Network SERVERS Host(network::separation);
-    "same-segment" "One interface a network" Network ALL Host(network::same_segment);
-    "duplicate-address" "Addresses used once" Network ALL Hosts(network::duplicates);
-    "link-speed" "Speed of links" Network ALL Host(network::speed);
-    "packet-size" "Size of packets" Network ALL Host(network::packet_size);
+    "names" "Host name resolution" Network ALL Host(network::names);
+    "name-servers" "DNS servers" Network ALL Host(network::name_servers);
+    "reverse-names" "Reverse DNS" Network SERVERS Host(network::reverse);
+    "separation" "Network separation" Network SERVERS Host(network::separation);
+    "same-segment" "One interface per subnet" Network ALL Host(network::same_segment);
+    "duplicate-address" "Duplicate IP addresses" Network ALL Hosts(network::duplicates);
+    "link-speed" "Link speed" Network ALL Host(network::speed);
+    "packet-size" "Interface MTU" Network ALL Host(network::packet_size);
     "bond" "Bonds" Network ALL Host(network::bonds);
     "tcp-window-scaling" "TCP window scaling" Network ALL Host(tcp::window_scaling);
-    "tcp-sack" "TCP selective acknowledgements" Network ALL Host(tcp::sack);
+    "tcp-sack" "TCP selective acknowledgments" Network ALL Host(tcp::sack);
     "tcp-timestamps" "TCP timestamps" Network ALL Host(tcp::timestamps);
     "tcp-receive-buffer" "TCP receive buffers" Network ALL Host(tcp::receive_buffer);
     "tcp-send-buffer" "TCP send buffers" Network ALL Host(tcp::send_buffer);
     "tcp-idle" "TCP slow start after idle" Network SERVERS Host(tcp::idle);
-    "own-port" "Own ports" Network ALL Host(network::own_ports);
+    "own-port" "Local ports" Network ALL Host(network::own_ports);
     "firewall" "Firewall" Network ALL Host(firewall::judge);
-    "peer-port" "Ports of peers" Network ALL Host(path::port);
-    "path-mtu" "Packets on the path" Network ALL Host(path::mtu);
-    "space" "Space for data" Storage ALL Host(storage::space);
-    "disk-speed" "Speed of the data directory" Storage ALL Host(storage::speed);
-    "block-device" "LUNs as block devices" Storage NODE Host(system::block_device);
+    "peer-port" "Peer ports" Network ALL Host(path::port);
+    "path-mtu" "Path MTU" Network ALL Host(path::mtu);
+    "space" "Free space" Storage ALL Host(storage::space);
+    "disk-speed" "Data directory performance" Storage ALL Host(storage::speed);
+    "block-device" "Attach methods" Storage NODE Host(system::block_device);
     "virtualization" "Virtualization" VirtualMachines NODE Host(system::virtualization);
-    "tun" "Network of virtual machines" VirtualMachines NODE Host(system::tun);
-    "move-firewall" "Firewall and moves" VirtualMachines NODE Host(firewall::moves);
-    "cpu-vendors" "Processors of one vendor" VirtualMachines NODE Hosts(system::cpu_vendors);
+    "tun" "VM networking" VirtualMachines NODE Host(system::tun);
+    "move-firewall" "Firewall for live migration" VirtualMachines NODE Host(firewall::moves);
+    "cpu-vendors" "CPU vendors" VirtualMachines NODE Hosts(system::cpu_vendors);
 }
 
 /// The hardware that an interface's packets leave by; none where it leads to containers, virtual machines

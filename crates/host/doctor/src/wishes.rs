@@ -51,7 +51,7 @@ impl FromStr for Role {
         Self::ALL
             .into_iter()
             .find(|role| role.name() == text.to_ascii_lowercase())
-            .ok_or_else(|| "roles are san, node and branch".to_owned())
+            .ok_or_else(|| "expected san, node or branch".to_owned())
     }
 }
 
@@ -179,13 +179,16 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            || "PURPOSE=INTERFACE or PURPOSE=NETWORK, such as storage=10.0.2.0/24".to_owned();
+        let wrong = || {
+            "expected PURPOSE=INTERFACE or PURPOSE=NETWORK, such as storage=10.0.2.0/24".to_owned()
+        };
         let (purpose, on) = text.split_once('=').ok_or_else(wrong)?;
         let purpose = [Purpose::Public, Purpose::Private, Purpose::Storage]
             .into_iter()
             .find(|known| known.name() == purpose)
-            .ok_or_else(|| format!("`{purpose}`: purposes are public, private and storage"))?;
+            .ok_or_else(|| {
+                format!("unknown purpose `{purpose}`: expected public, private or storage")
+            })?;
         let on = match user_text::address::with_prefix(on) {
             Ok(net) => Selector::Net(net.trunc()),
             Err(_) if on.contains('/') || !is_interface(on) => return Err(wrong()),
@@ -224,7 +227,7 @@ impl FromStr for Peer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || "HOST, HOST:PORT or [IPv6]:PORT".to_owned();
+        let wrong = || "expected HOST, HOST:PORT or [IPv6]:PORT".to_owned();
         let (host, port) = if let Some(rest) = text.strip_prefix('[') {
             let (host, rest) = rest.split_once(']').ok_or_else(wrong)?;
             (host, rest.strip_prefix(':'))

@@ -25,7 +25,7 @@ pub(super) fn look(roots: &Roots) -> Fact<Clock> {
 
 fn chrony() -> Result<Clock, String> {
     let text = run(&["chronyc", "-c", "-n", "tracking"])?.wanted()?;
-    tracking(&text).ok_or_else(|| "chronyc's answer is not understood".to_owned())
+    tracking(&text).ok_or_else(|| "cannot parse the output of chronyc".to_owned())
 }
 
 /// `chronyc -c tracking`: reference, name, stratum, time, offset in seconds, …, leap status.
@@ -58,7 +58,7 @@ fn timedatectl() -> Result<Clock, String> {
             source: "timedatectl".to_owned(),
             offset_us: None,
         }),
-        other => Err(format!("timedatectl says `{other}`")),
+        other => Err(format!("unexpected output from timedatectl: `{other}`")),
     }
 }
 
@@ -67,7 +67,7 @@ fn adjtimex() -> Result<Clock, String> {
     let printed = run(&["adjtimex", "--print"])
         .or_else(|_| run(&["busybox", "adjtimex"]))?
         .wanted()?;
-    status(&printed).ok_or_else(|| "adjtimex's answer is not understood".to_owned())
+    status(&printed).ok_or_else(|| "cannot parse the output of adjtimex".to_owned())
 }
 
 /// `status: 8193` or `status: 0x40 (UNSYNC)`.

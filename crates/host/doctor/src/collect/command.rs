@@ -28,7 +28,7 @@ impl Output {
         let said = [self.stderr, self.stdout]
             .into_iter()
             .find(|text| !text.trim().is_empty());
-        let said = said.unwrap_or_else(|| "it failed without a word".to_owned());
+        let said = said.unwrap_or_else(|| "the command failed without an error message".to_owned());
         Err(said.lines().take(3).collect::<Vec<_>>().join("; "))
     }
 }
@@ -55,12 +55,12 @@ pub(crate) fn run(words: &[&str]) -> Result<Output, String> {
 pub(crate) fn run_within(words: &[&str], bound: Duration) -> Result<Output, String> {
     let ended = run_until(words, bound)?;
     let program = words.first().copied().unwrap_or_default();
-    ended.ok_or_else(|| format!("{program} did not end within {} s", bound.as_secs_f32()))
+    ended.ok_or_else(|| format!("{program} timed out after {} s", bound.as_secs_f32()))
 }
 
 /// Runs a command that is ended after `bound`; `None`: it had not ended by itself.
 pub(crate) fn run_until(words: &[&str], bound: Duration) -> Result<Option<Output>, String> {
-    let (program, arguments) = words.split_first().ok_or("no command")?;
+    let (program, arguments) = words.split_first().ok_or("empty command")?;
     let path = find(program).ok_or_else(|| format!("{program} is not installed"))?;
     let mut command = Command::new(path);
     command.args(arguments);
@@ -76,8 +76,8 @@ pub(crate) fn run_until(words: &[&str], bound: Duration) -> Result<Option<Output
             stderr: output.stderr,
         })),
         Err(Error::Timeout) => Ok(None),
-        Err(Error::Spawn(error)) => Err(format!("{program} cannot be started: {error}")),
-        Err(Error::Wait(error)) => Err(format!("cannot be waited for: {error}")),
+        Err(Error::Spawn(error)) => Err(format!("cannot start {program}: {error}")),
+        Err(Error::Wait(error)) => Err(format!("cannot wait for {program}: {error}")),
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
         let begun = now();
         let bound = Duration::from_millis(100);
         let error = run_within(&["sh", "-c", "sleep 600 & sleep 600"], bound).unwrap_err();
-        assert!(error.contains("did not end"), "{error}");
+        assert!(error.contains("timed out"), "{error}");
         // The call returned without waiting for the script.
         assert!(now().duration_since(begun) < Duration::from_secs(600));
     }

@@ -22,7 +22,7 @@ pub(super) fn look(roots: &Roots, wishes: &Wishes) -> Storage {
     let speed = measure(&space, wishes.disk_probe_bytes);
     Storage {
         space: Fact::from(format!("statvfs {}", directory.display()), space),
-        speed: Fact::from(format!("writing to {}", directory.display()), speed),
+        speed: Fact::from(format!("write test in {}", directory.display()), speed),
         directory,
     }
 }
@@ -39,7 +39,12 @@ fn space(directory: &Path, mounts: &str) -> Result<Space, String> {
     let at = directory
         .ancestors()
         .find(|path| path.is_dir())
-        .ok_or_else(|| format!("no part of {} exists", directory.display()))?;
+        .ok_or_else(|| {
+            format!(
+                "neither {} nor any of its parent directories exists",
+                directory.display()
+            )
+        })?;
     let at = fs::canonicalize(at).map_err(|error| format!("{}: {error}", at.display()))?;
     let found = statvfs(&at).map_err(|error| format!("{}: {error}", at.display()))?;
     Ok(Space {
@@ -69,11 +74,11 @@ fn kind(mounts: &str, at: &Path) -> String {
 fn measure(space: &Result<Space, String>, bytes: u64) -> Result<Speed, String> {
     let bytes = bytes.min(limits::DISK_PROBE_BYTES_MAX);
     if bytes == 0 {
-        return Err("not asked for".to_owned());
+        return Err("the test is disabled".to_owned());
     }
     let space = space.clone()?;
     if space.available / 4 < bytes {
-        return Err("too little is free to write anything for a measurement".to_owned());
+        return Err("not enough free space for the test".to_owned());
     }
     within(limits::DISK_PROBE_TIME, move || {
         let file =
@@ -161,7 +166,7 @@ mod tests {
         assert_eq!(speed.bytes, 1 << 20);
         assert!(speed.bytes_per_second > 0 && speed.sync_worst_us >= speed.sync_median_us);
         assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
-        assert!(measure(&space, 0).unwrap_err().contains("not asked"));
+        assert!(measure(&space, 0).unwrap_err().contains("disabled"));
     }
 
     #[test]

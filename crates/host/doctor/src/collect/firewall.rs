@@ -61,7 +61,7 @@ fn seen_by(program: &str, text: String) -> Result<String, String> {
     let has_tables = text.lines().any(|line| line.starts_with('*'));
     if program.ends_with("-legacy") && (!has_tables || text.contains("(nf_tables)")) {
         return Err(format!(
-            "there are rules of {program}, and it is not installed"
+            "{program} rules are loaded, but {program} is not installed"
         ));
     }
     Ok(text)

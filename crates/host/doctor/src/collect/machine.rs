@@ -41,7 +41,7 @@ pub(super) fn kernel(roots: &Roots) -> Kernel {
         features,
         release: Fact::from("/proc/sys/kernel/osrelease", release),
         machine: uname.machine().to_string_lossy().into_owned(),
-        io_uring: Fact::from("operations tried on a ring", uring),
+        io_uring: Fact::from("io_uring probe", uring),
         kvm: Fact::seen("opening /dev/kvm", kvm(roots)),
     }
 }
@@ -136,9 +136,9 @@ fn parse_cpu(text: &str) -> Cpu {
 
 pub(super) fn memory(roots: &Roots) -> Fact<Memory> {
     let path = "/proc/meminfo";
-    let parsed = roots.text(path).and_then(|text| {
-        parse_memory(&text).ok_or_else(|| "its lines are not understood".to_owned())
-    });
+    let parsed = roots
+        .text(path)
+        .and_then(|text| parse_memory(&text).ok_or_else(|| "cannot parse the file".to_owned()));
     Fact::from(path, parsed)
 }
 

@@ -72,8 +72,11 @@ fn servers(roots: &Roots) -> Fact<BTreeMap<IpAddr, Fact<u64>>> {
                 })
                 .collect();
             let told = asking.into_iter().map(|(server, answer)| {
-                let answer = answer.join().map(|time| Fact::from("a question", time));
-                (server, answer.unwrap_or_else(|_| super::broken("asking")))
+                let answer = answer.join().map(|time| Fact::from("DNS query", time));
+                (
+                    server,
+                    answer.unwrap_or_else(|_| super::broken("DNS query")),
+                )
             });
             told.collect()
         })
@@ -119,7 +122,7 @@ fn asked(server: SocketAddr) -> Result<u64, String> {
         match ask() {
             Ok(time) => return Ok(u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                "it does not answer".clone_into(&mut last);
+                "timed out".clone_into(&mut last);
             }
             Err(error) => last = error.to_string(),
         }
@@ -131,7 +134,7 @@ fn asked(server: SocketAddr) -> Result<u64, String> {
 pub(super) fn forward(host: &str) -> Result<Vec<IpAddr>, String> {
     let output = run(&["getent", "ahosts", host])?;
     if !output.success {
-        return Err(format!("no address is known for {host}"));
+        return Err(format!("cannot resolve {host}"));
     }
     let mut found: Vec<IpAddr> = Vec::new();
     for line in output.stdout.lines() {
@@ -149,7 +152,7 @@ pub(super) fn forward(host: &str) -> Result<Vec<IpAddr>, String> {
 fn backward(address: IpAddr) -> Result<String, String> {
     let output = run(&["getent", "hosts", &address.to_string()])?;
     let name = output.stdout.split_whitespace().nth(1).map(str::to_owned);
-    name.ok_or_else(|| format!("no name is known for {address}"))
+    name.ok_or_else(|| format!("no reverse DNS entry for {address}"))
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub(super) fn interfaces(roots: &Roots) -> Fact<Vec<Interface>> {
 
 fn parse(text: &str) -> Result<Vec<Interface>, String> {
     let links: Vec<Link> =
-        serde_json::from_str(text).map_err(|error| format!("not understood: {error}"))?;
+        serde_json::from_str(text).map_err(|error| format!("cannot parse the output: {error}"))?;
     Ok(links
         .into_iter()
         .filter(|link| !link.ifname.is_empty())
@@ -149,7 +149,7 @@ fn asker() -> Option<&'static [&'static str]> {
 /// Own IPv4 addresses that somebody else answers for; IPv6 asks by itself, see `dadfailed`.
 pub(super) fn doubled(interfaces: &Fact<Vec<Interface>>) -> Fact<Vec<IpAddr>> {
     let Some(program) = asker() else {
-        return Fact::unknown("arping", "the arping of iputils is not installed");
+        return Fact::unknown("arping", "arping from iputils is not installed");
     };
     let all = interfaces.get().map_or(&[][..], Vec::as_slice);
     let own: Vec<&str> = all.iter().map(|one| one.mac.as_str()).collect();
@@ -170,7 +170,7 @@ pub(super) fn doubled(interfaces: &Fact<Vec<Interface>>) -> Fact<Vec<IpAddr>> {
             .iter()
             .map(|(name, address)| scope.spawn(|| answered(program, name, *address, &own)))
             .collect();
-        let broken = || Err("the collector broke off".to_owned());
+        let broken = || Err("internal error in the data collector".to_owned());
         asking
             .into_iter()
             .map(|one| one.join().unwrap_or_else(|_| broken()))

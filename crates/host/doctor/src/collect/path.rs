@@ -70,7 +70,7 @@ impl Prober {
                 Err(error) => last = error.to_string(),
             }
         }
-        Err(format!("no probe can be sent: {last}"))
+        Err(format!("cannot send a probe: {last}"))
     }
 
     fn with(kind: Kind, from: Option<IpAddr>, peer: IpAddr, number: usize) -> io::Result<Self> {
@@ -129,8 +129,7 @@ impl Prober {
             }
             if self.kind == Kind::Udp {
                 return Err(format!(
-                    "{} answers neither ICMP echo nor UDP: it is not there, or a firewall drops \
-                     both",
+                    "{} does not respond to ICMP echo or UDP: the host is down, or a firewall drops both",
                     self.peer
                 ));
             }
@@ -302,7 +301,7 @@ pub(super) fn path_mtu(prober: &mut Prober, interface: u32) -> Result<PathMtu, S
         while lost - carried > 1 {
             if now() > deadline {
                 return Err(format!(
-                    "{carried} bytes arrive, {lost} do not; more was not found out in time"
+                    "the probe timed out: {carried}-byte packets arrive, {lost}-byte packets do not"
                 ));
             }
             let size = next_size(carried, lost, believed(prober.peer).ok());
@@ -314,7 +313,7 @@ pub(super) fn path_mtu(prober: &mut Prober, interface: u32) -> Result<PathMtu, S
         }
         // A path that loses packets of all sizes must not be taken for a narrow one.
         if !prober.carries(carried)? || prober.carries(tried)? {
-            return Err("packets are lost whatever their size: no size can be told".to_owned());
+            return Err("cannot determine the path MTU: packets of all sizes are lost".to_owned());
         }
     }
     Ok(PathMtu {

@@ -27,7 +27,7 @@ pub(super) fn look(interfaces: &Fact<Vec<Interface>>, wishes: &Wishes) -> Vec<Pe
 
 fn one(number: usize, peer: &wishes::Peer, interfaces: &Fact<Vec<Interface>>) -> Peer {
     let address = address(&peer.host);
-    let unknown = |how: &str| Fact::unknown(how, "the peer's address is not known");
+    let unknown = |how: &str| Fact::unknown(how, "cannot resolve the peer's address");
     let Ok(there) = address else {
         return Peer {
             host: peer.host.clone(),
@@ -36,7 +36,7 @@ fn one(number: usize, peer: &wishes::Peer, interfaces: &Fact<Vec<Interface>>) ->
             route: unknown_as("ip route get"),
             port_state: unknown_as("connecting"),
             round_trip_us: unknown("ICMP echo"),
-            path: unknown_as("probes that must not be fragmented"),
+            path: unknown_as("path MTU probe"),
         };
     };
     let route = route(there, interfaces);
@@ -57,10 +57,10 @@ fn one(number: usize, peer: &wishes::Peer, interfaces: &Fact<Vec<Interface>>) ->
         route: Fact::from(format!("ip route get {there}"), route),
         port_state: Fact::from(format!("connecting to {there} port {}", peer.port), state),
         round_trip_us: Fact::from(
-            "ICMP echo, or UDP to a port without listener",
+            "ICMP echo, or UDP to a closed port",
             round_trip.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
         ),
-        path: Fact::from("probes that must not be fragmented", path),
+        path: Fact::from("path MTU probe", path),
     }
 }
 
@@ -99,8 +99,8 @@ pub fn way(from: IpAddr, to: SocketAddr, door: Option<u16>, count: u32, mtu: u32
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let times = times.map(|times| times.into_iter().map(|time| time.map(micros)).collect());
     Way {
-        round_trips_us: Fact::from("small packets, one after the other", times),
-        path: Fact::from("probes that must not be fragmented", path),
+        round_trips_us: Fact::from("round-trip probe", times),
+        path: Fact::from("path MTU probe", path),
         port_state,
         door_state,
     }
@@ -117,7 +117,7 @@ fn address_number(address: IpAddr) -> usize {
 }
 
 fn unknown_as<T>(how: &str) -> Fact<T> {
-    Fact::unknown(how, "the peer's address is not known")
+    Fact::unknown(how, "cannot resolve the peer's address")
 }
 
 fn carried(
@@ -136,7 +136,7 @@ fn address(host: &str) -> Result<IpAddr, String> {
     found
         .first()
         .copied()
-        .ok_or_else(|| format!("no address is known for {host}"))
+        .ok_or_else(|| format!("cannot resolve {host}"))
 }
 
 #[derive(Deserialize)]
@@ -162,12 +162,12 @@ fn route(there: IpAddr, interfaces: &Fact<Vec<Interface>>) -> Result<Route, Stri
 
 fn parse(text: &str, interfaces: &[Interface]) -> Result<Route, String> {
     let got: Vec<Got> =
-        serde_json::from_str(text).map_err(|error| format!("not understood: {error}"))?;
-    let got = got.into_iter().next().ok_or("there is no route")?;
+        serde_json::from_str(text).map_err(|error| format!("cannot parse the output: {error}"))?;
+    let got = got.into_iter().next().ok_or("no route to the peer")?;
     let name = got.dev.ok_or("the route has no interface")?;
     let interface = interfaces.iter().find(|interface| interface.name == name);
     let mtu = interface.map(|interface| interface.mtu);
-    let mtu = mtu.ok_or_else(|| format!("nothing is known of the interface {name}"))?;
+    let mtu = mtu.ok_or_else(|| format!("no information about interface {name}"))?;
     let set = got.metrics.iter().filter(|_| got.expires.is_none());
     let set = set.filter_map(|metrics| metrics.mtu).min();
     Ok(Route {

@@ -84,7 +84,7 @@ pub(super) fn installer() -> Fact<String> {
     let found = found.map(|(_, name)| (*name).to_owned());
     Fact::from(
         "apt-get, dnf, zypper in PATH",
-        found.ok_or_else(|| "none of them is installed".to_owned()),
+        found.ok_or_else(|| "no supported package manager is installed".to_owned()),
     )
 }
 
@@ -116,7 +116,7 @@ fn tool(wanted: &Wanted) -> Fact<Tool> {
         None => places.next().unwrap_or(wanted.name),
     };
     let Some(path) = find(program) else {
-        return Fact::unknown(how, "it is not installed");
+        return Fact::unknown(how, "not installed");
     };
     let mut words = vec![program];
     words.extend(wanted.ask);

@@ -43,7 +43,7 @@ impl Plan {
         let mut broken = false;
         for (number, step) in self.steps.iter().enumerate() {
             let made = if broken {
-                Err("a step before it, which it needs, was not made".to_owned())
+                Err("skipped because an earlier step that it depends on failed".to_owned())
             } else {
                 make(step, &refused)
             };
@@ -106,7 +106,9 @@ fn make(step: &Step, refused: &[&str]) -> Result<bool, String> {
 fn set(path: &Path, was: &str, value: &str) -> Result<(), String> {
     let now = words(&read(path)?);
     if now != *was {
-        return Err(format!("it is `{now}` meanwhile, not `{was}`: look again"));
+        return Err(format!(
+            "the value changed from `{was}` to `{now}` after the check; run the command again"
+        ));
     }
     let line = format!("{value}\n");
     let written = OpenOptions::new().write(true).open(path);
@@ -115,14 +117,16 @@ fn set(path: &Path, was: &str, value: &str) -> Result<(), String> {
         .map_err(|error| failed(path, &error))?;
     match words(&read(path)?) {
         taken if taken == *value => Ok(()),
-        other => Err(format!("the kernel made `{other}` of `{value}`")),
+        other => Err(format!("the kernel set `{other}` instead of `{value}`")),
     }
 }
 
 fn failed(path: &Path, error: &io::Error) -> String {
     let hint = match error.kind() {
         io::ErrorKind::PermissionDenied => " (run as root)",
-        io::ErrorKind::ReadOnlyFilesystem => " (it is read-only here, as in many containers)",
+        io::ErrorKind::ReadOnlyFilesystem => {
+            " (read-only file system, which is common in containers)"
+        }
         _ => "",
     };
     format!("{}: {error}{hint}", path.display())
@@ -132,16 +136,22 @@ fn replace(path: &Path, was: Option<&str>, text: &str, kept: &Path) -> io::Resul
     // The plan has followed links. What is here now may be a device, which a rename would replace.
     let now = match fs::symlink_metadata(path) {
         Ok(found) if found.is_file() => Some(fs::read_to_string(path)?),
-        Ok(_) => return Err(io::Error::other("it is no regular file: look again")),
+        Ok(_) => {
+            return Err(io::Error::other(
+                "not a regular file; run the command again",
+            ));
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
     if now.as_deref() != was {
-        return Err(io::Error::other("it was changed meanwhile: look again"));
+        return Err(io::Error::other(
+            "the file changed after the check; run the command again",
+        ));
     }
     let directory = path
         .parent()
-        .ok_or_else(|| io::Error::other("it is no file"))?;
+        .ok_or_else(|| io::Error::other("not a file path"))?;
     fs::create_dir_all(directory)?;
     let mode = match fs::metadata(path) {
         Ok(found) => found.permissions().mode() & 0o7777,
@@ -242,7 +252,10 @@ mod tests {
         let chained = plan.apply();
         assert_eq!(chained.undo, ["undo true"]);
         assert_eq!(chained.failures.len(), 3);
-        assert!(chained.failures[2].why.contains("before it"), "{chained:?}");
+        assert!(
+            chained.failures[2].why.contains("an earlier step"),
+            "{chained:?}"
+        );
     }
 
     #[test]

@@ -61,8 +61,8 @@ impl Plan {
         }
         if let Err(why) = self.keep(fixes, &rules, roots)? {
             self.remarks.push(format!(
-                "the firewall's new rules last until it is loaded anew: {why}; add them where \
-                 your rules come from:\n  {}",
+                "the new firewall rules will be lost at the next firewall reload, because {why}. Add them to your \
+                 firewall configuration:\n  {}",
                 rules.join("\n  ")
             ));
         }
@@ -87,18 +87,18 @@ impl Plan {
             (main, file) => (main?, file?),
         };
         let Some(main) = main else {
-            return Ok(Err(format!("there is no {}", conf.display())));
+            return Ok(Err(format!("{} does not exist", conf.display())));
         };
         if main.contains("include \"/etc/nftables.d/*\"") {
             // It would load the old texts that are kept there, too.
             let conf = conf.display();
             return Ok(Err(format!(
-                "{conf} loads whatever lies in /etc/nftables.d"
+                "{conf} includes every file in /etc/nftables.d, which would also load backups"
             )));
         }
         if let Err(why) = loads(&main, rules) {
             let conf = conf.display();
-            return Ok(Err(format!("{conf} does not take them ({why})")));
+            return Ok(Err(format!("{conf} does not load with them ({why})")));
         }
         let mut text = was.clone().unwrap_or_else(|| NFT_HEAD.to_owned());
         for line in fixes.iter().flat_map(places).chain(rules.iter().cloned()) {

@@ -65,7 +65,7 @@ pub struct Plan {
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
     /// The setting cannot be read.
-    #[error("{key} cannot be read, so it is not set: {why}; run as root, or look at {path}")]
+    #[error("cannot read the current value of {key}: {why}. Run as root, or check {path}")]
     Setting {
         /// Name with dots.
         key: String,
@@ -75,7 +75,7 @@ pub enum PlanError {
         why: String,
     },
     /// A file cannot be read.
-    #[error("{path} cannot be read, so it is not changed: {why}")]
+    #[error("cannot read {path} before changing it: {why}")]
     File {
         /// Which.
         path: PathBuf,
@@ -84,8 +84,7 @@ pub enum PlanError {
     },
     /// It is no file.
     #[error(
-        "{path} leads to {real}, which is no regular file, so it is not changed (a link to /dev/null \
-         switches a file off)"
+        "cannot change {path}: it resolves to {real}, which is not a regular file (a link to /dev/null masks a file)"
     )]
     Kind {
         /// Which.
@@ -95,7 +94,7 @@ pub enum PlanError {
     },
     /// No name is left for the old text.
     #[error(
-        "beside {path} are {most} old texts of earlier changes: remove some (*.sanctum-undo.*)"
+        "cannot change {path}: it already has {most} backups. Delete some of the *.sanctum-undo.* files beside it"
     )]
     Undos {
         /// Which.
@@ -118,8 +117,7 @@ impl Plan {
                 let undo = format!("ip link set dev {} mtu {was}", quoted(interface));
                 plan.run(fix, &undo);
                 plan.remarks.push(format!(
-                    "the MTU of {interface} lasts until the next boot: set it also where this \
-                     system configures {interface}"
+                    "the new MTU of {interface} will be lost at the next boot; also set it in the network configuration"
                 ));
             }
         }
@@ -200,8 +198,9 @@ impl Plan {
         }
         let (path, was) = match held(&roots.path(SYSCTL_FILE)) {
             Err(kind @ PlanError::Kind { .. }) => {
-                self.remarks
-                    .push(format!("the settings last until the next boot: {kind}"));
+                self.remarks.push(format!(
+                    "the new sysctl values will be lost at the next boot: {kind}"
+                ));
                 return Ok(());
             }
             found => found?,
@@ -275,17 +274,13 @@ impl Step {
             Self::Setting {
                 key, was, value, ..
             } => {
-                format!("sysctl -w {key}={}   (now {was})", quoted(value))
+                format!("sysctl -w {key}={}   (currently {was})", quoted(value))
             }
             Self::Write {
                 path, was: None, ..
-            } => format!("make {}", path.display()),
+            } => format!("create {}", path.display()),
             Self::Write { path, kept, .. } => {
-                format!(
-                    "change {}, its old text kept as {}",
-                    path.display(),
-                    kept.display()
-                )
+                format!("edit {} (backup: {})", path.display(), kept.display())
             }
             Self::Run { words, .. } => joined(words),
         }
@@ -377,7 +372,7 @@ fn overridden(wanted: &BTreeMap<String, String>, roots: &Roots) -> Vec<String> {
                 .is_some_and(|wanted| *wanted != words(value))
             {
                 remarks.push(format!(
-                    "{} sets {key} to `{}`, and is read after ours at boot: change it there, too",
+                    "{} overrides {key} with `{}` at boot; change it in that file too",
                     path.display(),
                     words(value)
                 ));
@@ -476,16 +471,16 @@ mod tests {
         let plan = Plan::make(&fixes, &roots).unwrap();
         let root = place.path().display().to_string();
         insta::assert_snapshot!(plan.preview().replace(&root, ""), @r"
-        1. sysctl -w net.ipv4.tcp_sack=1   (now 0)
+        1. sysctl -w net.ipv4.tcp_sack=1   (currently 0)
            undo: sysctl -w net.ipv4.tcp_sack=0
-        2. make /etc/sysctl.d/60-sanctum.conf
+        2. create /etc/sysctl.d/60-sanctum.conf
            --- /dev/null
            +++ /etc/sysctl.d/60-sanctum.conf
            @@ -0,0 +1,2 @@
            +# Set by `sanctum doctor --fix`; lines may be changed or removed.
            +net.ipv4.tcp_sack = 1
            undo: rm /etc/sysctl.d/60-sanctum.conf
-        note: /etc/sysctl.d/99-theirs.conf sets net.ipv4.tcp_sack to `0`, and is read after ours at boot: change it there, too
+        note: /etc/sysctl.d/99-theirs.conf overrides net.ipv4.tcp_sack with `0` at boot; change it in that file too
         ");
         let applied = plan.apply();
         assert_eq!((applied.undo.len(), applied.failures.len()), (2, 0));
@@ -510,7 +505,10 @@ mod tests {
         std::os::unix::fs::symlink("/dev/null", &file).unwrap();
         let plan = Plan::make(&[sysctl("net.ipv4.tcp_sack", "1")], &roots).unwrap();
         assert_eq!(plan.steps.len(), 1, "the setting alone");
-        assert!(plan.remarks[0].contains("until the next boot"), "{plan:?}");
+        assert!(
+            plan.remarks[0].contains("lost at the next boot"),
+            "{plan:?}"
+        );
     }
 
     #[test]
@@ -553,7 +551,7 @@ mod tests {
            undo: ufw delete allow proto tcp from 10.0.2.0/24 to any port 3260
         5. ufw allow 7300:7331/tcp
            undo: ufw delete allow 7300:7331/tcp
-        note: the MTU of eth1 lasts until the next boot: set it also where this system configures eth1
+        note: the new MTU of eth1 will be lost at the next boot; also set it in the network configuration
         ");
     }
 }

@@ -50,7 +50,7 @@ svg g,.key b{fill:var(--p);color:var(--p)}svg g text{fill:var(--failure)}
 pub(super) fn render(report: &Report) -> String {
     let heading = escape(&report.heading());
     let role = if report.title.is_empty() {
-        format!("As {}, ", report.wishes.role.name())
+        format!("Role: {}, ", report.wishes.role.name())
     } else {
         String::new()
     };
@@ -158,8 +158,7 @@ fn chapter(out: &mut String, report: &Report, category: Category) {
     if !fine.is_empty() {
         let _ = writeln!(
             out,
-            "<details class=\"ok\"><summary><span class=\"v\">ok</span>{} as they should \
-             be</summary>",
+            "<details class=\"ok\"><summary><span class=\"v\">ok</span>{} passed</summary>",
             fine.len()
         );
         for finding in fine {
@@ -216,7 +215,11 @@ fn entry(out: &mut String, finding: &Finding, several: bool, first: bool) {
         out.push_str("</table>\n");
     }
     if !finding.did.is_empty() {
-        let _ = writeln!(out, "<p class=\"soft\">Done: {}</p>", escape(&finding.did));
+        let _ = writeln!(
+            out,
+            "<p class=\"soft\">Method: {}</p>",
+            escape(&finding.did)
+        );
     }
     for one in &finding.shows {
         show::render(out, one);
@@ -229,7 +232,7 @@ fn entry(out: &mut String, finding: &Finding, several: bool, first: bool) {
 
 /// All that was seen, for whoever helps from afar.
 fn facts(out: &mut String, report: &Report) {
-    out.push_str("<section>\n<h2>What was seen</h2>\n");
+    out.push_str("<section>\n<h2>Collected data</h2>\n");
     for host in &report.hosts {
         let text = serde_json::to_string_pretty(host).unwrap_or_default();
         let _ = writeln!(

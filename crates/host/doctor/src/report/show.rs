@@ -98,10 +98,10 @@ fn draw_plot(out: &mut String, plot: &Plot) {
     out.push_str("</svg>\n<ul class=\"key\">");
     for (number, series) in plot.series.iter().enumerate() {
         let told = spread(series).map_or_else(
-            || "nothing came back".to_owned(),
+            || "no replies".to_owned(),
             |(middle, high)| {
                 let (middle, high) = (short(middle), short(high));
-                format!("median {middle} {unit}, 99 of 100 within {high} {unit}")
+                format!("median {middle} {unit}, 99th percentile {high} {unit}")
             },
         );
         let _ = write!(

@@ -23,7 +23,7 @@ pub(super) fn render(report: &Report, style: Style) -> String {
         let hosts: Vec<&str> = report.hosts.iter().map(|host| host.host.as_str()).collect();
         let role = report.wishes.role.name();
         let hosts = visible(&hosts.join(", "));
-        let _ = writeln!(out, "{hosts} as {role}, {}", report.taken);
+        let _ = writeln!(out, "{hosts} (role {role}), {}", report.taken);
     } else {
         let _ = writeln!(out, "{}, {}", visible(&report.title), report.taken);
     }
@@ -35,7 +35,9 @@ pub(super) fn render(report: &Report, style: Style) -> String {
         let _ = writeln!(out, "{}", visible(&report.summary));
     }
     if !report.fixes().is_empty() {
-        out.push_str("Some of it can be mended from here: add --fix to see how.\n");
+        out.push_str(
+            "Some problems can be fixed automatically: add --fix to preview the changes.\n",
+        );
     }
     out
 }
@@ -66,7 +68,7 @@ fn chapter(out: &mut String, report: &Report, category: Category, style: Style) 
     }
     if quiet > 0 {
         let (paint, off) = paint(Verdict::Ok, style);
-        let _ = writeln!(out, "  {paint}ok{off}       {quiet} more as they should be");
+        let _ = writeln!(out, "  {paint}ok{off}       {quiet} passed");
     }
 }
 
@@ -96,7 +98,7 @@ fn entry(out: &mut String, finding: &Finding, title: &str, style: Style) {
     for line in visible(&finding.saw).lines() {
         let _ = writeln!(out, "           {line}");
     }
-    for (label, text) in [("why", &finding.why), ("mend", &finding.mend)] {
+    for (label, text) in [("why", &finding.why), ("fix", &finding.mend)] {
         for (number, line) in visible(text).lines().enumerate() {
             let label = if number == 0 { label } else { "" };
             let _ = writeln!(out, "    {label:>6} {line}");

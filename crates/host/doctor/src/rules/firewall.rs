@@ -12,7 +12,7 @@ use crate::rules::nft::{self, Block, Fate};
 use crate::rules::{firewalld, iptables, network, ufw};
 use crate::wishes::{MOVE_PORTS, Port, Protocol, Purpose, Role, Selector, Wishes};
 
-pub(super) const WHY: &str = "Other hosts cannot reach the service at this port.";
+pub(super) const WHY: &str = "Other hosts cannot reach the service on this port.";
 
 /// What a manager does with a new connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -78,7 +78,7 @@ impl<'a> Storage<'a> {
 pub(super) fn judge(host: &Facts, wishes: &Wishes) -> Judged {
     let ports = wishes.doors();
     if ports.is_empty() {
-        return Ok(vec![Seen::ok("this role listens at no port of its own")]);
+        return Ok(vec![Seen::ok("this role needs no open ports")]);
     }
     each(host, &Storage::of(host, wishes, Purpose::Storage), &ports)
 }
@@ -95,17 +95,17 @@ pub(super) fn moves(host: &Facts, wishes: &Wishes) -> Judged {
     let judged = each(host, &Storage::of(host, wishes, Purpose::Private), &ports)?;
     let worst = judged.into_iter().min_by_key(|one| Reverse(one.verdict));
     let Some(mut seen) = worst.filter(|one| one.verdict > Verdict::Ok) else {
-        return Ok(vec![Seen::ok(format!("{all} are let in"))]);
+        return Ok(vec![Seen::ok(format!("the firewall allows {all}"))]);
     };
     // All else that the host does goes on without them.
     seen.verdict = seen.verdict.min(Verdict::Warning);
     seen.subject = format!("{first}-{last}");
-    seen.saw = format!("virtual machines come by {all}: {}", seen.saw);
-    seen.why = "None moves to this host while it runs.".to_owned();
+    seen.saw = format!("live migration uses {all}: {}", seen.saw);
+    seen.why = "Live migrations to this host fail.".to_owned();
     seen.fix = seen.fix.map(|fix| fix.up_to(last));
     seen.mend = match &seen.fix {
         Some(fix) => fix.command(),
-        None => format!("let TCP {all} in from the other nodes of the cluster"),
+        None => format!("allow TCP {all} from the other cluster nodes"),
     };
     Ok(vec![seen])
 }
@@ -137,8 +137,8 @@ fn each(host: &Facts, storage: &Storage<'_>, ports: &[Port]) -> Judged {
         let one = match (fate, &unread) {
             // Rules of a manager that could not be asked are not ours to add to.
             (Fate::Blocked(block), _) => blocked(*port, &block, &storage.names(), alone),
-            (_, Some(why)) => Seen::not_run(format!("some of the rules are not known: {why}")),
-            (Fate::Open, None) => Seen::ok(format!("{port} is let in")),
+            (_, Some(why)) => Seen::not_run(format!("cannot read all firewall rules: {why}")),
+            (Fate::Open, None) => Seen::ok(format!("the firewall allows {port}")),
             (Fate::Depends(what), None) => depends(*port, &what),
         };
         seen.push(one.about(about(*port)));
@@ -201,17 +201,16 @@ pub(super) fn about(port: Port) -> String {
 }
 
 pub(super) fn depends(port: Port, what: &str) -> Seen {
-    Seen::note(format!("whether {port} is let in depends: {what}"))
-        .why("The rule looks at the sender, an interface or a counter, which is not judged here.")
-        .mend("try from the other host: sanctum doctor --peer with this host's address")
+    Seen::note(format!("{port} may be blocked, depending on: {what}"))
+        .why("The rule matches on a source address, an interface or a counter, which this check cannot evaluate.")
+        .mend("test from the other host: `sanctum doctor --peer ADDRESS`, with this host's address")
 }
 
 fn blocked(port: Port, block: &Block, from: &[String], alone: bool) -> Seen {
     let seen = Seen::failure(format!("{port} is blocked: {}", block.what)).why(WHY);
     if let Some(program) = &block.program {
         return seen.mend(format!(
-            "{program} -I {} -p {} --dport {} -j ACCEPT; and add it where this system keeps \
-             its iptables rules",
+            "{program} -I {} -p {} --dport {} -j ACCEPT; then add the rule to the saved iptables configuration",
             block.chain,
             port.protocol.name(),
             port.number
@@ -236,7 +235,7 @@ fn blocked(port: Port, block: &Block, from: &[String], alone: bool) -> Seen {
     }
     let command = fix.command();
     seen.mend(format!(
-        "where it belongs among the conditions is yours to say; such as: {command}"
+        "the chain has conditional rules, so choose the position of the new rule yourself, for example: {command}"
     ))
 }
 

@@ -19,7 +19,7 @@ pub(super) fn judge(manager: &Firewalld, storage: &Storage<'_>, port: Port) -> V
     // Where it is not told which network is for storage, one that lets it in is enough.
     let enough = open.filter(|_| storage.nets.is_empty());
     if let Some((zone, _)) = enough {
-        let text = format!("firewalld lets {port} in (zone {zone})");
+        let text = format!("firewalld allows {port} (zone {zone})");
         return vec![Seen::ok(text).about(about(port))];
     }
     let is_sure = !storage.nets.is_empty() || doors.len() == 1;
@@ -31,7 +31,7 @@ pub(super) fn judge(manager: &Firewalld, storage: &Storage<'_>, port: Port) -> V
             protocol: port.protocol,
         };
         let seen = match door {
-            Door::Open => Seen::ok(format!("firewalld lets {port} in (zone {zone})")),
+            Door::Open => Seen::ok(format!("firewalld allows {port} (zone {zone})")),
             Door::Depends(rule) => depends(port, &format!("{rule} (firewalld, zone {zone})")),
             Door::Closed => {
                 let seen = Seen::failure(format!("firewalld (zone {zone}) blocks {port}"));
@@ -40,7 +40,7 @@ pub(super) fn judge(manager: &Firewalld, storage: &Storage<'_>, port: Port) -> V
                     seen.fix(fix)
                 } else {
                     seen.mend(format!(
-                        "say which network they come from ({}), or open it in this zone: {}",
+                        "specify the clients' network ({}), or open the port in this zone: {}",
                         storage.flag,
                         fix.command()
                     ))

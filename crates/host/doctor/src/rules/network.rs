@@ -34,18 +34,21 @@ pub(super) fn interfaces(host: &Facts, _wishes: &Wishes) -> Judged {
         } else if one.addresses.is_empty() {
             continue;
         } else if cables::below(one, all).is_empty() {
-            Seen::ok(format!("{text}: idle, and no way to other hosts"))
+            Seen::ok(format!("{text}: idle host-internal interface"))
         } else {
-            Seen::warning(format!("{text}: it is down or has no carrier"))
-                .why("Addresses of an interface that is down answer nobody.")
-                .mend(format!("check the cable; ip link set dev {} up", one.name))
+            Seen::warning(format!("{text}: the interface is down or has no carrier"))
+                .why("The addresses of this interface are unreachable.")
+                .mend(format!(
+                    "check the cable, then run `ip link set dev {} up`",
+                    one.name
+                ))
         };
         seen.push(judged.about(&one.name));
     }
     if !all.iter().any(is_reached) {
-        let none = Seen::failure("no interface that is up has an address")
-            .why("Nobody can reach this host.")
-            .mend("configure an address in the way this system does it");
+        let none = Seen::failure("no active interface has an IP address")
+            .why("Other hosts cannot reach this host.")
+            .mend("configure an IP address on a network interface");
         seen.push(none);
     }
     Ok(seen)
@@ -78,19 +81,17 @@ impl Shared<'_> {
         let names: Vec<&str> = self.vlans.keys().map(|purpose| purpose.name()).collect();
         let names = names.join(", ");
         let seen = if self.vlans.len() < 2 {
-            return Seen::ok(format!("{names} traffic alone")).about(unit);
+            return Seen::ok(format!("dedicated to {names} traffic")).about(unit);
         } else if self.bond && self.is_split() {
-            Seen::warning(format!("{names} are VLANs of one bond, {unit}")).why(
-                "They survive a broken port. But a burst of one kind of traffic delays the \
-                 others: heartbeats are missed under storage load.",
+            Seen::warning(format!("the {names} networks are VLANs on one bond, {unit}")).why(
+                "The bond survives a port failure, but the networks share its bandwidth: storage load can delay heartbeats.",
             )
         } else {
-            Seen::failure(format!("one network for everything: {names} share {unit}")).why(
-                "A burst of one kind of traffic delays the others: heartbeats are missed \
-                 under storage load, and one broken port takes all of them away.",
+            Seen::failure(format!("the {names} networks share one interface, {unit}")).why(
+                "Storage load can delay heartbeats, and one port failure takes down all of these networks.",
             )
         };
-        seen.mend("give each purpose an interface and a network of its own")
+        seen.mend("use a separate interface and subnet for each type of traffic")
             .about(unit)
     }
 }
@@ -109,12 +110,12 @@ pub(super) fn separation(host: &Facts, wishes: &Wishes) -> Judged {
         let up: Vec<&&Interface> = found.iter().filter(|one| one.up).collect();
         if up.is_empty() {
             let where_ = if found.is_empty() {
-                "is on no interface"
+                "matches no interface"
             } else {
                 "is down"
             };
             let gone = Seen::failure(format!("the {name} network {} {where_}", network.on))
-                .why("What is to go over it goes over another network, or not at all.")
+                .why("Its traffic uses another network or fails.")
                 .mend("connect and configure the interface, or correct --network");
             seen.push(gone.about(name));
         }
@@ -149,15 +150,15 @@ fn untold(all: &[Interface], role: Role) -> Seen {
     if hardware.len() > 1 {
         let names: Vec<&str> = hardware.into_iter().collect();
         return Seen::ok(format!(
-            "several interfaces carry addresses: {}",
+            "multiple interfaces have IP addresses: {}",
             names.join(", ")
         ));
     }
     let Some(name) = hardware.first() else {
-        return Seen::not_run("no interface that has a cable carries an address");
+        return Seen::not_run("no physical interface has an IP address");
     };
     let seen = Seen::warning(format!(
-        "one network for everything: only {name} carries addresses"
+        "all traffic shares one interface: only {name} has IP addresses"
     ));
     let storage = if role == Role::San {
         "initiators"
@@ -165,10 +166,10 @@ fn untold(all: &[Interface], role: Role) -> Seen {
         "portals"
     };
     seen.why(format!(
-        "Storage, cluster and client traffic delay each other, and one broken port takes all of \
-         them away; {storage} are best reached over a network of their own, by two paths."
+        "Storage, cluster and client traffic compete for bandwidth, and one port failure stops all of it. Connect \
+         {storage} over a dedicated network with two paths."
     ))
-    .mend("add an interface for storage; tell doctor with --network storage=INTERFACE")
+    .mend("add an interface for storage, then run the check with --network storage=INTERFACE")
 }
 
 /// Portals are to be reached over the storage network, where there is one.
@@ -199,10 +200,10 @@ fn portals(host: &Facts, wishes: &Wishes, all: &[Interface]) -> Vec<Seen> {
         let name = &route.interface;
         if public.contains(name) && !storage.contains(name) {
             let wrong = Seen::warning(format!(
-                "the portal is reached over {name}, which is public"
+                "the route to the portal uses {name}, which is on the public network"
             ))
-            .why("Storage traffic takes the clients' network although there is one for it.")
-            .mend("give the portal's address in the storage network, or correct the route");
+            .why("Storage traffic uses the public network instead of the storage network.")
+            .mend("use the portal's address on the storage network, or correct the route");
             seen.push(wrong.about(&peer.host));
         }
     }
@@ -228,12 +229,11 @@ pub(super) fn same_segment(host: &Facts, _wishes: &Wishes) -> Judged {
     let mut seen: Vec<Seen> = shared
         .map(|(net, names)| {
             let names: Vec<&str> = names.iter().copied().collect();
-            Seen::warning(format!("{} are all in {net}", names.join(" and ")))
+            Seen::warning(format!("{} are in the same subnet, {net}", names.join(" and ")))
                 .why(
-                    "The kernel answers for either on both and sends by one of them only: two \
-                     cables that fail as one.",
+                    "The kernel answers ARP requests on each interface but sends through only one, so the links are not redundant.",
                 )
-                .mend("give each interface a network of its own, or bond them")
+                .mend("put each interface in its own subnet, or bond the interfaces")
                 .about(net)
         })
         .collect();
@@ -283,14 +283,14 @@ pub(super) fn duplicates(hosts: &[Facts], _wishes: &Wishes) -> Judged {
         }
     }
     if asked == 0 {
-        return Err(Missing::new("no host told its addresses"));
+        return Err(Missing::new("no host reported its addresses"));
     }
     for (address, names) in owners.iter().filter(|(_, names)| names.len() > 1) {
         let names: Vec<&str> = names.iter().copied().collect();
         seen.push(twice(*address, &names.join(" and ")));
     }
     if seen.is_empty() {
-        let text = format!("none of {} was found twice", count(owners.len(), "address"));
+        let text = format!("no duplicates among {}", count(owners.len(), "address"));
         seen.push(Seen::ok(text.replace("addresss", "addresses")));
     }
     Ok(seen)
@@ -298,8 +298,8 @@ pub(super) fn duplicates(hosts: &[Facts], _wishes: &Wishes) -> Judged {
 
 fn twice(address: IpAddr, who: &str) -> Seen {
     Seen::failure(format!("{address} is used by {who}"))
-        .why("Packets go now to one, now to the other: connections break at random.")
-        .mend("give one of them another address")
+        .why("Packets reach either host, so connections fail at random.")
+        .mend("change the address on one of the hosts")
         .about(address.to_string())
 }
 
@@ -337,14 +337,14 @@ pub(super) fn packet_size(host: &Facts, wishes: &Wishes) -> Judged {
         largest.into_iter().collect()
     });
     let one = |one: &&Interface| {
-        let text = format!("{} sends packets of {} bytes", one.name, one.mtu);
+        let text = format!("{} has MTU {}", one.name, one.mtu);
         let seen = if one.mtu >= wished {
             Seen::ok(text)
         } else {
-            Seen::failure(format!("{text} at most, wished {wished}"))
-                .why("Each packet costs CPU at both ends: small ones make fast links slow.")
+            Seen::failure(format!("{text}, expected {wished}"))
+                .why("Smaller packets cost more CPU time at both ends, which limits throughput on fast links.")
                 .mend(format!(
-                    "once its switch ports and peers take {wished}: ip link set dev {} mtu {wished}",
+                    "set MTU {wished} on the switch ports and peers, then run `ip link set dev {} mtu {wished}`",
                     one.name
                 ))
         };
@@ -375,8 +375,8 @@ pub(super) fn speed(host: &Facts, wishes: &Wishes) -> Judged {
     for one in all.iter().filter(|one| one.up && one.master.is_none()) {
         if one.duplex.as_deref() == Some("half") {
             let half = Seen::failure("the link is half duplex")
-                .why("Both ends wait for each other; a switch port is set to something else.")
-                .mend("let both ends negotiate, or set both alike");
+                .why("Half duplex causes collisions and low throughput. The usual cause is a duplex mismatch with the switch port.")
+                .mend("enable autonegotiation at both ends, or set both to full duplex");
             seen.push(half.about(&one.name));
         }
         let Some(mbit) = one.speed_mbit else {
@@ -385,9 +385,9 @@ pub(super) fn speed(host: &Facts, wishes: &Wishes) -> Judged {
         let text = format!("{mbit} Mbit/s");
         let judged = match wishes.link_mbit {
             Some(wished) if mbit < wished && is_asked(one, mbit) => {
-                Seen::failure(format!("{text}, wished {wished}"))
-                    .why("The link is slower than it is to be: a cable, a port, a negotiation.")
-                    .mend("check cable, switch port and module")
+                Seen::failure(format!("{text}, expected {wished} Mbit/s"))
+                    .why("A faulty cable, a slower switch port or failed autonegotiation limits the link speed.")
+                    .mend("check the cable, the switch port and the transceiver")
             }
             _ => Seen::ok(text),
         };
@@ -399,7 +399,7 @@ pub(super) fn speed(host: &Facts, wishes: &Wishes) -> Judged {
     }
     if seen.is_empty() {
         return Err(Missing::new(
-            "no interface that is up tells its speed (virtual ones do not)",
+            "no active interface reports a link speed (virtual interfaces do not)",
         ));
     }
     Ok(seen)
@@ -411,7 +411,7 @@ pub(super) fn bonds(host: &Facts, _wishes: &Wishes) -> Judged {
     let mut seen = Vec::new();
     for one in all.iter().filter(|one| one.kind == "bond") {
         let Some(bond) = &one.bond else {
-            seen.push(Seen::not_run("its members could not be read").about(&one.name));
+            seen.push(Seen::not_run("cannot read the bond's members").about(&one.name));
             continue;
         };
         let down: Vec<&str> = bond
@@ -424,12 +424,12 @@ pub(super) fn bonds(host: &Facts, _wishes: &Wishes) -> Judged {
         let text = format!("{members}, {}", bond.mode);
         seen.push(if !down.is_empty() {
             Seen::warning(format!("{text}; down: {}", down.join(", ")))
-                .why("The bond works on what is left; the next fault takes the network away.")
+                .why("The bond is degraded. Another link failure can take the network down.")
                 .mend("check the cables and switch ports of the members that are down")
                 .about(&one.name)
         } else if bond.members.len() < 2 {
-            Seen::warning(format!("{text}: nothing is left when it fails"))
-                .why("A bond of one protects against nothing.")
+            Seen::warning(format!("{text}: no redundancy"))
+                .why("A bond with one member does not survive a link failure.")
                 .mend("add a second interface to the bond")
                 .about(&one.name)
         } else {
@@ -439,17 +439,20 @@ pub(super) fn bonds(host: &Facts, _wishes: &Wishes) -> Judged {
     Ok(seen)
 }
 
+/// Errors that mean that the lookup itself did not run. Hosts of the first release report a timeout as "did not end".
+const LOOKUP_NOT_RUN: [&str; 3] = ["not installed", "timed out", "did not end"];
+
 /// The host's own name leads to an address that others can use.
 pub(super) fn names(host: &Facts, wishes: &Wishes) -> Judged {
     let addresses = match &host.names.own.known {
         Known::Value(addresses) => addresses,
-        Known::Unknown(why) if why.contains("not installed") || why.contains("did not end") => {
+        Known::Unknown(why) if LOOKUP_NOT_RUN.iter().any(|text| why.contains(text)) => {
             return Err(Missing::new(why.clone()));
         }
         Known::Unknown(why) => {
             return Ok(vec![
                 Seen::warning(why.clone())
-                    .why("Programs that ask for the host's own address wait or fail.")
+                    .why("Programs that resolve the host name stall or fail.")
                     .mend(format!(
                         "add `ADDRESS {}` to /etc/hosts, or to DNS",
                         host.host
@@ -469,26 +472,26 @@ pub(super) fn names(host: &Facts, wishes: &Wishes) -> Judged {
         .iter()
         .find(|one| !one.is_loopback() && !is_own(one));
     Ok(vec![if loopback {
-        let text = format!("{} is {listed}: the loopback alone", host.host);
+        let text = format!("{} resolves only to loopback ({listed})", host.host);
         let seen = if wishes.role == Role::Node {
             Seen::warning(text)
         } else {
             Seen::note(text)
         };
-        seen.why("What a service tells others as its address is then one that they cannot use.")
+        seen.why("Services that advertise this address are unreachable from other hosts.")
             .mend(format!(
-                "in /etc/hosts: the host's address before `{}`",
+                "map `{}` to the host's network address in /etc/hosts",
                 host.host
             ))
     } else if let Some(stranger) = stranger {
         Seen::warning(format!(
-            "{} is {listed}; {stranger} is on no interface here",
+            "{} resolves to {listed}, but {stranger} is not an address of this host",
             host.host
         ))
-        .why("Others are led to a host that is not this one, or not there.")
+        .why("Clients that use the name connect to the wrong host or fail.")
         .mend("correct DNS or /etc/hosts")
     } else {
-        Seen::ok(format!("{} is {listed}", host.host))
+        Seen::ok(format!("{} resolves to {listed}", host.host))
     }])
 }
 
@@ -497,20 +500,19 @@ pub(super) fn name_servers(host: &Facts, _wishes: &Wishes) -> Judged {
     let servers = known(&host.names.servers)?;
     if servers.is_empty() {
         return Ok(vec![
-            Seen::note("there is none: only names of /etc/hosts are found")
-                .why("Peers, time servers and packages are then reached by address alone.")
-                .mend("name the servers where this system configures its network"),
+            Seen::note("no DNS server is configured; only names in /etc/hosts resolve")
+                .why("Peers, time servers and package repositories are reachable only by IP address.")
+                .mend("add DNS servers to the network configuration"),
         ]);
     }
     let one = |(address, answer): (&IpAddr, &Fact<u64>)| {
         let seen = match &answer.known {
-            Known::Value(time) => Seen::ok(format!("it answers in {time} µs")),
-            Known::Unknown(why) => Seen::warning(format!("no answer to a question: {why}"))
+            Known::Value(time) => Seen::ok(format!("responds in {time} µs")),
+            Known::Unknown(why) => Seen::warning(format!("the DNS query failed: {why}"))
                 .why(
-                    "Each look-up of a name may wait for it for seconds: logins, mounts and \
-                     commands seem to hang.",
+                    "Each name lookup can stall for seconds, so logins, mounts and commands appear to hang.",
                 )
-                .mend("correct its address (/etc/resolv.conf), or start it"),
+                .mend("correct the server's address in /etc/resolv.conf, or start the DNS server"),
         };
         seen.about(address.to_string())
     };
@@ -527,11 +529,11 @@ pub(super) fn reverse(host: &Facts, _wishes: &Wishes) -> Judged {
         .map(|(address, _)| address.to_string())
         .collect();
     Ok(vec![if nameless.is_empty() {
-        Seen::ok("own addresses have names")
+        Seen::ok("all addresses of this host have reverse DNS entries")
     } else {
-        Seen::note(format!("no name is known for {}", nameless.join(", ")))
-            .why("Logs and access rules by name are harder to read; nothing stops working.")
-            .mend("add reverse entries to DNS or /etc/hosts")
+        Seen::note(format!("no reverse DNS entry for {}", nameless.join(", ")))
+            .why("Logs show addresses instead of names. Nothing stops working.")
+            .mend("add PTR records to DNS, or add entries to /etc/hosts")
     }])
 }
 
@@ -554,18 +556,18 @@ pub(super) fn own_ports(host: &Facts, _wishes: &Wishes) -> Judged {
 
 fn taken(port: u16, listener: &Listener) -> Seen {
     let who = match (&listener.program, listener.pid) {
-        (Some(program), Some(pid)) => format!("{program} (process {pid})"),
-        _ => "a process that may not be looked into".to_owned(),
+        (Some(program), Some(pid)) => format!("{program} (PID {pid})"),
+        _ => "an unknown process".to_owned(),
     };
-    let text = format!("port {port} is taken by {who} at {}", listener.address);
-    let why = "Our service cannot listen at this port.";
+    let text = format!("port {port} is in use by {who} on {}", listener.address);
+    let why = "Sanctum cannot listen on this port.";
     match &listener.program {
         Some(program) if OURS.contains(&program.as_str()) => Seen::ok(text),
         Some(program) => Seen::failure(text).why(why).mend(format!(
-            "stop {program}, or choose another port for the portal"
+            "stop {program}, or configure Sanctum to use another port"
         )),
         None => Seen::warning(text)
             .why(why)
-            .mend("run as root to see who it is"),
+            .mend("run the check as root to identify the process"),
     }
 }

@@ -103,7 +103,7 @@ struct Walk<'a> {
 /// What becomes of what another host sends to `port` first.
 pub(super) fn fate(ruleset: &Value, port: Port) -> Result<Fate, String> {
     let all = ruleset.get("nftables").and_then(Value::as_array);
-    let all = all.ok_or("the listing has no rules in it")?;
+    let all = all.ok_or("the output of nft contains no ruleset")?;
     let mut walk = Walk {
         ruleset: all,
         port,
@@ -185,7 +185,7 @@ impl<'a> Walk<'a> {
         depth: usize,
     ) -> Result<End, String> {
         if depth > limits::FIREWALL_DEPTH_MAX {
-            return Err("its chains lead into each other too deeply".to_owned());
+            return Err("the firewall chains are nested too deeply to evaluate".to_owned());
         }
         let (family, table, name) = place;
         let of_chain = |rule: &&Value| {
@@ -198,7 +198,7 @@ impl<'a> Walk<'a> {
         for rule in rules.filter(of_chain) {
             self.steps += 1;
             if self.steps > limits::FIREWALL_STEPS_MAX {
-                return Err("it has too many rules to follow".to_owned());
+                return Err("the firewall has too many rules to evaluate".to_owned());
             }
             if let Some(end) = self.rule(rule, (family, table), doubts, depth)? {
                 return Ok(end);
@@ -267,9 +267,9 @@ impl<'a> Walk<'a> {
         let end = if has("accept") {
             End::Accepted
         } else if has("drop") {
-            End::Dropped(format!("{name} drops it"))
+            End::Dropped(format!("{name} drops the packets"))
         } else if has("reject") {
-            End::Dropped(format!("{name} refuses it"))
+            End::Dropped(format!("{name} rejects the packets"))
         } else if has("return") {
             if holds == Maybe {
                 doubts.unknown(name);

@@ -32,6 +32,6 @@ pub(super) fn install(host: &Facts, program: &str) -> String {
         Some("apt") => format!("apt install {debian}"),
         Some("dnf") => format!("dnf install {fedora}"),
         Some("zypper") => format!("zypper install {suse}"),
-        _ => format!("install {program} in the way this system does it"),
+        _ => format!("install {program} with the system's package manager"),
     }
 }

@@ -28,20 +28,20 @@ fn one_port(host: &Facts, peer: &Peer) -> Seen {
         Known::Value(address) => address,
         Known::Unknown(why) => {
             return Seen::failure(why.clone())
-                .why("Without an address there is nothing to connect to.")
-                .mend("name it in DNS or /etc/hosts, or give its address");
+                .why("This host cannot connect to a peer whose name does not resolve.")
+                .mend("add the peer to DNS or /etc/hosts, or specify its IP address");
         }
     };
     let interfaces = host.interfaces.get().into_iter().flatten();
     let mut own = interfaces.flat_map(|interface| &interface.addresses);
     if own.any(|net| net.addr() == *address) {
         return Seen::warning(format!("{address} is this host's own address"))
-            .why("A test against oneself says nothing about the network.")
-            .mend("give the address of another host");
+            .why("A connection to the local host does not test the network.")
+            .mend("specify the address of another host");
     }
     let state = match known(&peer.port_state) {
         Ok(state) => *state,
-        Err(_) => return Seen::not_run("connecting failed in a way that says nothing"),
+        Err(_) => return Seen::not_run("the connection test failed with an inconclusive error"),
     };
     judge_port(state, peer)
 }
@@ -51,28 +51,28 @@ fn judge_port(state: PortState, peer: &Peer) -> Seen {
     match state {
         PortState::Open => Seen::ok(format!("port {port} accepts connections")),
         PortState::Closed => Seen::failure(format!(
-            "port {port} is closed: the host is there and refuses the connection"
+            "port {port} is closed: the peer refused the connection"
         ))
-        .why("Nothing listens at this port of the peer, or its firewall refuses.")
-        .mend("at the peer: start the service, check the portal's address and port"),
+        .why("No service listens on this port of the peer, or its firewall rejects the connection.")
+        .mend("on the peer, start the service and check its address and port"),
         PortState::Filtered if peer.round_trip_us.get().is_some() => Seen::failure(format!(
-            "port {port} is filtered: the host answers, but nothing comes back from this port"
+            "port {port} is filtered: the peer is up, but the port does not respond"
         ))
-        .why("A firewall at the peer, or on the way, throws the packets away.")
-        .mend("at the peer: sanctum doctor --fix, or open the port on the firewall between"),
+        .why("A firewall on the peer or on the path drops the packets.")
+        .mend("run `sanctum doctor --fix` on the peer, or open the port on the firewall between the hosts"),
         PortState::Filtered => Seen::failure(format!(
-            "port {port} does not answer, and neither does the host"
+            "the peer does not respond to ping or on port {port}"
         ))
-        .why("The host is off, the way there is cut, or a firewall drops everything.")
-        .mend("check that the host is up and in this network"),
+        .why("The peer is down, the network path is broken, or a firewall drops all packets.")
+        .mend("check that the peer is up and connected to this network"),
         PortState::Rejected => {
-            Seen::failure(format!("port {port} is forbidden: a firewall says no"))
-                .why("A firewall at the peer, or a router on the way, refuses these packets.")
-                .mend("at the peer: sanctum doctor --fix, or open the port on the firewall between")
+            Seen::failure(format!("port {port} is blocked: a firewall rejected the connection"))
+                .why("A firewall on the peer or a router on the path rejects the packets.")
+                .mend("run `sanctum doctor --fix` on the peer, or open the port on the firewall between the hosts")
         }
-        PortState::Unreachable => Seen::failure("there is no way to the peer")
-            .why("No route leads there, or nobody answers at that address on the last segment.")
-            .mend("check the address, the routes (ip route) and the cable"),
+        PortState::Unreachable => Seen::failure("the peer is unreachable")
+            .why("There is no route to the peer, or no host has that address.")
+            .mend("check the address, the routes (`ip route`) and the cable"),
     }
 }
 
@@ -89,7 +89,7 @@ fn one_path(host: &Facts, wishes: &Wishes, peer: &Peer) -> Seen {
     };
     let mut seen = if path.carried >= path.tried {
         Seen::ok(format!(
-            "packets of {} bytes, the largest that {} sends there, arrive",
+            "the path carries {}-byte packets, the full MTU of {}",
             path.carried, route.interface
         ))
     } else if let Some(gateway) = route.gateway {
@@ -113,14 +113,12 @@ fn one_path(host: &Facts, wishes: &Wishes, peer: &Peer) -> Seen {
 
 fn behind_router(host: &Facts, path: &PathMtu, gateway: &str, told: bool) -> Seen {
     let saw = format!(
-        "the path by router {gateway} carries packets of {} bytes, not the {} of the interface",
+        "the path MTU through router {gateway} is {}, but the interface MTU is {}",
         path.carried, path.tried
     );
     if told {
-        return Seen::warning(format!("{saw}; a router tells so, and connections adapt"))
-            .why(
-                "Packets are smaller than they could be, and it depends on ICMP messages arriving.",
-            )
+        return Seen::warning(format!("{saw}; path MTU discovery works"))
+            .why("Connections use smaller packets and depend on ICMP messages from the router.")
             .mend(format!(
                 "raise the MTU of the links behind {gateway} to {}",
                 path.tried
@@ -128,18 +126,18 @@ fn behind_router(host: &Facts, path: &PathMtu, gateway: &str, told: bool) -> See
     }
     let key = "net.ipv4.tcp_mtu_probing";
     let probing = host.settings.get(key).and_then(|fact| fact.get());
-    let saw = format!("{saw}, and no router says so");
+    let saw = format!("{saw}; path MTU discovery fails");
     let mend = format!(
-        "let ICMP \"fragmentation needed\" through, or raise the MTU behind {gateway} to {}",
+        "allow ICMP \"fragmentation needed\" messages, or raise the MTU behind {gateway} to {}",
         path.tried
     );
     match probing.map(String::as_str) {
-        Some("1" | "2") => Seen::warning(format!("{saw}; TCP finds out by itself after a pause"))
-            .why("Each connection stalls for seconds before it sends smaller packets.")
+        Some("1" | "2") => Seen::warning(format!("{saw}, but TCP MTU probing is enabled"))
+            .why("Each connection stalls for several seconds before it falls back to smaller packets.")
             .mend(mend),
         _ => Seen::failure(saw)
-            .why("Logins work and the first large transfer hangs: full packets vanish.")
-            .mend(format!("{mend}; until then: sysctl -w {key}=1"))
+            .why("Full-size packets are silently dropped: logins succeed, but large transfers hang.")
+            .mend(format!("{mend}; workaround: `sysctl -w {key}=1`"))
             .fix(Fix::Sysctl {
                 key: key.to_owned(),
                 value: "1".to_owned(),
@@ -151,12 +149,12 @@ fn behind_router(host: &Facts, path: &PathMtu, gateway: &str, told: bool) -> See
 fn on_segment(host: &Facts, path: &PathMtu, route: &Route) -> Seen {
     let name = &route.interface;
     let seen = Seen::failure(format!(
-        "{name} sends packets of {} bytes, the segment carries {}",
+        "{name} has MTU {}, but the network segment carries only {}-byte packets",
         path.tried, path.carried
     ))
-    .why("Larger packets vanish without a word: logins work and transfers hang.");
+    .why("Full-size packets are silently dropped: logins succeed, but large transfers hang.");
     let by_hand = format!(
-        "raise the MTU of switches and peers to {}, or: ip link set dev {name} mtu {}",
+        "raise the MTU of the switches and peers to {}, or run `ip link set dev {name} mtu {}`",
         path.tried, path.carried
     );
     let seen = seen.mend(by_hand);

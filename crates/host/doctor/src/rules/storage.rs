@@ -25,7 +25,7 @@ pub(super) fn space(host: &Facts, _wishes: &Wishes) -> Judged {
     let space = known(&host.storage.space)?;
     let place = host.storage.directory.display();
     let text = format!(
-        "{place}: {} of {} are free ({} at {})",
+        "{place}: {} of {} free ({} at {})",
         bytes(space.available),
         bytes(space.total),
         space.kind,
@@ -34,20 +34,22 @@ pub(super) fn space(host: &Facts, _wishes: &Wishes) -> Judged {
     let kind = space.kind.as_str();
     let seen = if VOLATILE.contains(&kind) {
         Seen::failure(text)
-            .why("What is kept there is gone after a restart of the host.")
-            .mend("choose a directory on a disk: --data-dir")
+            .why("This file system is in memory. Its data is lost when the host restarts.")
+            .mend("choose a directory on a disk with --data-dir")
     } else if space.available < SPACE_MIN {
         Seen::failure(text)
-            .why("Settings, events and reservations must be written down before they count.")
-            .mend("free space, or choose another directory: --data-dir")
+            .why("Changes to settings, events and reservations fail when the file system is full.")
+            .mend("free up space, or choose another directory with --data-dir")
     } else if REMOTE.contains(&kind) {
         Seen::warning(text)
-            .why("The service then waits for another host, whose locks may be worse.")
-            .mend("choose a directory on a disk of this host")
+            .why("On a network file system the service depends on another host, and file locking may be unreliable.")
+            .mend("choose a directory on a local disk with --data-dir")
     } else if space.available < space.total / 20 {
         Seen::warning(text)
-            .why("Less than a twentieth is free: file systems become slow, then full.")
-            .mend("free space, or grow the file system")
+            .why(
+                "Less than 5% is free. A nearly full file system is slow and may run out of space.",
+            )
+            .mend("free up space, or grow the file system")
     } else {
         Seen::ok(text)
     };
@@ -62,19 +64,19 @@ pub(super) fn space(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn speed(host: &Facts, _wishes: &Wishes) -> Judged {
     let speed = known(&host.storage.speed)?;
     let text = format!(
-        "{}/s; a synced write takes {} µs, the slowest {} µs",
+        "{}/s; sync write latency {} µs median, {} µs maximum",
         bytes(speed.bytes_per_second),
         speed.sync_median_us,
         speed.sync_worst_us
     );
     let seen = if speed.sync_median_us > SYNC_US_MAX {
         Seen::warning(text)
-            .why("Each change of settings, reservations and the cluster's database waits for this.")
-            .mend("keep the data directory on an SSD with protection against power loss")
+            .why("Every change to settings, reservations and the cluster database waits for a sync write.")
+            .mend("move the data directory to an SSD with power-loss protection")
     } else if speed.bytes_per_second < RATE_MIN {
         Seen::warning(text)
-            .why("Images in this directory are no faster than this.")
-            .mend("look at the disk's health and load (iostat, smartctl)")
+            .why("This rate limits the throughput of images in this directory.")
+            .mend("check the disk's load and health with `iostat` and `smartctl`")
     } else {
         Seen::ok(text)
     };

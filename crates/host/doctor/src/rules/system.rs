@@ -40,11 +40,14 @@ const OFFSET_US_MAX: i64 = 1_000_000;
 pub(super) fn cpu(host: &Facts, _wishes: &Wishes) -> Judged {
     let cpu = known(&host.cpu)?;
     let guest = if cpu.is_guest {
-        ", itself a virtual machine"
+        ", in a virtual machine"
     } else {
         ""
     };
-    let text = format!("{} {}, {} logical{guest}", cpu.vendor, cpu.model, cpu.count);
+    let text = format!(
+        "{} {}, logical CPUs: {}{guest}",
+        cpu.vendor, cpu.model, cpu.count
+    );
     Ok(vec![Seen::ok(text).measure(
         "processors",
         f64::from(cpu.count),
@@ -67,15 +70,15 @@ pub(super) fn kernel(host: &Facts, _wishes: &Wishes) -> Judged {
     let text = format!("Linux {release} on {}", host.kernel.machine);
     Ok(vec![if version == (0, 0) {
         return Err(Missing::new(format!(
-            "the release `{release}` is not understood"
+            "cannot parse the kernel release `{release}`"
         )));
     } else if version < KERNEL_MIN {
         let (major, minor) = KERNEL_MIN;
         Seen::warning(text)
             .why(format!(
-                "It is older than {major}.{minor}, and nobody looks after such kernels any more."
+                "Kernels older than {major}.{minor} are no longer maintained."
             ))
-            .mend("install a newer kernel of the distribution")
+            .mend("install a newer kernel from your distribution")
     } else {
         Seen::ok(text)
     }])
@@ -85,7 +88,7 @@ pub(super) fn kernel(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn io_uring(host: &Facts, _wishes: &Wishes) -> Judged {
     let uring = known(&host.kernel.io_uring)?;
     Ok(vec![if uring.works {
-        Seen::ok("it runs the operations that are needed")
+        Seen::ok("all required operations are supported")
     } else {
         let why_not = uring.why_not.clone().unwrap_or_default();
         let switch = host.settings.get("kernel.io_uring_disabled");
@@ -95,10 +98,10 @@ pub(super) fn io_uring(host: &Facts, _wishes: &Wishes) -> Judged {
         let mend = if is_off {
             "sysctl -w kernel.io_uring_disabled=0"
         } else {
-            "allow it to the container (its seccomp profile), or use a newer kernel"
+            "allow io_uring in the container's seccomp profile, or use a newer kernel"
         };
-        Seen::warning(format!("it does not work here: {why_not}"))
-            .why("The service works with threads instead: more CPU for each operation.")
+        Seen::warning(format!("io_uring is unavailable: {why_not}"))
+            .why("The service falls back to epoll and threads, which use more CPU time per I/O.")
             .mend(mend)
     }])
 }
@@ -106,12 +109,15 @@ pub(super) fn io_uring(host: &Facts, _wishes: &Wishes) -> Judged {
 /// Open files.
 pub(super) fn open_files(host: &Facts, _wishes: &Wishes) -> Judged {
     let (_, hard) = known(&host.limits.open_files)?;
-    let text = hard.map_or_else(|| "no limit".to_owned(), |hard| format!("{hard} at most"));
+    let text = hard.map_or_else(
+        || "unlimited".to_owned(),
+        |hard| format!("hard limit {hard}"),
+    );
     Ok(vec![match hard {
         Some(hard) if *hard < OPEN_FILES_MIN => Seen::warning(text)
-            .why("Each session and each image needs one; past the limit logins are refused.")
+            .why("Each session and each image needs a file descriptor. Logins fail when the limit is reached.")
             .mend(format!(
-                "in the service's unit: LimitNOFILE={OPEN_FILES_MIN}"
+                "set LimitNOFILE={OPEN_FILES_MIN} in the service's systemd unit"
             )),
         _ => Seen::ok(text),
     }])
@@ -121,16 +127,16 @@ pub(super) fn open_files(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn locked_memory(host: &Facts, _wishes: &Wishes) -> Judged {
     let (_, hard) = known(&host.limits.locked_memory)?;
     let text = hard.map_or_else(
-        || "no limit".to_owned(),
-        |hard| format!("{} at most", bytes(hard)),
+        || "unlimited".to_owned(),
+        |hard| format!("hard limit {}", bytes(hard)),
     );
     Ok(vec![match hard {
         Some(hard) if *hard < LOCKED_MIN => Seen::warning(text)
             .why(
-                "What serves a disk to its own host must not be swapped out: write-back under \
-                 memory pressure would wait for itself.",
+                "A process that provides a local block device must lock its memory. Otherwise writeback can \
+                 deadlock under memory pressure.",
             )
-            .mend("in the service's unit: LimitMEMLOCK=infinity"),
+            .mend("set LimitMEMLOCK=infinity in the service's systemd unit"),
         _ => Seen::ok(text),
     }])
 }
@@ -139,16 +145,16 @@ pub(super) fn locked_memory(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn aio(host: &Facts, _wishes: &Wishes) -> Judged {
     let number = |key: &str| {
         let fact = host.settings.get(key);
-        let fact = fact.ok_or_else(|| Missing::new(format!("{key} was not looked at")))?;
+        let fact = fact.ok_or_else(|| Missing::new(format!("{key} was not collected")))?;
         let text = known(fact)?;
         text.parse::<u64>()
-            .map_err(|_| Missing::new(format!("{key} is `{text}`")))
+            .map_err(|_| Missing::new(format!("{key} has the invalid value `{text}`")))
     };
     let (most, used) = (number("fs.aio-max-nr")?, number("fs.aio-nr")?);
-    let text = format!("{used} of {most} are used");
+    let text = format!("{used} of {most} requests in use");
     Ok(vec![if most < AIO_MIN {
         Seen::note(text)
-            .why("Many virtual machines with native asynchronous I/O need more.")
+            .why("Running many VMs with native asynchronous I/O needs a higher limit.")
             .mend("sysctl -w fs.aio-max-nr=1048576")
     } else {
         Seen::ok(text)
@@ -159,14 +165,14 @@ pub(super) fn aio(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn memory(host: &Facts, _wishes: &Wishes) -> Judged {
     let memory = known(&host.memory)?;
     let text = format!(
-        "{} of {} are available",
+        "{} of {} available",
         bytes(memory.available),
         bytes(memory.total)
     );
     let seen = if memory.total < MEMORY_MIN || memory.available < MEMORY_FREE_MIN {
         Seen::warning(text)
-            .why("Buffers of sessions are cut short, and the kernel may end processes.")
-            .mend("add memory, or move something else away")
+            .why("Low memory limits session buffers, and the OOM killer may stop processes.")
+            .mend("add memory, or move other workloads off this host")
     } else {
         Seen::ok(text)
     };
@@ -184,20 +190,24 @@ pub(super) fn overcommit(host: &Facts, _wishes: &Wishes) -> Judged {
     let mut seen = Vec::new();
     if memory.swap > 0 && swappiness.is_none_or(|value| value > SWAPPINESS_MAX) {
         let swap = Seen::note(format!("{} of swap", bytes(memory.swap)))
-            .why("A host that swaps answers late, and a late heartbeat is a missed one.")
+            .why("Swapping delays responses and can cause missed heartbeats.")
             .mend(format!(
-                "sysctl -w vm.swappiness={SWAPPINESS_MAX}, or leave swap away"
+                "run `sysctl -w vm.swappiness={SWAPPINESS_MAX}`, or disable swap"
             ));
         seen.push(swap.about("swap"));
     }
     if setting("vm.overcommit_memory") == Some("2") {
-        let strict = Seen::note("memory is never promised beyond what there is")
-            .why("Programs that reserve much and use little (QEMU, rings) fail to start.")
+        let strict = Seen::note("memory overcommit is disabled (vm.overcommit_memory=2)")
+            .why(
+                "Programs that reserve more memory than they use, such as QEMU, may fail to start.",
+            )
             .mend("sysctl -w vm.overcommit_memory=0");
         seen.push(strict.about("overcommit"));
     }
     if seen.is_empty() {
-        seen.push(Seen::ok("little or no swapping, usual overcommit"));
+        seen.push(Seen::ok(
+            "swap is off or swappiness is low, and memory overcommit is allowed",
+        ));
     }
     Ok(seen)
 }
@@ -209,24 +219,23 @@ pub(super) fn clock(host: &Facts, _wishes: &Wishes) -> Judged {
         .offset_us
         .is_some_and(|offset| offset.abs() > OFFSET_US_MAX);
     let text = match clock.offset_us {
-        _ if !clock.synchronised => format!("{} says: not synchronised", clock.source),
-        Some(offset) => format!("{} says: off by {offset} µs", clock.source),
-        None => format!("{} says: synchronised", clock.source),
+        _ if !clock.synchronised => format!("not synchronized (source: {})", clock.source),
+        Some(offset) => format!("offset {offset} µs (source: {})", clock.source),
+        None => format!("synchronized (source: {})", clock.source),
     };
     let mend = match clock.source.as_str() {
         "chrony" if far => "chronyc makestep".to_owned(),
         "chrony" => {
-            "chronyc sources -v tells which time servers answer; name one that does in chrony's \
-             configuration"
+            "check the time servers with `chronyc sources -v`, and add a reachable server to the chrony configuration"
                 .to_owned()
         }
-        _ => format!("{}, and start it", install(host, "chronyd")),
+        _ => format!("{}, then start the chrony service", install(host, "chronyd")),
     };
     Ok(vec![if clock.synchronised && !far {
         Seen::ok(text)
     } else {
         Seen::warning(text)
-            .why("Logs of several hosts cannot be put in order, certificates fail.")
+            .why("With a wrong clock, logs from different hosts do not line up and certificate checks can fail.")
             .mend(mend)
     }])
 }
@@ -252,7 +261,7 @@ pub(super) fn tools(host: &Facts, _wishes: &Wishes) -> Judged {
                 let version = tool
                     .version
                     .clone()
-                    .unwrap_or_else(|| "version not told".to_owned());
+                    .unwrap_or_else(|| "unknown version".to_owned());
                 versioned(
                     name,
                     &version,
@@ -265,7 +274,7 @@ pub(super) fn tools(host: &Facts, _wishes: &Wishes) -> Judged {
                 } else {
                     Seen::note(why.clone())
                 };
-                seen.why("What needs it is not offered, or not looked at.")
+                seen.why("Features and checks that need this program are unavailable.")
                     .mend(install(host, name))
             }
         };
@@ -280,10 +289,10 @@ fn versioned(name: &str, version: &str, text: &str) -> Seen {
     match oldest {
         Some((_, (major, minor))) if found != (0, 0) && found < (*major, *minor) => {
             Seen::warning(text)
-                .why(format!(
-                    "{major}.{minor} is the first that does all that is asked of it here."
+                .why(format!("Sanctum needs version {major}.{minor} or later."))
+                .mend(format!(
+                    "install a newer version of {name} from your distribution"
                 ))
-                .mend(format!("install a newer {name} of the distribution"))
         }
         _ => Seen::ok(text),
     }
@@ -291,7 +300,7 @@ fn versioned(name: &str, version: &str, text: &str) -> Seen {
 
 fn feature(host: &Facts, name: &str) -> Result<Feature, Missing> {
     let fact = host.kernel.features.get(name);
-    let fact = fact.ok_or_else(|| Missing::new(format!("{name} was not looked at")))?;
+    let fact = fact.ok_or_else(|| Missing::new(format!("{name} was not collected")))?;
     known(fact).copied()
 }
 
@@ -314,16 +323,16 @@ fn open_iscsi(host: &Facts) -> Result<Option<Obstacle>, Missing> {
     let daemons = known(&host.daemons)?;
     let program = host.tools.get("iscsiadm").and_then(|fact| fact.get());
     Ok(Some(if feature(host, "iscsi_tcp")? == Feature::Absent {
-        Obstacle::new("this kernel has no iscsi_tcp", "")
+        Obstacle::new("the kernel lacks iscsi_tcp", "")
     } else if program.is_none() {
-        Obstacle::new("it is not installed", install(host, "iscsiadm"))
+        Obstacle::new("not installed", install(host, "iscsiadm"))
     } else if !daemons.contains("iscsid") {
         Obstacle::new(
-            "iscsid does not run",
+            "iscsid is not running",
             "systemctl enable --now iscsid.socket",
         )
     } else if daemons.contains("multipathd") {
-        Obstacle::new("multipathd runs and would take the disk", "")
+        Obstacle::new("multipathd is running and would claim the disk", "")
     } else {
         return Ok(None);
     }))
@@ -335,13 +344,13 @@ fn by_devices(host: &Facts, names: &[&str]) -> Result<Option<Obstacle>, Missing>
         names.iter().map(|name| feature(host, name)).collect();
     let states = states?;
     Ok(Some(if states.contains(&Feature::Absent) {
-        Obstacle::new("this kernel does not have it", "")
+        Obstacle::new("not supported by this kernel", "")
     } else if states.contains(&Feature::Loadable) {
         let load = format!(
-            "modprobe -a {}; name them in /etc/modules-load.d",
+            "modprobe -a {}; then list the modules in /etc/modules-load.d",
             names.join(" ")
         );
-        Obstacle::new("its modules are not loaded", load)
+        Obstacle::new("kernel modules are not loaded", load)
     } else {
         return Ok(None);
     }))
@@ -350,7 +359,7 @@ fn by_devices(host: &Facts, names: &[&str]) -> Result<Option<Obstacle>, Missing>
 /// The kernel's driver for disks that a process serves, which can be resumed from 6.5 on.
 fn ublk(host: &Facts) -> Result<Option<Obstacle>, Missing> {
     if numbers(known(&host.kernel.release)?) < UBLK_KERNEL_MIN {
-        return Ok(Some(Obstacle::new("it needs Linux 6.5", "")));
+        return Ok(Some(Obstacle::new("requires Linux 6.5 or later", "")));
     }
     by_devices(host, &["ublk_drv"])
 }
@@ -368,7 +377,7 @@ pub(super) fn block_device(host: &Facts, _wishes: &Wishes) -> Judged {
     let ready = ways.iter().filter(|(_, obstacle)| obstacle.is_none());
     let ready: Vec<&str> = ready.map(|(way, _)| *way).collect();
     if !ready.is_empty() {
-        return Ok(vec![Seen::ok(format!("by {}", ready.join(", ")))]);
+        return Ok(vec![Seen::ok(format!("available: {}", ready.join(", ")))]);
     }
     let mut against = ways.iter().filter_map(|(way, obstacle)| {
         let obstacle = obstacle.as_ref()?;
@@ -380,8 +389,11 @@ pub(super) fn block_device(host: &Facts, _wishes: &Wishes) -> Judged {
         .collect();
     // Ours need no other program: where one of them can be made ready, that is the shorter way.
     let mendable = against.rfind(|(_, _, mend)| !mend.is_empty());
-    let seen = Seen::failure(format!("there is no way yet ({})", whys.join("; ")))
-        .why("LUNs cannot be mounted here; virtual machines can still use them by NBD.");
+    let seen = Seen::failure(format!(
+        "no attach method provides a block device ({})",
+        whys.join("; ")
+    ))
+    .why("This host cannot mount LUNs. VMs can still use them through NBD.");
     Ok(vec![match mendable {
         Some((_, _, mend)) => seen.mend(mend),
         None => seen.mend("use a kernel with fuse and loop, or with iscsi_tcp"),
@@ -397,37 +409,37 @@ pub(super) fn virtualization(host: &Facts, _wishes: &Wishes) -> Judged {
         .map(|cpu| cpu.flags.clone())
         .unwrap_or_default();
     let capable = flags.iter().any(|flag| flag == "vmx" || flag == "svm");
-    let slow = "Virtual machines run emulated: ten times slower or worse.";
+    let slow = "VMs run under emulation, at least ten times slower.";
     Ok(vec![match (&kvm.opens, kvm.device) {
-        (Ok(()), _) if capable => Seen::ok("/dev/kvm can be used"),
+        (Ok(()), _) if capable => Seen::ok("/dev/kvm is usable"),
         (Ok(()), _) => {
-            Seen::warning("/dev/kvm is there, but the processor shows neither vmx nor svm")
+            Seen::warning("/dev/kvm exists, but the CPU has neither the vmx nor the svm flag")
                 .why(format!(
-                    "{slow} Such devices exist on hosts that are virtual themselves."
+                    "{slow} This happens on hosts that are VMs themselves."
                 ))
-                .mend("allow nested virtualization at the host below, or expect emulation")
+                .mend("enable nested virtualization in the hypervisor, or accept emulation")
         }
-        (Err(why), true) => Seen::warning(format!("/dev/kvm cannot be opened: {why}"))
+        (Err(why), true) => Seen::warning(format!("cannot open /dev/kvm: {why}"))
             .why(slow)
-            .mend("let the service's user into the group kvm"),
-        (Err(_), false) if capable => Seen::warning("the processor can, but there is no /dev/kvm")
+            .mend("add the service's user to the kvm group"),
+        (Err(_), false) if capable => Seen::warning("the CPU supports virtualization, but /dev/kvm does not exist")
             .why(slow)
-            .mend("modprobe kvm_intel or kvm_amd; allow it in the firmware"),
+            .mend("run `modprobe kvm_intel` or `modprobe kvm_amd`, and enable virtualization in the firmware"),
         (Err(_), false) => Seen::warning("no hardware virtualization")
             .why(slow)
-            .mend("allow it in the firmware, or at the host below"),
+            .mend("enable virtualization in the firmware, or nested virtualization in the hypervisor"),
     }])
 }
 
 /// Taps for virtual machines.
 pub(super) fn tun(host: &Facts, _wishes: &Wishes) -> Judged {
     Ok(vec![match feature(host, "tun")? {
-        Feature::Present => Seen::ok("tap devices can be made"),
-        Feature::Loadable => Seen::note("the module tun is not loaded")
-            .why("It is needed for the network of virtual machines.")
+        Feature::Present => Seen::ok("tap devices are available"),
+        Feature::Loadable => Seen::note("the tun kernel module is not loaded")
+            .why("VM NICs need tap devices, which this module provides.")
             .mend("modprobe tun"),
-        Feature::Absent => Seen::warning("this kernel has no tap devices")
-            .why("Virtual machines then reach the network through QEMU's own, slow and one way.")
+        Feature::Absent => Seen::warning("the kernel does not support tap devices")
+            .why("VMs cannot have NICs on a bridge without tap devices.")
             .mend("use a kernel with tun"),
     }])
 }
@@ -451,7 +463,7 @@ pub(super) fn cpu_vendors(hosts: &[Facts], _wishes: &Wishes) -> Judged {
         Seen::ok(text)
     } else {
         Seen::failure(text)
-            .why("A running virtual machine cannot move between processors of several vendors.")
-            .mend("build the cluster of hosts with processors of one vendor")
+            .why("Live migration does not work between CPUs of different vendors.")
+            .mend("use CPUs of the same vendor in all cluster nodes")
     }])
 }

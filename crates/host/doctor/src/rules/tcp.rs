@@ -15,7 +15,7 @@ const LINK_MBIT: u64 = 1000;
 
 fn setting<'a>(host: &'a Facts, key: &str) -> Result<&'a str, Missing> {
     let fact = host.settings.get(key);
-    let fact = fact.ok_or_else(|| Missing::new(format!("{key} was not looked at")))?;
+    let fact = fact.ok_or_else(|| Missing::new(format!("{key} was not collected")))?;
     known(fact).map(String::as_str)
 }
 
@@ -30,13 +30,12 @@ fn set(key: &str, value: impl Into<String>) -> Fix {
 pub(super) fn window_scaling(host: &Facts, _wishes: &Wishes) -> Judged {
     let key = "net.ipv4.tcp_window_scaling";
     Ok(vec![match setting(host, key)? {
-        "0" => Seen::failure("window scaling is off")
+        "0" => Seen::failure("window scaling is disabled")
             .why(
-                "A connection can then have no more than 64 KiB under way: at a round trip of \
-                 1 ms that is half a Gbit/s, whatever the link.",
+                "A connection can have at most 64 KiB in flight. At a round-trip time of 1 ms, that limits it to 0.5 Gbit/s.",
             )
             .fix(set(key, "1")),
-        _ => Seen::ok("window scaling is on"),
+        _ => Seen::ok("window scaling is enabled"),
     }])
 }
 
@@ -44,13 +43,12 @@ pub(super) fn window_scaling(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn sack(host: &Facts, _wishes: &Wishes) -> Judged {
     let key = "net.ipv4.tcp_sack";
     Ok(vec![match setting(host, key)? {
-        "0" => Seen::warning("selective acknowledgements are off")
+        "0" => Seen::warning("selective acknowledgments are disabled")
             .why(
-                "One lost packet then makes TCP send again much that had arrived; a congested \
-                 storage network becomes slow in leaps.",
+                "After a packet loss, TCP retransmits data that has already arrived. Throughput drops sharply under congestion.",
             )
             .fix(set(key, "1")),
-        _ => Seen::ok("selective acknowledgements are on"),
+        _ => Seen::ok("selective acknowledgments are enabled"),
     }])
 }
 
@@ -58,13 +56,13 @@ pub(super) fn sack(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn timestamps(host: &Facts, _wishes: &Wishes) -> Judged {
     let key = "net.ipv4.tcp_timestamps";
     Ok(vec![match setting(host, key)? {
-        "0" => Seen::warning("timestamps are off")
+        "0" => Seen::warning("timestamps are disabled")
             .why(
-                "At 10 Gbit/s sequence numbers come round within seconds; without timestamps an \
-                 old packet can be taken for a new one, and round trips are measured badly.",
+                "At 10 Gbit/s, sequence numbers wrap within seconds. Without timestamps, TCP can accept an old \
+                 packet as new and measures round-trip times poorly.",
             )
             .fix(set(key, "1")),
-        _ => Seen::ok("timestamps are on"),
+        _ => Seen::ok("timestamps are enabled"),
     }])
 }
 
@@ -72,9 +70,9 @@ pub(super) fn timestamps(host: &Facts, _wishes: &Wishes) -> Judged {
 pub(super) fn idle(host: &Facts, _wishes: &Wishes) -> Judged {
     let key = "net.ipv4.tcp_slow_start_after_idle";
     Ok(vec![match setting(host, key)? {
-        "0" => Seen::ok("connections keep their speed over a pause"),
-        _ => Seen::note("connections start slowly again after a pause, as is the kernel's default")
-            .why("Storage traffic comes in bursts; each begins slower than it could.")
+        "0" => Seen::ok("slow start after idle is disabled"),
+        _ => Seen::note("slow start after idle is enabled (the kernel default)")
+            .why("Storage traffic is bursty, and each burst starts at a reduced rate.")
             .mend(set(key, "0").command()),
     }])
 }
@@ -118,7 +116,7 @@ fn buffer(host: &Facts, wishes: &Wishes, key: &str, word: &str) -> Judged {
         .collect();
     let &[least, usual, most] = fields.as_slice() else {
         return Err(Missing::new(format!(
-            "{key} is `{text}`, which is not understood"
+            "cannot parse the value `{text}` of {key}"
         )));
     };
     let (mbit, round_trip_us) = link(host, wishes);
@@ -129,16 +127,16 @@ fn buffer(host: &Facts, wishes: &Wishes, key: &str, word: &str) -> Judged {
     if needed < all {
         let advised = bytes(needed);
         need.push_str(&format!(
-            ", but no more than {advised} is advised for one connection"
+            ", but the recommended maximum per connection is {advised}"
         ));
     }
     let seen = if most >= needed {
-        Seen::ok(format!("{word} buffers grow to {}, {need}", bytes(most)))
+        Seen::ok(format!("maximum {word} buffer is {}; {need}", bytes(most)))
     } else {
         let better = needed.checked_next_power_of_two().unwrap_or(needed);
-        let seen = format!("{word} buffers grow to {} at most; {need}", bytes(most));
-        let why = "A connection never has more under way than its buffer holds, so the link \
-                   cannot be filled.";
+        let seen = format!("maximum {word} buffer is only {}; {need}", bytes(most));
+        let why =
+            "The buffer limits the data in flight, so one connection cannot saturate the link.";
         let value = format!("{least} {usual} {better}");
         // What was wished for in words is failed; what was only reckoned is a hint.
         let seen = if wishes.link_mbit.is_some() {

@@ -219,8 +219,8 @@ fn ports_of_peers_are_told_apart() {
     for (state, word) in [
         (PortState::Closed, "closed"),
         (PortState::Filtered, "filtered"),
-        (PortState::Rejected, "forbidden"),
-        (PortState::Unreachable, "no way"),
+        (PortState::Rejected, "blocked"),
+        (PortState::Unreachable, "unreachable"),
     ] {
         let found = fault(Role::Node, |host, _| {
             host.peers[0].port_state = Fact::seen("a test", state);
@@ -285,7 +285,7 @@ fn one_network_for_everything_is_found() {
     });
     is(&found, "separation", Verdict::Failure);
     assert!(
-        found.saw.contains("one network for everything"),
+        found.saw.contains("networks share one interface"),
         "{}",
         found.saw
     );
@@ -306,12 +306,12 @@ fn one_network_for_everything_is_found() {
         interfaces(host)[2].bond = Some(bond(true));
     });
     is(&found, "separation", Verdict::Warning);
-    assert!(found.saw.contains("VLANs of one bond"), "{}", found.saw);
+    assert!(found.saw.contains("VLANs on one bond"), "{}", found.saw);
     let found = fault(Role::San, |_, wishes| {
         wishes.networks.push("private=10.0.3.0/24".parse().unwrap());
     });
     is(&found, "separation", Verdict::Failure);
-    assert!(found.saw.contains("is on no interface"), "{}", found.saw);
+    assert!(found.saw.contains("matches no interface"), "{}", found.saw);
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn jumbo_packets_can_be_wished_for() {
 #[test]
 fn name_servers_are_judged() {
     let found = fault(Role::Node, |host, _| {
-        let silent = Fact::unknown("a question", "it does not answer");
+        let silent = Fact::unknown("DNS query", "timed out");
         host.names.servers = Fact::seen("a test", [(address("10.0.1.53"), silent)].into());
     });
     is(&found, "name-servers", Verdict::Warning);
@@ -612,12 +612,12 @@ fn clocks_programs_and_devices_are_judged() {
             );
         }),
         ("clock", Verdict::NotRun, |h| {
-            h.clock = Fact::unknown("chronyc", "it is not installed")
+            h.clock = Fact::unknown("chronyc", "not installed")
         }),
         ("tools", Verdict::Warning, |h| {
             h.tools.insert(
                 "sfdisk".to_owned(),
-                Fact::unknown("sfdisk", "it is not installed"),
+                Fact::unknown("sfdisk", "not installed"),
             );
         }),
         ("names", Verdict::Warning, |h| {
@@ -661,7 +661,7 @@ fn commands_are_those_that_help_here() {
     let found = fault(Role::San, |host, _| {
         host.clock = Fact::seen("t", clock("chrony"));
     });
-    assert_eq!(found.saw, "chrony says: not synchronised");
+    assert_eq!(found.saw, "not synchronized (source: chrony)");
     assert!(found.mend.starts_with("chronyc sources"), "{}", found.mend);
     for (installer, command) in [("apt", "apt install chrony"), ("dnf", "dnf install chrony")] {
         let found = fault(Role::San, |host, _| {
@@ -672,7 +672,7 @@ fn commands_are_those_that_help_here() {
     }
     let found = fault(Role::Node, |host, _| {
         host.installer = Fact::seen("t", "dnf".to_owned());
-        let missing = Fact::unknown("lsblk", "it is not installed");
+        let missing = Fact::unknown("lsblk", "not installed");
         host.tools.insert("lsblk".to_owned(), missing);
     });
     assert_eq!(found.mend, "dnf install util-linux");
@@ -753,7 +753,7 @@ fn broken_report() -> Report {
     let mut host = sound("<node>");
     set(&mut host, "net.ipv4.tcp_sack", "0");
     narrow(&mut host, true, 1500);
-    host.clock = Fact::unknown("chronyc", "it is not installed");
+    host.clock = Fact::unknown("chronyc", "not installed");
     host.memory = Fact::seen(
         "t",
         Memory {
@@ -781,7 +781,7 @@ fn the_report_as_text() {
 fn the_report_as_html() {
     let report = broken_report();
     let html = report.html();
-    insta::assert_snapshot!(html.split("<h2>What was seen").next().unwrap_or_default());
+    insta::assert_snapshot!(html.split("<h2>Collected data").next().unwrap_or_default());
     assert!(!html.contains("<node>") && !html.contains("<script"));
     assert!(!html.contains("http"), "nothing is fetched");
 }

@@ -21,17 +21,18 @@ pub(super) fn judge(manager: &Ufw, storage: &Storage<'_>, from: Vec<String>, por
         from,
     };
     let seen = match (door, by_rule) {
-        (Door::Open, _) => Seen::ok(format!("ufw lets {port} in")),
+        (Door::Open, _) => Seen::ok(format!("ufw allows {port}")),
         (Door::Depends(rule), _) => depends(port, &format!("{rule} (ufw)")),
         (Door::Closed, None) => Seen::failure(format!("ufw blocks {port}"))
             .why(WHY)
             .fix(fix),
         // Somebody meant it. An allowance of ours would take its place, or stand behind it in vain.
-        (Door::Closed, Some(rule)) => {
-            Seen::failure(format!("ufw blocks {port} by a rule: {}", told(rule)))
-                .why(WHY)
-                .mend("see ufw status numbered, and delete that rule: ufw delete NUMBER")
-        }
+        (Door::Closed, Some(rule)) => Seen::failure(format!(
+            "a ufw rule blocks {port}: {}",
+            told(rule)
+        ))
+        .why(WHY)
+        .mend("find the rule with `ufw status numbered`, then delete it with `ufw delete NUMBER`"),
     };
     seen.about(about(port))
 }
