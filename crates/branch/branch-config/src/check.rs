@@ -36,12 +36,15 @@ fn fail(path: impl Into<String>, reason: impl Into<String>) -> Checked {
 /// The first thing found wrong, with its path.
 pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
     if config.latency_ms > limits::LATENCY_MS_MAX {
-        let reason = format!("at most {} ms; 0 is never", limits::LATENCY_MS_MAX);
+        let reason = format!(
+            "must be 0 to {} ms (0 turns the threshold off)",
+            limits::LATENCY_MS_MAX
+        );
         return fail("latency_ms", reason);
     }
     let seconds = config.answer_seconds.unwrap_or(limits::ANSWER_SECONDS);
     if !(1..=limits::ANSWER_SECONDS_MAX).contains(&seconds) {
-        let reason = format!("must be 1 to {}", limits::ANSWER_SECONDS_MAX);
+        let reason = format!("must be 1 to {} seconds", limits::ANSWER_SECONDS_MAX);
         return fail("answer_seconds", reason);
     }
     config.upstream.as_ref().map_or(Ok(()), upstream)?;
@@ -50,7 +53,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
     if config.peer.uploads == 0 {
         return fail(
             "peer.uploads",
-            "is at least 1; a mode other than `distributed` gives nothing",
+            "must be at least 1; to stop serving peers, choose a mode other than `distributed`",
         );
     }
     interfaces(&config.peer.interfaces)?;
@@ -60,7 +63,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
     if hosted.uploads == 0 {
         return fail(
             "hosted.uploads",
-            "is at least 1; without addresses there is no hosted cache",
+            "must be at least 1; to turn the hosted cache off, run `sanctum branch hosted-cache disable`",
         );
     }
     no_more(
@@ -119,23 +122,26 @@ fn servers(servers: &[Server]) -> Checked {
     for (n, server) in servers.iter().enumerate() {
         let at = |key: &str| format!("server[{n}].{key}");
         let Some(place) = host_and_port(&server.address, limits::HOSTED_PORT) else {
-            let reason = format!("`{}` is no HOST and no HOST:PORT", server.address);
+            let reason = format!(
+                "invalid address `{}`: use HOST or HOST:PORT",
+                server.address
+            );
             return fail(at("address"), reason);
         };
         if !seen.insert((place.0.to_lowercase(), place.1)) {
             return fail(
                 at("address"),
-                format!("`{}` stands here twice", server.address),
+                format!("`{}` is listed twice; remove one entry", server.address),
             );
         }
         if server.tls_port == Some(0) {
-            return fail(at("tls_port"), "is 1 to 65535");
+            return fail(at("tls_port"), "must be 1 to 65535");
         }
         if let Some(thumbprint) = &server.thumbprint
             && !(thumbprint.len() == 64 && thumbprint.bytes().all(|b| b.is_ascii_hexdigit()))
         {
-            let reason = "is 64 hexadecimal digits: the SHA-256 of the certificate, as \
-                          `sanctum branch certificate show` tells it there";
+            let reason = "must be 64 hexadecimal digits: the SHA-256 thumbprint that `sanctum branch certificate show` prints \
+             on the hosted cache";
             return fail(at("thumbprint"), reason);
         }
     }
@@ -151,20 +157,20 @@ fn stores(config: &Config) -> Checked {
     ] {
         percent(&format!("{name}.percent"), share)?;
         if bytes == Some(0) {
-            return fail(format!("{name}.bytes"), "is at least 1");
+            return fail(format!("{name}.bytes"), "must be at least 1");
         }
         if let Some(directory) = directory {
             whole(&format!("{name}.directory"), directory)?;
         }
     }
     if cache.days == 0 {
-        return fail("cache.days", "is at least 1");
+        return fail("cache.days", "must be at least 1");
     }
     if let (Some(cache), Some(hashes)) = (&cache.directory, &hashes.directory)
         && (cache.starts_with(hashes) || hashes.starts_with(cache))
     {
         let reason = format!(
-            "is not that of the cache ({}), and neither lies in the other",
+            "must be separate from the cache directory ({}): neither directory may contain the other",
             cache.display()
         );
         return fail("hashes.directory", reason);
@@ -175,13 +181,13 @@ fn stores(config: &Config) -> Checked {
 fn percent(path: &str, percent: u8) -> Checked {
     match percent {
         1..=100 => Ok(()),
-        _ => fail(path, "is 1 to 100"),
+        _ => fail(path, "must be 1 to 100"),
     }
 }
 
 fn no_more(path: &str, have: usize, most: usize) -> Checked {
     if have > most {
-        return fail(path, format!("{have} entries; at most {most} are taken"));
+        return fail(path, format!("has {have} entries; the maximum is {most}"));
     }
     Ok(())
 }
@@ -193,7 +199,7 @@ fn whole(path: &str, directory: &Path) -> Checked {
         return Ok(());
     }
     let reason = format!(
-        "`{}` is no whole path: it begins with `/` and is without `..`",
+        "invalid path `{}`: use an absolute path without `..`",
         directory.display()
     );
     fail(path, reason)
@@ -209,11 +215,16 @@ fn interfaces(names: &[String]) -> Checked {
         if !fits {
             return fail(
                 "peer.interfaces",
-                format!("`{name}` is no name of an interface"),
+                format!(
+                    "invalid interface name `{name}`: use 1 to 15 characters without spaces or `/`"
+                ),
             );
         }
         if !seen.insert(name) {
-            return fail("peer.interfaces", format!("`{name}` stands here twice"));
+            return fail(
+                "peer.interfaces",
+                format!("`{name}` is listed twice; remove one entry"),
+            );
         }
     }
     Ok(())
@@ -226,14 +237,17 @@ fn contents(contents: &[Content], secret_exists: &dyn Fn(&str) -> bool) -> Check
         let at = |key: &str| format!("content[{n}].{key}");
         place(&at("path"), &content.path)?;
         if !seen.insert(content.path.as_str()) {
-            return fail(at("path"), format!("`{}` stands here twice", content.path));
+            return fail(
+                at("path"),
+                format!("`{}` is listed twice; remove one entry", content.path),
+            );
         }
         match (&content.directory, &content.origin) {
             (Some(directory), None) => whole(&at("directory"), directory)?,
             (None, Some(url)) => origin(&at("origin"), url)?,
             _ => {
                 let reason = format!(
-                    "`{}` needs a directory or an origin, and not both",
+                    "content `{}` must have exactly one of `directory` and `origin`",
                     content.path
                 );
                 return fail(at("directory"), reason);
@@ -246,7 +260,7 @@ fn contents(contents: &[Content], secret_exists: &dyn Fn(&str) -> bool) -> Check
             limits::NETWORKS_MAX,
         )?;
         if content.origin.is_some() && !content.accounts.is_empty() {
-            let reason = "belong to a directory; an origin judges for itself who may have what";
+            let reason = "accounts apply only to a directory; configure authentication on the origin web server instead";
             return fail(at("account"), reason);
         }
         accounts(&at("account"), &content.accounts, secret_exists)?;
@@ -266,7 +280,7 @@ fn place(path: &str, place: &str) -> Checked {
         return Ok(());
     }
     let reason = format!(
-        "`{place}` is no path such as `/` or `/images`: it begins with a slash and ends without one"
+        "invalid URL path `{place}`: use a path such as `/` or `/images`, without a trailing slash, spaces or escapes"
     );
     fail(path, reason)
 }
@@ -286,7 +300,7 @@ fn origin(path: &str, url: &str) -> Checked {
     // It may hold a password, and is not repeated.
     fail(
         path,
-        "is no `http://HOST…` or `https://HOST…`, without user, `?` and `#`",
+        "must be an http:// or https:// URL without a user name, query or fragment",
     )
 }
 
@@ -295,7 +309,7 @@ fn patterns(path: &str, content: &Content) -> Checked {
     if content.hashes == Hashed::Tagged && content.tagged.is_empty() {
         return fail(
             path,
-            "names nothing: give patterns such as `*.iso`, or have hashes of `all`",
+            "is empty although `hashes` is `tagged`: add patterns such as `*.iso`, or set `hashes` to `all`",
         );
     }
     let fits = |pattern: &&String| {
@@ -307,7 +321,7 @@ fn patterns(path: &str, content: &Content) -> Checked {
         None => Ok(()),
         Some(wrong) => {
             let reason = format!(
-                "`{wrong}` is no name below `{}` such as `*.iso` or `updates/*`",
+                "invalid pattern `{wrong}`: use a pattern relative to `{}`, such as `*.iso` or `updates/*`",
                 content.path
             );
             fail(path, reason)
@@ -327,16 +341,23 @@ fn accounts(path: &str, accounts: &[Account], secret_exists: &dyn Fn(&str) -> bo
         if !fits {
             return fail(
                 at("user"),
-                format!("is 1 to {} bytes without a colon", limits::TEXT_BYTES_MAX),
+                format!(
+                    "must be 1 to {} bytes, without a colon or control characters",
+                    limits::TEXT_BYTES_MAX
+                ),
             );
         }
         if !seen.insert(user) {
-            return fail(at("user"), format!("`{user}` stands here twice"));
+            return fail(
+                at("user"),
+                format!("`{user}` is listed twice; remove one entry"),
+            );
         }
         // What stands there may be a secret by mistake: it is never repeated.
         if !secret_exists(&account.secret) {
-            let reason =
-                format!("account `{user}` names a secret that the secrets store does not hold");
+            let reason = format!(
+                "the secret of account `{user}` is not in the secrets store; give the name of a stored secret, not the password"
+            );
             return fail(at("secret"), reason);
         }
     }
@@ -363,8 +384,8 @@ fn listeners(config: &Config) -> Checked {
         (config.proxy.listen.iter()).find(|at| !at.ip().to_canonical().is_loopback())
     {
         let reason = format!(
-            "{open} would let everybody who reaches it ask any server as this host: programs of this host ask at \
-             127.0.0.1 or [::1]; for others let an address stand for one server (branch.proxy.origin)"
+            "{open} would create an open proxy: use a loopback address (127.0.0.1 or [::1]). To give other hosts \
+             access to one server, use `branch.proxy.origin`"
         );
         return fail("proxy.listen", reason);
     }
@@ -386,12 +407,17 @@ fn listeners(config: &Config) -> Checked {
 
 fn listener(path: &str, address: SocketAddr, seen: &mut Vec<(SocketAddr, String)>) -> Checked {
     if address.port() == 0 || address.ip().is_multicast() {
-        return fail(path, format!("{address} is no address to listen at"));
+        return fail(
+            path,
+            format!("cannot listen on {address}: use a unicast address and a port from 1 to 65535"),
+        );
     }
     if let Some((other, place)) = seen.iter().find(|(other, _)| overlap(*other, address)) {
         let reason = match *other == address {
-            true => format!("{address} is taken by {place} already"),
-            false => format!("{address} and {other} of {place} overlap"),
+            true => format!("{address} is already used by {place}; choose another address or port"),
+            false => format!(
+                "{address} overlaps {other}, which {place} uses; choose another address or port"
+            ),
         };
         return fail(path, reason);
     }

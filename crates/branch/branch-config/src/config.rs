@@ -9,46 +9,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// The branch cache of this host.
+/// Branch cache (BranchCache) settings of this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "BranchConfig")]
 pub struct Config {
-    /// What the client does with the branch.
+    /// Client mode: where this host looks for content before it asks the content server. Default: `disabled`.
     pub mode: Mode,
-    /// Content from servers that answer faster than this (milliseconds to connect) is fetched without the
-    /// branch; 0: never.
+    /// Latency threshold in milliseconds, 0 to 60000. Downloads bypass the cache if the server accepts a connection
+    /// within this time. Default: 0 (never bypass).
     pub latency_ms: u32,
-    /// Content of fewer bytes is fetched without the branch.
+    /// Minimum content size in bytes. Smaller downloads bypass the cache. Default: 65536.
     #[serde(deserialize_with = "user_text::de::size")]
     pub min_bytes: u64,
-    /// Which content information is asked for.
+    /// Version of content information that the client requests. Default: `newest`.
     pub information: Information,
-    /// Serves other machines also while this one runs on its battery.
+    /// Serve peers while this host runs on battery power. Default: false.
     pub serve_on_battery: bool,
-    /// Seconds that a web server may take to begin or continue a response. Default: 60.
+    /// Time in seconds that a web server may take to start or continue a response, 1 to 86400. Default: 60.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer_seconds: Option<u32>,
-    /// The HTTP proxy through which this host reaches web servers. Default: direct connections.
+    /// Upstream HTTP proxy through which this host reaches web servers. Default: direct connections.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
-    /// The hosted caches of this branch, best first; none: found in the network (DNS-SD).
+    /// Hosted caches to use in hosted mode, in order of preference, at most 32. Default: discover them with DNS-SD.
     #[serde(rename = "server", skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<Server>,
-    /// Blocks of content.
+    /// Data cache, which stores blocks of downloaded content.
     pub cache: Cache,
-    /// Hashes of what this host publishes.
+    /// Hash cache, which stores the content information of published content.
     pub hashes: Hashes,
-    /// Where programs of this host get content through the branch.
+    /// Local HTTP proxy through which programs use the branch cache.
     pub proxy: Proxy,
-    /// What this host gives to others of its branch.
+    /// How this host serves cached blocks to peers and to its hosted cache.
     pub peer: Peer,
-    /// Where this host publishes content.
+    /// Listen addresses of the content server.
     pub publish: Publish,
-    /// What it publishes.
+    /// Published directories and web servers, at most 256. Default: none.
     #[serde(rename = "content", skip_serializing_if = "Vec::is_empty")]
     pub contents: Vec<Content>,
-    /// This host as the hosted cache of a branch.
+    /// Hosted cache server on this host.
     pub hosted: Hosted,
 }
 
@@ -82,45 +82,46 @@ impl Config {
     }
 }
 
-/// What to change of the branch cache; what is absent stays, and what is there takes the whole place of what was.
-/// Contents are changed one by one.
+/// A change to the branch cache settings. An omitted field keeps its value. A field that is present replaces the whole
+/// section. Published content is changed through `/branch/contents`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BranchChange {
-    /// What the client does with the branch.
+    /// Client mode: where this host looks for content before it asks the content server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
-    /// Content from servers that answer faster than this is fetched without the branch, in milliseconds.
+    /// Latency threshold in milliseconds, 0 to 60000. Downloads bypass the cache if the server accepts a connection
+    /// within this time; 0 never bypasses it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latency_ms: Option<u32>,
-    /// Content of fewer bytes is fetched without the branch.
+    /// Minimum content size in bytes. Smaller downloads bypass the cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_bytes: Option<u64>,
-    /// Which content information is asked for.
+    /// Version of content information that the client requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub information: Option<Information>,
-    /// Serves other machines also while this one runs on its battery.
+    /// Serve peers while this host runs on battery power.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serve_on_battery: Option<bool>,
-    /// The hosted caches of this branch, best first; none: found in the network.
+    /// Hosted caches to use in hosted mode, in order of preference, at most 32. An empty list selects DNS-SD discovery.
     #[serde(rename = "server", skip_serializing_if = "Option::is_none")]
     pub servers: Option<Vec<Server>>,
-    /// The cache of blocks.
+    /// Data cache, which stores blocks of downloaded content.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<Cache>,
-    /// The hashes of what is published.
+    /// Hash cache, which stores the content information of published content.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hashes: Option<Hashes>,
-    /// Where programs of this host get content through the branch.
+    /// Local HTTP proxy through which programs use the branch cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Proxy>,
-    /// What this host gives to others of its branch.
+    /// How this host serves cached blocks to peers and to its hosted cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<Peer>,
-    /// Where this host publishes content.
+    /// Listen addresses of the content server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publish: Option<Publish>,
-    /// This host as the hosted cache of a branch.
+    /// Hosted cache server on this host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hosted: Option<Hosted>,
 }
@@ -132,7 +133,7 @@ impl BranchChange {
         let parts = [
             ("mode", self.mode.is_some()),
             ("latency", self.latency_ms.is_some()),
-            ("smallest content", self.min_bytes.is_some()),
+            ("minimum content size", self.min_bytes.is_some()),
             ("content information", self.information.is_some()),
             ("battery", self.serve_on_battery.is_some()),
             ("hosted caches", self.servers.is_some()),
@@ -140,7 +141,7 @@ impl BranchChange {
             ("hashes", self.hashes.is_some()),
             ("proxy", self.proxy.is_some()),
             ("peer", self.peer.is_some()),
-            ("addresses of contents", self.publish.is_some()),
+            ("content server addresses", self.publish.is_some()),
             ("hosted cache", self.hosted.is_some()),
         ];
         let there = parts.into_iter().filter(|(_, there)| *there);
@@ -174,42 +175,42 @@ impl BranchChange {
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "BranchMode")]
 pub enum Mode {
-    /// The client is off.
+    /// The client is off: downloads bypass the cache.
     #[default]
     Disabled,
-    /// In this host's own cache alone.
+    /// Use only this host's cache.
     Local,
-    /// With the other machines of its network.
+    /// Distributed cache mode: share content with peers on the same subnet.
     Distributed,
-    /// In a hosted cache.
+    /// Hosted cache mode: share content through a hosted cache.
     Hosted,
 }
 
-/// Which content information is asked for.
+/// Version of content information that the client requests.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "ContentInformation")]
 pub enum Information {
-    /// 2.0 where the server has it.
+    /// Version 2.0 if the server supports it, otherwise 1.0.
     #[default]
     Newest,
-    /// 1.0 alone, so as to share with machines that know no other.
+    /// Version 1.0 only, to share content with Windows 7 clients.
     V1,
 }
 
-/// A hosted cache.
+/// A hosted cache that this client uses.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "HostedCacheServer")]
 pub struct Server {
-    /// Its name or address, with a port where it is not the usual one.
+    /// Host name or IP address, as HOST or HOST:PORT. Default port: 80.
     pub address: String,
-    /// Offers of content information 1.0 go over TLS to this port (version 1 of the protocol); with a thumbprint and no
-    /// port to 443. All others go over HTTP.
+    /// TLS port for offers of version 1.0 content information, 1 to 65535. All other offers use HTTP. Default: 443 if
+    /// `thumbprint` is set, otherwise no TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_port: Option<u16>,
-    /// SHA-256 of its certificate, in hexadecimal digits; without it the certificate has to be signed by
-    /// somebody whom this host trusts.
+    /// SHA-256 thumbprint of the hosted cache's certificate, as 64 hexadecimal digits. Default: the certificate must be
+    /// signed by a certificate authority that this host trusts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thumbprint: Option<String>,
 }
@@ -224,21 +225,22 @@ impl Server {
     }
 }
 
-/// The cache of blocks.
+/// Data cache, which stores blocks of downloaded content.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "BranchCache")]
 pub struct Cache {
-    /// Where it lies; in the service's data directory unless given.
+    /// Absolute path of the cache directory. A change takes effect when the service restarts. Default: a subdirectory
+    /// of the data directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<PathBuf>,
-    /// Its share of the disk it lies on.
+    /// Maximum cache size as a percentage of its disk, 1 to 100. Default: 5.
     pub percent: u8,
-    /// Its bytes, in place of a share.
+    /// Maximum cache size in bytes, at least 1. Overrides `percent`. Default: not set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "user_text::de::optional_size")]
     pub bytes: Option<u64>,
-    /// Blocks that are older go.
+    /// Maximum age of cached data in days, 1 to 65535. Default: 28.
     pub days: u16,
 }
 
@@ -253,16 +255,17 @@ impl Default for Cache {
     }
 }
 
-/// The hashes of published content.
+/// Hash cache, which stores the content information of published content.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Hashes {
-    /// Where they lie; in the service's data directory unless given.
+    /// Absolute path of the hash cache directory, separate from the data cache. Default: a subdirectory of the data
+    /// directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<PathBuf>,
-    /// Their share of the disk they lie on.
+    /// Maximum hash cache size as a percentage of its disk, 1 to 100. Default: 1.
     pub percent: u8,
-    /// Their bytes, in place of a share.
+    /// Maximum hash cache size in bytes, at least 1. Overrides `percent`. Default: not set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "user_text::de::optional_size")]
     pub bytes: Option<u64>,
@@ -278,15 +281,15 @@ impl Default for Hashes {
     }
 }
 
-/// The local proxy.
+/// Local HTTP proxy through which programs use the branch cache.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "BranchProxy")]
 pub struct Proxy {
-    /// Where it listens for programs of this host that are told of a proxy: addresses of loopback.
+    /// Loopback addresses on which the proxy listens, at most 16. Default: `127.0.0.1:7281`.
     #[serde(deserialize_with = "user_text::de::sockets::<{ limits::PROXY_PORT }, _>")]
     pub listen: Vec<SocketAddr>,
-    /// Addresses that stand for one server each, for programs that know no proxy.
+    /// Reverse proxy addresses, one per web server, for programs that cannot use a proxy; at most 256. Default: none.
     #[serde(rename = "origin", skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<Origin>,
 }
@@ -305,40 +308,41 @@ impl Default for Proxy {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "BranchUpstream")]
 pub struct Upstream {
-    /// Its address, such as `http://proxy.example:3128`.
+    /// URL of the proxy, without credentials or a path, such as `http://proxy.example:3128`.
     pub url: String,
-    /// Domains, addresses and networks that are reached without the proxy, such as `hq.example` or `10.0.0.0/8`.
+    /// Domains, addresses and networks to reach without the proxy, such as `hq.example` or `10.0.0.0/8`; at most 64.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub direct: Vec<String>,
 }
 
-/// An address that stands for a server.
+/// A reverse proxy address that forwards all requests to one web server through the branch cache.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "BranchOrigin")]
 pub struct Origin {
-    /// The address of this host.
+    /// Address on which this host listens. Default port: 80.
     #[serde(deserialize_with = "user_text::de::socket::<80, _>")]
     pub listen: SocketAddr,
-    /// The server: `http://…` or `https://…`, with a path that goes before each request's where wanted. An
-    /// administrator has named it, so it may be anywhere.
+    /// URL of the web server (`http://` or `https://`). A path in the URL is prepended to each request's path. The
+    /// server may be on this host.
     pub url: String,
 }
 
-/// What this host gives to others.
+/// How this host serves cached blocks to peers and to its hosted cache.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "BranchPeer")]
 pub struct Peer {
-    /// Where it answers other machines of its branch, or its hosted cache, while the mode asks for it.
+    /// Address on which this host serves blocks in distributed and hosted mode. Default: `0.0.0.0:7282`.
     #[serde(deserialize_with = "user_text::de::socket::<{ limits::PEER_PORT }, _>")]
     pub listen: SocketAddr,
-    /// The interfaces whose networks it shares with; all that can unless given.
+    /// Network interfaces on which to share content with peers, at most 64. Default: all suitable interfaces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub interfaces: Vec<String>,
-    /// Machines that are served at once.
+    /// Maximum number of peers served at the same time, 1 to 65535. Default: 64.
     pub uploads: u16,
-    /// What it sends in a second at most, in bytes; 0: no bound.
+    /// Upload bandwidth limit in bytes per second. Default: 0 (unlimited).
     #[serde(deserialize_with = "user_text::de::size")]
     pub bytes_per_second: u64,
 }
@@ -354,103 +358,105 @@ impl Default for Peer {
     }
 }
 
-/// Where content is published.
+/// Listen addresses of the content server.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Publish {
-    /// Addresses for HTTP.
+    /// HTTP listen addresses, at most 16. The default port is 80. Default: none.
     #[serde(deserialize_with = "user_text::de::sockets::<80, _>")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub listen: Vec<SocketAddr>,
-    /// Addresses for HTTPS.
+    /// HTTPS listen addresses, at most 16. The default port is 443. Default: none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "user_text::de::sockets::<443, _>")]
     pub listen_tls: Vec<SocketAddr>,
 }
 
-/// What is published under a path.
+/// A directory or web server that is published under a URL path.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "PublishedContent")]
 pub struct Content {
-    /// Where its addresses begin: `/` or `/images`.
+    /// URL path under which the content is published, such as `/` or `/images`.
     pub path: String,
-    /// A directory of this host.
+    /// Absolute path of the directory to publish. Set either `directory` or `origin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<PathBuf>,
-    /// Or a server before which this one stands: `http://…` or `https://…`.
+    /// URL of the web server to publish through a reverse proxy (`http://` or `https://`). Set either `directory` or
+    /// `origin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
-    /// Of what hashes are given.
+    /// Hash publication: which files branches can cache and share. Default: `all`.
     #[serde(default)]
     pub hashes: Hashed,
-    /// Names of files that are tagged, `*` for anything: `*.iso`, `updates/*`.
+    /// File name patterns that get hashes when `hashes` is `tagged`, such as `*.iso` or `updates/*`; at most 64. `*`
+    /// matches any text. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tagged: Vec<String>,
-    /// Match names whatever their letter case and Unicode normal form, as a Windows server does.
+    /// Ignore letter case and Unicode normalization in file names, as a Windows server does. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignore_case: bool,
-    /// Networks that may ask; all unless given.
+    /// Client networks that are allowed access, at most 64. Default: all networks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
     #[serde(deserialize_with = "user_text::de::networks")]
     pub networks: Vec<IpNet>,
-    /// Who may ask for a directory, by user name and secret (HTTP Basic); everybody unless given. A server
-    /// judges for itself.
+    /// Accounts that are allowed access to a directory (HTTP Basic authentication), at most 256. Not valid with
+    /// `origin`: the web server authenticates its own clients. Default: anonymous access.
     #[serde(default, rename = "account", skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<Account>,
 }
 
-/// Of what hashes are given.
+/// Hash publication: which files branches can cache and share.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hashed {
-    /// Of everything.
+    /// Publish hashes for all files.
     #[default]
     All,
-    /// Of what is tagged.
+    /// Publish hashes for files that match a `tagged` pattern.
     Tagged,
-    /// Of nothing: it is served as by any web server.
+    /// Publish no hashes: act as an ordinary web server.
     None,
 }
 
-/// Somebody who may ask for content.
+/// An account that is allowed access to published content.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ContentAccount")]
 pub struct Account {
-    /// The user's name.
+    /// User name, 1 to 255 bytes without a colon.
     pub user: String,
     /// Name of the secret in the secrets store.
     pub secret: String,
 }
 
-/// The hosted cache that this host is for a branch.
+/// Hosted cache server on this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "HostedCache")]
 pub struct Hosted {
-    /// Addresses for offers of version 2 and for retrieval; none: it is no hosted cache. Clients look at port
-    /// 80 unless told otherwise.
+    /// HTTP listen addresses for block retrieval and version 2 offers, at most 16. The default port is 80. Default:
+    /// none (the hosted cache is off).
     #[serde(deserialize_with = "user_text::de::sockets::<80, _>")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub listen: Vec<SocketAddr>,
-    /// Addresses for offers of version 1. Clients look at port 443.
+    /// TLS listen addresses for version 1 (Windows 7) offers, at most 16. The default port is 443. Default: none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "user_text::de::sockets::<443, _>")]
     pub listen_tls: Vec<SocketAddr>,
-    /// Networks of the branch; all that reach it unless given.
+    /// Client networks that are allowed access, at most 64. Default: all networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
     #[serde(deserialize_with = "user_text::de::networks")]
     pub networks: Vec<IpNet>,
-    /// The share of the cache that what one client offered may fill.
+    /// Percentage of the cache that the offers of one client may fill, 1 to 100. Default: 25.
     pub client_percent: u8,
-    /// Clients that are served at once.
+    /// Maximum number of clients served at the same time, at least 1. Default: 1024.
     pub uploads: u32,
-    /// Tells its networks where it is (DNS-SD).
+    /// Advertise the hosted cache on the local networks with DNS-SD. Default: true.
     pub announce: bool,
-    /// Checks what it can check: the blocks of offers of version 1.
+    /// Verify the blocks of version 1 offers against their hashes. Version 2 offers cannot be verified. Default: true.
     pub verify: bool,
 }
 

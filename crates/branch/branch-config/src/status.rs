@@ -9,29 +9,28 @@ use serde::{Deserialize, Serialize};
 use crate::config::Mode;
 use crate::limits;
 
-/// The whole branch cache of this host at a glance.
+/// Status of this host's branch cache.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "BranchStatus")]
 pub struct Status {
-    /// What the client does with the branch.
+    /// Client mode.
     pub mode: Mode,
-    /// The blocks.
+    /// Usage of the data cache.
     pub cache: CacheStatus,
-    /// The hashes of what is published.
+    /// Usage of the hash cache.
     pub hashes: CacheStatus,
-    /// What is listened at, and what that is for.
+    /// Listen addresses and their purposes.
     pub listening: Vec<Listens>,
-    /// The hosted caches that the client may use, best first: those that the settings name, or that were found in the
-    /// network.
+    /// Configured or discovered hosted caches, in order of preference.
     pub hosted_caches: Vec<HostedCacheStatus>,
-    /// Who has brought what this host's hosted cache holds, those with most first and no more than a hundred; nobody where
-    /// it is none.
+    /// Cached bytes by the client that offered them, largest first, at most 100 entries. Empty unless this host is a
+    /// hosted cache.
     pub brought: Vec<Brought>,
-    /// Since the service began.
+    /// Traffic statistics since the service started.
     pub figures: Figures,
-    /// Machines of this branch that were heard of within the last hour.
+    /// Number of peers seen in the last hour.
     pub peers: u32,
-    /// What does not work, and what to do about it.
+    /// Current problems and how to fix them.
     pub problems: Vec<Trouble>,
 }
 
@@ -42,81 +41,81 @@ impl Status {
         let hosted = |listens: &Listens| listens.what == Purpose::HostedCache;
         let caches = self.mode != Mode::Disabled || self.listening.iter().any(hosted);
         (caches && self.cache.bytes_max == 0).then(|| Trouble {
-            what: format!("no block is kept in {}", self.cache.directory.display()),
+            what: format!("cannot cache data in {}", self.cache.directory.display()),
             cause: format!(
-                "its disk is full: {} % of it are left free",
+                "the disk is full (the cache always leaves {}% of it free)",
                 limits::DISK_FREE_PERCENT
             ),
             next_step:
-                "make room there, or name a directory on another disk (branch.cache.directory)"
+                "free space on the disk, or set `branch.cache.directory` to a directory on another disk"
                     .to_owned(),
         })
     }
 }
 
-/// A cache of this host.
+/// Usage of the data cache or the hash cache.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct CacheStatus {
-    /// Where it lies.
+    /// Cache directory.
     pub directory: PathBuf,
-    /// Its bytes.
+    /// Current size in bytes.
     pub bytes: u64,
-    /// Bytes that it may have now.
+    /// Current size limit in bytes.
     pub bytes_max: u64,
-    /// Segments, or files with hashes.
+    /// Number of segments (data cache) or hashed files (hash cache).
     pub entries: u64,
 }
 
-/// A hosted cache as a client knows it.
+/// Status of a hosted cache, as seen by this client.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct HostedCacheStatus {
-    /// Its name or address.
+    /// Host name or address.
     pub address: String,
-    /// It is the one that is asked now.
+    /// Whether the client currently uses this hosted cache.
     pub in_use: bool,
-    /// Why it is of no use, where it was asked in vain.
+    /// Why the hosted cache is unavailable, if the last request failed.
     pub trouble: Option<String>,
 }
 
-/// What somebody has brought to a hosted cache.
+/// Data that one client has added to a hosted cache.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Brought {
-    /// An address of IPv4, or a network of IPv6; none for this host itself, with the packages that it has taken.
+    /// IPv4 address or IPv6 network of the client. Null for this host's own data, including imported packages.
     pub client: Option<String>,
-    /// Bytes of it that are there now.
+    /// Bytes from this client that are in the cache.
     pub bytes: u64,
 }
 
-/// An address of this host.
+/// A listen address of the branch cache.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Listens {
-    /// The address.
+    /// IP address and port.
     pub address: SocketAddr,
-    /// What is there.
+    /// Purpose of the address.
     pub what: Purpose,
 }
 
-/// What an address is for.
+/// Purpose of a listen address.
 #[derive(
     Clone, Copy, Debug, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Purpose {
-    /// The proxy for programs of this host.
+    /// HTTP proxy for programs on this host.
     Proxy,
-    /// An address that stands for one server.
+    /// Reverse proxy for one web server.
     Origin,
-    /// Answers other machines of the branch.
+    /// Block retrieval by other hosts in the branch.
     Peer,
-    /// Hears who looks for segments (UDP).
+    /// Peer discovery (UDP).
     Discovery,
-    /// Publishes content.
+    /// Content server (HTTP).
     Content,
-    /// Publishes content over TLS.
+    /// Content server (HTTPS).
     ContentTls,
-    /// The hosted cache: retrieval and offers of version 2.
+    /// Hosted cache: block retrieval and version 2 offers (HTTP).
     HostedCache,
-    /// The hosted cache: offers of version 1.
+    /// Hosted cache: version 1 offers (TLS).
     HostedCacheTls,
 }
 
@@ -128,75 +127,75 @@ impl Purpose {
     }
 }
 
-/// Something that does not work.
+/// A problem of the branch cache.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Trouble {
-    /// What, and on what.
+    /// What failed, and on which object.
     pub what: String,
-    /// Why, as far as is known.
+    /// Cause of the problem, if known.
     pub cause: String,
-    /// What to do.
+    /// Recommended action.
     pub next_step: String,
 }
 
-/// Bytes of content by where they came from, and what was given to others.
+/// Traffic statistics of the branch cache.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 #[schemars(rename = "BranchFigures")]
 pub struct Figures {
-    /// From this host's own cache.
+    /// Bytes read from this host's cache.
     pub from_cache: u64,
-    /// From peers.
+    /// Bytes downloaded from peers.
     pub from_peers: u64,
-    /// From a hosted cache.
+    /// Bytes downloaded from a hosted cache.
     pub from_hosted_cache: u64,
-    /// From the content server, of content that is shared.
+    /// Bytes of shared content downloaded from the content server.
     pub from_server: u64,
-    /// From the content server, of content that is not.
+    /// Bytes downloaded from servers without using the cache.
     pub not_shared: u64,
-    /// Hashes and keys that came in place of content.
+    /// Bytes of content information downloaded.
     pub hashes: u64,
-    /// Given to other machines of the branch.
+    /// Bytes uploaded to other hosts in the branch.
     pub given: u64,
-    /// Of content server: bytes sent as content.
+    /// Content server: bytes of content sent.
     pub published: u64,
-    /// Of content server: bytes that its clients did not need to be sent.
+    /// Content server: bandwidth saved, in bytes that clients did not have to download.
     pub spared: u64,
-    /// Of content server: contents whose hashes were made.
+    /// Content server: number of files hashed.
     pub hashed: u64,
-    /// Blocks that were not what they should be, whoever sent them.
+    /// Number of blocks, from any source, that failed verification.
     pub bad_blocks: u64,
 }
 
-/// A content that a program of this host has asked for.
+/// A download that a program on this host requested through the branch cache.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Fetched {
-    /// Its address, without what could be a secret in it.
+    /// URL, without credentials or query string.
     pub url: String,
-    /// When it was asked for last, in milliseconds since 1970.
+    /// Time of the last request, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// How often.
+    /// Number of requests.
     pub times: u64,
-    /// Bytes of the content.
+    /// Content size in bytes.
     pub bytes: u64,
-    /// Where its bytes came from, over all times.
+    /// Bytes by source, summed over all requests.
     pub from: Figures,
-    /// Why it was not shared, where it was not.
+    /// Why the download was not shared. Null if it was shared.
     pub not_shared: Option<String>,
-    /// Identifiers of its segments, the first ones of many.
+    /// The first segments of the content.
     pub segments: Vec<SegmentStatus>,
-    /// How many segments it has.
+    /// Total number of segments.
     pub segments_all: u64,
 }
 
-/// A segment of a content.
+/// A segment of downloaded content.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct SegmentStatus {
-    /// Its identifier.
+    /// Segment identifier.
     pub id: String,
-    /// Its blocks.
+    /// Number of blocks in the segment.
     pub blocks: u32,
-    /// Those that are in this host's cache.
+    /// Number of those blocks in this host's cache.
     pub held: u32,
 }
 
@@ -213,7 +212,7 @@ pub struct Notice {
     pub message: String,
     /// Why.
     pub cause: Option<String>,
-    /// What to do.
+    /// Recommended action.
     pub next_step: Option<String>,
 }
 

@@ -67,7 +67,7 @@ async fn main() -> Result<()> {
                     .map(drop),
             )?,
             other => bail!(
-                "{other}: status, fetched, flush, apply, key, certificate, publish, export or import"
+                "unknown command {other}: use status, fetched, flush, apply, key, certificate, publish, export or import"
             ),
         };
         println!("{answer}");

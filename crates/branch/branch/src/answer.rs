@@ -60,7 +60,7 @@ impl Handler for Retrieval {
         match retrieval::parse_request(&message) {
             Err(MessageError::Version(_)) => Answer::new(whole(retrieval::negotiated())),
             Err(error) => {
-                tracing::debug!(%error, from = %caller.address, "a question that is none");
+                tracing::debug!(%error, from = %caller.address, "invalid retrieval request");
                 dropped(StatusCode::BAD_REQUEST)
             }
             Ok(asked) => self.reply(asked.request, &caller).await,

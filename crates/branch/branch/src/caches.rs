@@ -28,7 +28,7 @@ use crate::status::HostedCacheStatus;
 use crate::web::{BodyError, collected};
 
 /// Why a cache is not asked whose name has no address.
-const NO_ADDRESS: &str = "its name is not known";
+const NO_ADDRESS: &str = "cannot resolve the host name";
 
 /// The caches that a client may use. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -140,7 +140,7 @@ impl HostedCaches {
     }
 
     fn give_up(&self, server: &Server, why: &str) {
-        tracing::info!(cache = server.address, why, "a hosted cache");
+        tracing::info!(cache = server.address, why, "hosted cache is unavailable");
         let now = Instant::now();
         let mut down = self.0.down.lock();
         // Those that are found in the network come and go.
@@ -218,8 +218,8 @@ impl HostedCaches {
         }
         if let Err(error) = offered {
             let why = with_causes(&*error);
-            let said = format!("{} takes no offers: {why}", server.address);
-            tracing::debug!(said, "an offer");
+            let said = format!("{} did not accept an offer: {why}", server.address);
+            tracing::debug!(said, "offer to the hosted cache failed");
             *self.0.trouble.lock() = Some(said);
         }
     }
@@ -246,7 +246,7 @@ impl HostedCaches {
         segments: &[Arc<ContentInformation>],
     ) -> Result<(), BodyError> {
         let client = self.tls_client(server).await?;
-        let (host, _) = place(&server.address).ok_or("its address is none")?;
+        let (host, _) = place(&server.address).ok_or("invalid hosted cache address")?;
         let host = match host.contains(':') {
             true => format!("[{host}]"),
             false => host,
@@ -263,15 +263,14 @@ impl HostedCaches {
                 StatusCode::OK => {}
                 StatusCode::UNAUTHORIZED => {
                     return Err(
-                        "it asks for an account of a domain: set its client authentication to none"
+                        "it requires domain authentication; set its client authentication to None"
                             .into(),
                     );
                 }
-                other => return Err(format!("it answers {other}").into()),
+                other => return Err(format!("it returned HTTP status {other}").into()),
             }
             let answer = collected(answer.into_body(), 5).await?;
-            hosted::Answer::parse(&answer)
-                .ok_or_else(|| BodyError::from("it answers with something else"))
+            hosted::Answer::parse(&answer).ok_or_else(|| BodyError::from("unexpected response"))
         };
         for information in segments {
             let Some(offered) = offered(information) else {

@@ -24,16 +24,16 @@ pub(crate) enum CertificateError {
     #[error(transparent)]
     File(#[from] trust::TrustError),
     /// None can be made.
-    #[error("a certificate cannot be made")]
+    #[error("cannot generate a certificate")]
     Make(#[source] rcgen::Error),
     /// What was brought is none.
-    #[error("there is no certificate with its key in this (PEM): {0}")]
+    #[error("the PEM data does not contain both a certificate and a private key: {0}")]
     Pem(String),
     /// The key is another's, or of a kind that is not known.
-    #[error("certificate and key do not belong together, or are of a kind that is not used")]
+    #[error("the private key does not match the certificate, or its type is not supported")]
     Pair(#[source] TlsError),
     /// No SHA-256.
-    #[error("`{0}` is no thumbprint: SHA-256 has 64 hexadecimal digits")]
+    #[error("invalid thumbprint `{0}`: expected 64 hexadecimal digits (SHA-256)")]
     Thumbprint(String),
 }
 
@@ -78,7 +78,7 @@ impl Certificate {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(pem)?;
         if chain.map_err(pem)?.is_empty() {
-            return Err(CertificateError::Pem("no certificate".to_owned()));
+            return Err(CertificateError::Pem("no certificate found".to_owned()));
         }
         let (mut certificate, mut key) = (String::new(), Zeroizing::new(String::new()));
         let mut within = false;
@@ -190,7 +190,11 @@ impl ServerCertVerifier for Pinned {
         let digits = thumbprint_of(certificate);
         constant_time::verify_slices_are_equal(digits.as_bytes(), self.digits.as_bytes())
             .map(|()| ServerCertVerified::assertion())
-            .map_err(|_| TlsError::General("the server has another certificate".to_owned()))
+            .map_err(|_| {
+                TlsError::General(
+                    "the server's certificate does not match the configured thumbprint".to_owned(),
+                )
+            })
     }
 
     fn verify_tls12_signature(

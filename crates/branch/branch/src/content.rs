@@ -180,12 +180,14 @@ impl Server {
         // Where its disk does not answer, its files will be looked at one by one.
         let exposed = timeout(limits::LOOK_TIME_MAX, exposed).await;
         matches!(exposed, Ok(Ok(true))).then(|| Trouble {
-            what: format!("the content at {}", site.path()),
+            what: format!("content {} is unavailable", site.path()),
             cause: format!(
-                "{} has files of this service in it, which nobody else may read",
+                "{} contains the service's private files",
                 tree.root().display()
             ),
-            next_step: "publish a directory that has nothing to do with the service".to_owned(),
+            next_step:
+                "publish a directory that is separate from the service's data and cache directories"
+                    .to_owned(),
         })
     }
 
@@ -277,7 +279,10 @@ impl Handler for Server {
             .iter()
             .find_map(|site| Some((site, site.rest(path)?.to_owned())));
         let Some((site, rest)) = found else {
-            return text(StatusCode::NOT_FOUND, "there is nothing here");
+            return text(
+                StatusCode::NOT_FOUND,
+                "not found: nothing is published at this URL",
+            );
         };
         if let Source::Server(_) = &site.source {
             // Nobody comes by a detour to what lies deeper, and is not for him.
@@ -288,7 +293,10 @@ impl Handler for Server {
             let paths = [Some(path), destination.as_ref().map(Uri::path)];
             let is_meant = |other: &Site| paths.iter().flatten().any(|path| other.could_mean(path));
             if deeper.into_iter().any(is_meant) {
-                return text(StatusCode::BAD_REQUEST, "this address leads elsewhere");
+                return text(
+                    StatusCode::BAD_REQUEST,
+                    "invalid path: it could resolve outside the published path",
+                );
             }
         }
         if let Err(answer) = site.admits(caller.address.ip(), request.headers()).await {

@@ -182,7 +182,8 @@ impl Discovery {
         let inside = thread.0.as_ref().map(Runtime::enter);
         let v4 = Arc::new(ear(Domain::IPV4)?);
         // A host may have no IPv6 at all.
-        let v6 = ear(Domain::IPV6).inspect_err(|error| tracing::debug!(%error, "no IPv6"));
+        let v6 = ear(Domain::IPV6)
+            .inspect_err(|error| tracing::debug!(%error, "IPv6 is unavailable for peer discovery"));
         let ears = Ears {
             v4,
             v6: v6.ok().map(Arc::new),
@@ -390,7 +391,7 @@ impl Inner {
             took = ?asked.elapsed(),
             id = probe.message_id,
             ?round,
-            "looked for segments"
+            "segment discovery finished"
         );
         if others.len() < probe.segments.len() {
             let ours = segments.iter().filter(|segment| !others.contains(segment));
@@ -416,7 +417,7 @@ impl Inner {
             match way.socket.send_to(text.as_bytes(), group).await {
                 Ok(_) => left = true,
                 Err(error) => {
-                    tracing::debug!(%error, network = %way.network, "a question does not leave");
+                    tracing::debug!(%error, network = %way.network, "cannot send a discovery probe");
                 }
             }
         }
@@ -548,7 +549,7 @@ impl Inner {
         };
         let text = found.to_xml(&probe.segments);
         if let Err(error) = way.socket.send_to(text.as_bytes(), to).await {
-            tracing::debug!(%error, %to, "an answer does not leave");
+            tracing::debug!(%error, %to, "cannot send a discovery response");
         }
     }
 

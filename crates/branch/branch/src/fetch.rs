@@ -56,10 +56,10 @@ pub(crate) struct Engine {
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     /// The content server's word.
-    #[error("the content does not come to its end")]
+    #[error("the download is incomplete")]
     Source(#[source] Arc<SourceError>),
     /// Every way was tried as often as is sensible.
-    #[error("a block of the content cannot be had from anybody")]
+    #[error("cannot get a block from any cache or from the content server")]
     Block,
 }
 
@@ -427,7 +427,7 @@ impl Transfer {
         if in_vain {
             tracing::warn!(
                 uri = shown(&self.source.uri),
-                "the branch gives nothing of what it says to have"
+                "peers advertise blocks but do not deliver them"
             );
             self.engine.branch.is_silent_since(since);
         }
@@ -462,7 +462,7 @@ impl Transfer {
         let proven =
             tokio::task::spawn_blocking(move || Some((transfer.proven(place, &sealed)?, sealed)));
         let Some((data, sealed)) = proven.await.ok().flatten() else {
-            tracing::warn!(at = %peer.at, segment = %id, "a peer has sent a bad block");
+            tracing::warn!(at = %peer.at, segment = %id, "a block from a peer failed verification");
             peer.distrust();
             return None;
         };
@@ -514,7 +514,7 @@ impl Transfer {
             .store
             .put(&id, &self.shape(segment), index, &sealed);
         if let Err(error) = &kept {
-            tracing::debug!(%error, segment = %id, "a block is not kept");
+            tracing::debug!(%error, segment = %id, "cannot cache a block");
         }
         kept.is_ok()
     }
@@ -633,7 +633,7 @@ impl Transfer {
         let offered = self.offered(segments);
         self.engine.branch.offer(&offered);
         if let Err(error) = self.receive(run).await {
-            tracing::debug!(%error, uri = shown(&self.source.uri), "missing data");
+            tracing::debug!(%error, uri = shown(&self.source.uri), "cannot download missing blocks from the content server");
             if error.is_final() {
                 *self.failed.lock() = Some(Arc::new(error));
             }

@@ -287,14 +287,15 @@ impl Folder {
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
     /// No listing.
-    #[error("there is no list of files at this address")]
+    #[error("cannot get a directory listing from this URL")]
     Listing(#[source] VisitError),
     /// The program of a folder that is mounted there was killed.
-    #[error("a folder is still mounted there, whose program has ended")]
+    #[error("the directory has a stale mount from a process that has exited")]
     Left,
     /// The kernel, or the helper of users who are not root.
     #[error(
-        "the folder cannot be mounted: is it an empty directory of yours, and is FUSE there (package fuse3)?"
+        "cannot mount: the mount point must be an empty directory that you own, and FUSE (package fuse3) must be \
+         installed"
     )]
     Mount(#[source] io::Error),
 }
@@ -647,7 +648,7 @@ impl Open {
             match data {
                 Ok(data) => read.reply.data(&data),
                 Err(error) => {
-                    tracing::warn!(%error, address = self.address, "a file of a mounted folder");
+                    tracing::warn!(%error, address = self.address, "cannot read a file in a mounted directory");
                     read.reply.error(errno(&error));
                 }
             }

@@ -162,12 +162,12 @@ impl HostedCache {
         let offer = match hosted::parse_offer(version, message) {
             Ok(offer) => offer,
             Err(error) => {
-                tracing::debug!(%error, %from, "an offer that is none");
+                tracing::debug!(%error, %from, "invalid offer");
                 return None;
             }
         };
         if !self.comes_to(from, offer.port) {
-            tracing::info!(%from, port = offer.port, "an offer from where this host does not go");
+            tracing::info!(%from, port = offer.port, "offer ignored: the client's address or port is not allowed");
             return None;
         }
         let at = SocketAddr::new(from, offer.port);
@@ -275,7 +275,7 @@ impl HostedCache {
             .store
             .has_had_its_share(self.share(pull.at), pull.shape.length.into())
         {
-            tracing::info!(at = %pull.at, "a client has had its share of the cache");
+            tracing::info!(at = %pull.at, "offer ignored: the client has reached its cache quota (branch.hosted.client_percent)");
             return false;
         }
         let cache = self.clone();
@@ -295,7 +295,7 @@ impl HostedCache {
         let listed = match asked {
             Ok(listed) => listed,
             Err(error) => {
-                tracing::info!(%error, at = %pull.at, "an offer, and nobody gives what was offered");
+                tracing::info!(%error, at = %pull.at, "cannot retrieve offered blocks from the client; check its firewall");
                 return false;
             }
         };
@@ -374,7 +374,7 @@ impl HostedCache {
             }
         };
         let Some(sealed) = sealed else {
-            tracing::warn!(at = %pull.at, segment = %pull.id, index, "a client offers a bad block");
+            tracing::warn!(at = %pull.at, segment = %pull.id, index, "an offered block failed verification");
             return false;
         };
         let share = self.share(pull.at);
@@ -384,7 +384,7 @@ impl HostedCache {
             .store
             .put_of(&pull.id, shape, index, &sealed, share);
         if let Err(error) = &kept {
-            tracing::debug!(%error, segment = %pull.id, "a block is not kept");
+            tracing::debug!(%error, segment = %pull.id, "cannot cache a block");
         }
         kept.is_ok()
     }

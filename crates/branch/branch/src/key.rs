@@ -30,16 +30,18 @@ impl NewKey {
     pub(crate) fn make(self) -> Result<ServerKey, Refused> {
         let next = match &self {
             Self::Exported(..) => {
-                "give the file of an exported key and the passphrase that it was exported with"
+                "use a file written by `sanctum branch key export` and the passphrase that it was exported with"
             }
-            Self::Passphrase(_) | Self::Random => "choose a passphrase that nobody guesses",
+            Self::Passphrase(_) | Self::Random => "choose a long passphrase that is hard to guess",
         };
         let made = match self {
             Self::Random => ServerKey::new(rand::random::<[u8; 32]>().to_vec()),
             Self::Passphrase(text) => ServerKey::from_passphrase(&text),
             Self::Exported(file, passphrase) => ServerKey::import(&file, &passphrase),
         };
-        made.map_err(|error| Refused::new("this is no key for the server", next).because(error))
+        made.map_err(|error| {
+            Refused::new("cannot set the content server's key", next).because(error)
+        })
     }
 }
 
@@ -49,7 +51,7 @@ pub(crate) fn of(directory: &Path) -> Result<ServerKey, Refused> {
     match trust::files::read(&path) {
         Ok(key) => ServerKey::new(key.to_vec()).map_err(|error| unkept().because(error)),
         Err(error) if error.is_absence() => {
-            tracing::info!(%error, "a key is made for what is published");
+            tracing::info!(%error, "no content server key found; generating a random key");
             let key = NewKey::Random.make()?;
             keep(directory, &key)?;
             Ok(key)

@@ -111,7 +111,8 @@ impl Ledger {
 
     /// Notes that a content has not come to its end by its hashes: for a while it is got without.
     pub(crate) fn fails(&self, state: &State, why: &str) {
-        let why = format!("its server gives hashes, and not what belongs to them: {why}");
+        let why =
+            format!("an earlier download using the server's content information failed: {why}");
         if let Some(entry) = self.entries.lock().get_mut(&shown(&state.0)) {
             entry.not_shared = Some(why.clone());
         }

@@ -74,7 +74,7 @@ impl Reach {
             true => Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!(
-                    "the proxy does not go to {host}: it is this host, or only reached from it"
+                    "the proxy refuses to connect to {host}: the address is local to this host or link-local"
                 ),
             )),
             false => Ok(allowed),
@@ -105,13 +105,13 @@ impl Service<Name> for Resolver {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OriginError {
     /// The address is one that the proxy does not go to.
-    #[error("the proxy does not go to {0}: it is this host, or only reached from it")]
+    #[error("the proxy refuses to connect to {0}: the address is local to this host or link-local")]
     Forbidden(String),
     /// No connection, or none that lasted.
-    #[error("{0} does not answer")]
+    #[error("no response from {0}")]
     Failed(String, #[source] Error),
     /// Not within the bound.
-    #[error("{0} does not answer in time ({1} s; the setting is branch.answer_seconds)")]
+    #[error("no response from {0} within {1} s (branch.response_timeout)")]
     Late(String, u64),
 }
 

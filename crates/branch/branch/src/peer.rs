@@ -26,13 +26,13 @@ use crate::web::{BodyError, collected};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AskError {
     /// Not in time.
-    #[error("it does not answer in time")]
+    #[error("the request timed out")]
     Late,
     /// No connection.
-    #[error("it does not answer")]
+    #[error("the connection failed")]
     Failed(#[source] BodyError),
     /// Something that is no answer to this question.
-    #[error("it answers with something else")]
+    #[error("unexpected response")]
     Nonsense,
 }
 
@@ -298,7 +298,7 @@ impl Peer {
     }
 
     fn failed(&self, error: &AskError) {
-        tracing::debug!(%error, at = %self.at, "a peer");
+        tracing::debug!(%error, at = %self.at, "request to a peer failed");
         match error {
             // Nothing better will come of it.
             AskError::Nonsense => self.distrust(),

@@ -104,7 +104,7 @@ impl Handler for Proxy {
         if !mapping.request(request.headers_mut()) {
             return text(
                 StatusCode::BAD_GATEWAY,
-                "the Destination is on another server\n",
+                "the Destination header points to another server\n",
             );
         }
         let mut answer = self.forward(request).await;
@@ -141,7 +141,7 @@ impl Proxy {
         parts.headers.remove(header::HOST);
         let via = joined(&parts.headers, header::VIA);
         if via.split(',').any(|proxy| self.name == proxy.trim()) {
-            let loops = "this request has been here before: two proxies ask each other";
+            let loops = "request loop detected: two proxies forward to each other";
             return text(StatusCode::LOOP_DETECTED, loops);
         }
         parts.headers.append(header::VIA, self.name.clone());
@@ -151,7 +151,7 @@ impl Proxy {
                 Ok(answer) if answer.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     socket.connect(answer, &self.tunnels)
                 }
-                Ok(answer) => self.pass(&parts, answer, "the program asked for a WebSocket"),
+                Ok(answer) => self.pass(&parts, answer, "WebSocket connections are not cached"),
                 Err(problem) => problem,
             };
         }
@@ -211,7 +211,7 @@ impl Proxy {
         match &self.server {
             Some(server) => {
                 if leads_elsewhere(asked.path()) {
-                    return Err("this address leads elsewhere\n".to_owned());
+                    return Err("invalid path: it could resolve outside the server's base path\n".to_owned());
                 }
                 let path = asked.path_and_query().map_or("/", |path| path.as_str());
                 let before = server.path().trim_end_matches('/');
@@ -222,8 +222,8 @@ impl Proxy {
             None => match asked.scheme_str() {
                 Some("http" | "https") => Ok(asked.clone()),
                 _ => Err(
-                    "This is a proxy: tell your program to use it as one (http_proxy), or name a \
-                     server that an address of this host stands for (branch.proxy.origin).\n"
+                    "This is an HTTP proxy. Set it as your program's proxy (http_proxy), or configure a reverse \
+                     proxy address for one server (branch.proxy.origin).\n"
                         .to_owned(),
                 ),
             },
@@ -233,7 +233,7 @@ impl Proxy {
     /// What became of a transfer that a program has named.
     fn tell(&self, name: &str) -> Answer {
         match self.ledger.named(name) {
-            None => text(StatusCode::NOT_FOUND, "there is no such transfer"),
+            None => text(StatusCode::NOT_FOUND, "transfer not found"),
             Some(figures) => {
                 let told = serde_json::to_string(&figures.read()).unwrap_or_default();
                 let mut answer = Response::new(whole(told));
@@ -248,25 +248,27 @@ impl Proxy {
     async fn unshared(&self, parts: &Parts, body: &Incoming) -> Option<&'static str> {
         let settings = *self.settings.read();
         if settings.mode == Mode::Disabled {
-            return Some("the branch cache's client is off (sanctum branch mode)");
+            return Some(
+                "the client mode is `disabled`; change it with `sanctum branch set --mode MODE`",
+            );
         }
         if parts.method != Method::GET || !body.is_end_stream() {
-            return Some("only what is got can be shared");
+            return Some("only GET requests without a body are cached");
         }
         if parts.headers.contains_key(http::HEADER) {
-            return Some("the program shares by itself");
+            return Some("the program is a BranchCache client itself");
         }
         if proves_once(&parts.headers) {
             // Missing data is asked for in its program's name, which cannot be done with a proof that was used.
             return Some(
-                "its server wants another proof with each request (neither Basic nor Bearer)",
+                "the server's authentication is not Basic or Bearer, so credentials cannot be reused for block requests",
             );
         }
         if joined(&parts.headers, header::RANGE).contains(',') {
-            return Some("several ranges at once are not shared");
+            return Some("requests for multiple ranges are not cached");
         }
         let near = settings.latency > Duration::ZERO && self.is_near(&parts.uri, &settings).await;
-        near.then_some("its server is near enough (branch.latency_ms)")
+        near.then_some("the server's latency is below the threshold (branch.latency_ms)")
     }
 
     /// Whether a server answers faster than what is worth sharing.
@@ -410,7 +412,7 @@ impl Proxy {
                 tracing::info!(
                     uri = shown(&parts.uri),
                     reason,
-                    "content information that is of no use"
+                    "cannot use the content information; downloading without the cache"
                 );
                 self.plain(parts, whole(""), &reason).await
             }
@@ -428,7 +430,7 @@ impl Proxy {
         let (mut head, body) = answer.into_parts();
         let taken = information_of(body, &self.engine.memory).await;
         let (bytes, memory) =
-            taken.map_err(|error| format!("the content information did not come: {error}"))?;
+            taken.map_err(|error| format!("cannot download the content information: {error}"))?;
         let read = tokio::task::spawn_blocking(move || {
             (ContentInformation::parse(&bytes), bytes.len() as u64)
         });
@@ -436,7 +438,9 @@ impl Proxy {
         let information = information.map_err(|error| error.to_string())?;
         let length = length_of(&head, &information)?;
         if length < settings.min_bytes {
-            return Err("it is smaller than what is shared (branch.min_bytes)".to_owned());
+            return Err(
+                "the content is smaller than the minimum size (branch.min_bytes)".to_owned(),
+            );
         }
         let figures = self
             .ledger
@@ -480,7 +484,7 @@ impl Proxy {
             let _kept = &memory;
             piece.map_err(|error| {
                 let error = noted(error);
-                tracing::warn!(%error, "a content ends early");
+                tracing::warn!(%error, "download aborted");
                 BodyError::from(error)
             })
         });
@@ -496,11 +500,11 @@ impl Proxy {
         else {
             return text(
                 StatusCode::FORBIDDEN,
-                "the proxy connects to port 443 alone\n",
+                "the proxy allows CONNECT only to port 443\n",
             );
         };
         let Ok(place) = Arc::clone(&self.tunnels).try_acquire_owned() else {
-            let full = "too many connections lead through the proxy; end some, and try again\n";
+            let full = "too many tunnels are open through the proxy; close some connections and try again\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, full);
         };
         let mut server = match timeout(limits::CONNECT_TIME_MAX, self.origins.tunnel(host)).await {
@@ -517,7 +521,7 @@ impl Proxy {
             Err(_) => {
                 return text(
                     StatusCode::GATEWAY_TIMEOUT,
-                    format!("{host} does not answer\n"),
+                    format!("connection to {host} timed out\n"),
                 );
             }
         };
@@ -567,7 +571,9 @@ fn length_of(head: &response::Parts, information: &ContentInformation) -> Result
     let told = head.headers.get(http::HEADER);
     let told = told.and_then(|told| http::content_length(told.to_str().ok()?));
     if told.is_some_and(|told| told != length) {
-        return Err("the server tells another length than its content information".to_owned());
+        return Err(
+            "the server's content length does not match its content information".to_owned(),
+        );
     }
     let said = joined(&head.headers, header::CONTENT_RANGE);
     let expected = match head.status {
@@ -578,7 +584,7 @@ fn length_of(head: &response::Parts, information: &ContentInformation) -> Result
     };
     match expected {
         true => Ok(length),
-        false => Err("the content information is of another range than was asked for".to_owned()),
+        false => Err("the content information does not cover the requested range".to_owned()),
     }
 }
 
@@ -593,12 +599,12 @@ async fn information_of(
             continue;
         };
         if all.len() + data.len() > limits::INFORMATION_BYTES_MAX {
-            return Err("it is longer than any may be".into());
+            return Err("it exceeds the maximum size".into());
         }
         all.extend(data);
         while all.len() > (kept.len() + 1) * limits::INFORMATION_UNIT {
             let more = Arc::clone(memory).try_acquire_owned();
-            kept.push(more.map_err(|_| "there is too much of it at this moment")?);
+            kept.push(more.map_err(|_| "the memory limit for content information is reached")?);
         }
     }
     Ok((all.into(), kept))
@@ -610,19 +616,19 @@ fn why_not(answer: &Response<Incoming>) -> &'static str {
     if number(headers, header::CONTENT_LENGTH)
         .is_some_and(|bytes| bytes < limits::CONTENT_BYTES_MIN)
     {
-        return "it is smaller than what content servers give hashes of (64 KiB)";
+        return "the content is smaller than 64 KiB, the minimum for which content servers publish hashes";
     }
     if headers.contains_key(http::HEADER)
         || joined(headers, header::VARY)
             .to_lowercase()
             .contains(http::HEADER)
     {
-        return "its content server has no hashes of it, or gives none of it";
+        return "the content server has not hashed this content yet, or does not publish hashes for it";
     }
     if Source::validator_of(headers).is_none() && !headers.contains_key(header::LAST_MODIFIED) {
-        return "its server does not tell one version of it from another (ETag, Last-Modified)";
+        return "the server sends neither a strong ETag nor Last-Modified";
     }
-    "its server is no content server of a branch cache"
+    "the server is not a BranchCache content server"
 }
 
 /// Whether what proves a program to its server counts for one request alone. Passwords and tokens do not.

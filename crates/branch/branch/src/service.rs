@@ -170,7 +170,7 @@ impl Service {
         let (own, wanted) = (options.clone(), config.clone());
         let opened = tokio::task::spawn_blocking(move || Parts::open(&own, &wanted));
         let parts = opened.await.map_err(|error| {
-            Refused::new("the branch cache did not start", "see the service's log").because(error)
+            Refused::new("cannot start the branch cache", "check the service log").because(error)
         })??;
         let inner = Arc::new(Inner {
             options,
@@ -204,7 +204,7 @@ impl Service {
         let resized = tokio::task::spawn_blocking(move || store.set_quota(quota));
         // It goes on by itself where it takes longer.
         if let Ok(Ok(Err(error))) = timeout(limits::STORE_TIME_MAX, resized).await {
-            tracing::warn!(%error, "the cache keeps its old size");
+            tracing::warn!(%error, "cannot resize the cache; the previous size still applies");
         }
         parts.content.apply(config, secret_of).await;
         self.0.settle().await;
@@ -267,8 +267,8 @@ impl Service {
             tokio::task::spawn_blocking(move || store.flush().and_then(|()| store.sync()));
         let failed = || {
             Refused::new(
-                "the cache is not empty",
-                "see that its disk works, and try again",
+                "cannot flush the cache",
+                "check the cache's disk for errors, then try again",
             )
         };
         match flushed.await {
@@ -355,7 +355,11 @@ impl Service {
         let key = tokio::task::spawn_blocking(move || key::of(&directory)).await;
         let key = key.map_err(|error| unkept().because(error))??;
         key.export(passphrase).map_err(|error| {
-            Refused::new("the key is not exported", "choose another passphrase").because(error)
+            Refused::new(
+                "cannot export the content server's key",
+                "choose a longer passphrase",
+            )
+            .because(error)
         })
     }
 
@@ -387,8 +391,8 @@ impl Service {
     /// They cannot be read, or do not belong together.
     pub async fn import_certificate(&self, pem: &str) -> Result<(), Refused> {
         let certificate = Certificate::parse(pem).map_err(|error| {
-            let next = "give one file with the certificate and its key, both as PEM";
-            Refused::new("this is no certificate for the server", next).because(error)
+            let next = "use one PEM file that contains the certificate and its private key";
+            Refused::new("cannot import the certificate", next).because(error)
         })?;
         let directory = self.0.options.directory.clone();
         let saved = tokio::task::spawn_blocking(move || certificate.save(&directory)).await;
@@ -412,22 +416,22 @@ impl Service {
         self.0.parts.engine.branch.set(Way::Alone);
         let store = self.0.parts.engine.store.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.sync()).await {
-            tracing::warn!(%error, "the last blocks of the cache may be lost");
+            tracing::warn!(%error, "cannot sync the cache at shutdown; recently cached blocks may be lost");
         }
     }
 }
 
 pub(crate) fn unkept() -> Refused {
     Refused::new(
-        "the branch cache's directory cannot be used",
-        "see that its disk works and has room, and that the service may write there",
+        "cannot use the branch cache directory",
+        "check that the disk works and has free space, and that the service can write to the directory",
     )
 }
 
 fn uncertified() -> Refused {
     Refused::new(
-        "this host's certificate cannot be used",
-        "put another one in place: sanctum branch certificate import FILE",
+        "cannot load the branch cache certificate",
+        "replace it with `sanctum branch certificate import FILE`",
     )
 }
 
@@ -465,8 +469,8 @@ impl Parts {
         let origins = |made: Result<Origins, trust::TrustError>| {
             made.map_err(|error| {
                 let next =
-                    "see that the list of authorities of this system can be read (ca-certificates)";
-                Refused::new("nobody can be asked over TLS", next).because(error)
+                    "check that the system's CA certificates are installed and readable (package ca-certificates)";
+                Refused::new("cannot set up TLS for connections to web servers", next).because(error)
             })
         };
         let named = origins(Origins::new(Reach::Named))?;

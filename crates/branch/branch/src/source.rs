@@ -20,13 +20,13 @@ pub(crate) enum SourceError {
     #[error(transparent)]
     Origin(#[from] OriginError),
     /// It does not give it any more: whoever asks may no longer have it, or it is gone.
-    #[error("the content server answers {0}")]
+    #[error("the content server returned HTTP status {0}")]
     Refused(StatusCode),
     /// It has another content under this address now, or cannot give parts.
-    #[error("the content has changed on its server")]
+    #[error("the content changed on the server")]
     Changed,
     /// The answer ended early.
-    #[error("the content server's answer was cut off")]
+    #[error("the content server's response is truncated")]
     CutOff,
 }
 

@@ -52,7 +52,7 @@ const FRONT: usize = 32;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The directory.
-    #[error("the cache's directory {path} cannot be used")]
+    #[error("cannot use cache directory {path}")]
     Directory {
         /// Its path.
         path: PathBuf,
@@ -61,25 +61,25 @@ pub enum StoreError {
         source: io::Error,
     },
     /// Another process has it.
-    #[error("another process uses the cache in {0}")]
+    #[error("cache directory {0} is in use by another process")]
     InUse(PathBuf),
     /// The database fails.
-    #[error("the cache's database fails")]
+    #[error("cache database error")]
     Database(#[source] Box<redb::Error>),
     /// A segment's file.
-    #[error("a file of the cache cannot be written")]
+    #[error("cannot write a cache file")]
     File(#[source] io::Error),
     /// No room, though others were removed.
-    #[error("the cache has no room")]
+    #[error("the cache is full")]
     Full,
     /// Its source would drive out what others have brought.
-    #[error("who brings the block has had its share of the cache")]
+    #[error("the client has reached its cache quota (branch.hosted.client_percent)")]
     Share,
     /// Another hash, or another size, than what is there under this identifier.
-    #[error("the segment does not fit what is known of it")]
+    #[error("the segment's hash algorithm or size differs from the cached segment")]
     Shape,
     /// Whoever knows its identifier would read it.
-    #[error("a block that is not encrypted is not kept")]
+    #[error("unencrypted blocks are not cached")]
     Plain,
 }
 
@@ -310,7 +310,7 @@ impl Store {
             })
         });
         if let Err(error) = changed {
-            tracing::warn!(%error, %segment, index, "a bad block stays in the cache");
+            tracing::warn!(%error, %segment, index, "cannot remove a corrupt block from the cache");
         }
     }
 

@@ -24,25 +24,27 @@ use crate::web::collected;
 #[derive(Debug, thiserror::Error)]
 pub enum VisitError {
     /// No proxy is there.
-    #[error("the branch cache's proxy at {0} does not answer")]
+    #[error("no response from the branch cache proxy at {0}")]
     Proxy(
         SocketAddr,
         #[source] Box<dyn std::error::Error + Send + Sync>,
     ),
     /// What listens there is another user's, and could be anything.
-    #[error("what listens at {0} belongs to another user, and is no branch cache of this host")]
+    #[error(
+        "the process listening on {0} belongs to another user and is not this host's branch cache"
+    )]
     Stranger(SocketAddr),
     /// An address that cannot be one.
-    #[error("`{0}` is no address of a content: http://… or https://…")]
+    #[error("invalid URL `{0}`: expected http:// or https://")]
     Address(String),
     /// The server, or the proxy, says no.
-    #[error("the server answers {0}{1}")]
+    #[error("the server returned {0}{1}")]
     Refused(StatusCode, String),
     /// The content is another one than before.
-    #[error("the content has changed on its server")]
+    #[error("the content changed on the server")]
     Changed,
     /// It ended before its end.
-    #[error("the content broke off")]
+    #[error("the download was interrupted")]
     BrokenOff,
 }
 
@@ -163,7 +165,7 @@ impl Visitor {
         let (mut sender, connection) = shaken.map_err(|error| absent(error.into()))?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "a visit ended early");
+                tracing::debug!(%error, "connection to the proxy closed early");
             }
         });
         let asked = sender.send_request(request).await;
@@ -304,7 +306,7 @@ impl Visitor {
                 let range = text(header::CONTENT_RANGE).unwrap_or_default();
                 // Servers may send another part than was asked for.
                 if !range.starts_with(&format!("bytes {}-", part.from)) {
-                    let told = " with another part than was asked for".to_owned();
+                    let told = " with a different range than requested".to_owned();
                     return Err(VisitError::Refused(status, told));
                 }
                 let whole = range.rsplit_once('/');

@@ -22,9 +22,10 @@ pub(crate) struct Wanted {
 /// Why an address is not served.
 pub(crate) fn trouble_of(wanted: &Wanted, error: &(dyn std::error::Error + 'static)) -> Trouble {
     Trouble {
-        what: format!("{} is not served", wanted.address),
+        what: format!("the branch cache is not listening on {}", wanted.address),
         cause: with_causes(error),
-        next_step: "end what else has the address, or choose another one in the settings (branch)"
+        next_step: "stop the program that uses the address (`ss -tlpn` shows it), or choose another address in the `[branch]` \
+         settings"
             .to_owned(),
     }
 }
@@ -96,11 +97,10 @@ pub(crate) async fn own_addresses() -> Result<Vec<IpAddr>, String> {
 /// Nobody is gone to as long as they are not known.
 pub(crate) fn unknown_to_itself(cause: String) -> Trouble {
     Trouble {
-        what: "programs get nothing through the proxy: it must not go to this host itself, whose \
-               addresses are not known"
+        what: "the proxy refuses all requests: it cannot list this host's addresses, which it must not connect to"
             .to_owned(),
         cause,
-        next_step: "see that the service may ask the system for its interfaces (AF_NETLINK)"
+        next_step: "allow the service to open AF_NETLINK sockets (RestrictAddressFamilies in its systemd unit)"
             .to_owned(),
     }
 }

@@ -95,7 +95,7 @@ where
         let timeout = self.timeout;
         let timer = || Box::pin(sleep(timeout));
         ready!(self.stops.get_or_insert_with(timer).as_mut().poll(cx));
-        Poll::Ready(Some(Err("nothing more has come for too long".into())))
+        Poll::Ready(Some(Err("timed out waiting for data".into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -254,7 +254,7 @@ impl Line {
     fn look(&self) {
         let due = self.under_way.lock().held.as_ref().map(|(_, due)| *due);
         if due.is_some_and(|due| due <= Instant::now()) {
-            tracing::info!(to = %self.host, "a block does not leave");
+            tracing::info!(to = %self.host, "sending a block timed out; closing the connection");
             self.end.notify_one();
         }
     }
@@ -375,7 +375,7 @@ pub(crate) trait Handler: Clone + Send + Sync + 'static {
 
 /// An address cannot be listened at.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot listen at {address}")]
+#[error("cannot listen on {address}")]
 pub struct ListenError {
     /// The address.
     pub address: SocketAddr,
@@ -542,7 +542,7 @@ where
         .serve_connection(TokioIo::new(stream), answer)
         .with_upgrades();
     if let Err(error) = connection.await {
-        tracing::debug!(%error, client = %caller.address, "a connection ended");
+        tracing::debug!(%error, client = %caller.address, "connection closed with an error");
     }
 }
 

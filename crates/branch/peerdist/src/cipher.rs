@@ -133,9 +133,9 @@ impl Cipher {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CipherError {
     /// The lengths of data or vector are none that encryption gives.
-    #[error("the lengths of the block's data and vector do not fit its cipher")]
+    #[error("the block's data or initialization vector has an invalid length for its cipher")]
     Shape,
     /// Another key, altered data, or a library that refuses.
-    #[error("the block does not decrypt")]
+    #[error("cannot decrypt the block")]
     Failed,
 }

@@ -166,46 +166,48 @@ pub fn cut(window: &[u8]) -> usize {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ContentError {
     /// The structure ends too early, or counts more than it holds.
-    #[error("the content information is cut off")]
+    #[error("the content information is truncated")]
     Truncated,
     /// Neither 1.0 nor 2.0.
-    #[error("the content information has version {0}.{1}, which is not known")]
+    #[error("the content information has unsupported version {0}.{1}")]
     Version(u8, u8),
     /// A hash that is not known.
-    #[error("the content information uses the unknown hash {0:#06x}")]
+    #[error("the content information uses unknown hash algorithm {0:#06x}")]
     Algorithm(u32),
     /// Blocks of version 1.0 have 64 KiB.
-    #[error("the content information has blocks of {0} bytes")]
+    #[error("the content information has an invalid block size of {0} bytes")]
     BlockSize(u32),
     /// A segment of no bytes, or of too many.
-    #[error("the content information has a segment of {0} bytes")]
+    #[error("the content information has an invalid segment size of {0} bytes")]
     SegmentSize(u32),
     /// Segments that do not follow each other.
-    #[error("the segments of the content information leave gaps or overlap")]
+    #[error("the segments in the content information overlap or are not contiguous")]
     Gap,
     /// More hashes than blocks, or fewer than the range needs.
-    #[error("the content information has {0} hashes of blocks where others are due")]
+    #[error("the content information has an invalid number of block hashes ({0})")]
     Blocks(u32),
     /// The hashes are not those that the segment's own hash stands for.
-    #[error("the hashes of a segment do not fit its own")]
+    #[error("the block hashes of a segment do not match the segment hash")]
     Hashes,
     /// A range outside of the segments.
-    #[error("the range lies outside of the content information's segments")]
+    #[error("the range is outside the segments of the content information")]
     Range,
     /// Nothing in it.
-    #[error("the content information has no segments")]
+    #[error("the content information contains no segments")]
     Empty,
     /// An offer describes one segment.
-    #[error("the content information of an offer has {0} segments in place of one")]
+    #[error("the content information of an offer contains {0} segments; expected 1")]
     Segments(usize),
     /// Longer than any that is read.
-    #[error("the content information has {0} bytes, which is too much")]
+    #[error("the content information is too large ({0} bytes)")]
     TooLong(usize),
     /// A hash that does not go with the version, or digests of another one.
-    #[error("the segments are not hashed as their version and algorithm say")]
+    #[error(
+        "the segment hashes do not match the version and hash algorithm of the content information"
+    )]
     Mixed,
     /// A part of version 2.0 that is not known.
-    #[error("the content information has a part of the unknown type {0}")]
+    #[error("the content information contains a chunk of unknown type {0}")]
     Chunk(u8),
 }
 

@@ -100,16 +100,16 @@ pub struct ProbeMatch {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DatagramError {
     /// Longer than any datagram.
-    #[error("the message is longer than a datagram")]
+    #[error("the message exceeds the maximum datagram size")]
     TooLong,
     /// No XML, or more of it than there can be.
-    #[error("the message is no XML that is read here")]
+    #[error("the message is malformed or unsupported XML")]
     Xml,
     /// Not a message of BranchCache: other services use this port, too.
-    #[error("the message is not about segments")]
+    #[error("the message is not a BranchCache discovery message")]
     Foreign,
     /// Something that has to be there is missing or makes no sense.
-    #[error("the message has no usable {0}")]
+    #[error("the message has a missing or invalid {0}")]
     Field(&'static str),
 }
 

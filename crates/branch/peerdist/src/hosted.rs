@@ -74,25 +74,25 @@ pub struct Offer {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum OfferError {
     /// Fields are missing.
-    #[error("the offer is cut off")]
+    #[error("the offer is truncated")]
     Truncated,
     /// Longer than any offer.
-    #[error("the offer is longer than any")]
+    #[error("the offer exceeds the maximum size")]
     TooLong,
     /// Each address takes its own version only.
-    #[error("version {0} of the offers is not spoken at this address")]
+    #[error("offer version {0} is not supported on this port")]
     Version(u8),
     /// A type that is not known, or not in this version.
-    #[error("offers of type {0} are not known at this address")]
+    #[error("offer type {0} is not supported on this port")]
     Type(u16),
     /// No identifier has so many bytes.
-    #[error("an identifier has a length that none has")]
+    #[error("invalid segment identifier length")]
     Identifier,
     /// 1 to 128 can be offered.
-    #[error("{0} segments in one offer")]
+    #[error("invalid number of segments in an offer ({0})")]
     Segments(usize),
     /// Tags have 16 bytes.
-    #[error("a content tag of {0} bytes")]
+    #[error("invalid content tag length ({0} bytes)")]
     Tag(u16),
 }
 

@@ -220,19 +220,19 @@ impl fmt::Debug for SegmentSecret {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum KeyError {
     /// Nothing, or far too much.
-    #[error("a server key has 1 to {} bytes", limits::KEY_BYTES_MAX)]
+    #[error("the server key must be 1 to {} bytes long", limits::KEY_BYTES_MAX)]
     Length,
     /// A passphrase that can be guessed protects nothing.
     #[error(
-        "the passphrase needs at least {} characters",
+        "the passphrase must have at least {} characters",
         limits::PASSPHRASE_CHARS_MIN
     )]
     Passphrase,
     /// The file's checksum is wrong: the two cannot be told apart.
-    #[error("the passphrase is wrong, or the file is damaged or no exported key")]
+    #[error("the passphrase is wrong, or the file is not a valid exported key")]
     Unreadable,
     /// The library refuses to work.
-    #[error("the cipher failed")]
+    #[error("the cryptographic operation failed")]
     Cipher,
 }
 

@@ -91,10 +91,10 @@ pub enum Request<'a> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum MessageError {
     /// Fields are missing, or say more than there is.
-    #[error("the message is cut off")]
+    #[error("the message is truncated")]
     Truncated,
     /// Its length is not what it says.
-    #[error("the message has {got} bytes and says {said}")]
+    #[error("the message is {got} bytes long, but its header declares {said}")]
     Size {
         /// What it says.
         said: u32,
@@ -102,25 +102,25 @@ pub enum MessageError {
         got: usize,
     },
     /// Longer than any message.
-    #[error("the message is longer than any")]
+    #[error("the message exceeds the maximum size")]
     TooLong,
     /// The answer is [`negotiated`].
-    #[error("version {0} of the retrieval protocol is not known")]
+    #[error("unsupported retrieval protocol version {0}")]
     Version(u16),
     /// A type that is not known, or belongs to the other direction.
-    #[error("messages of type {0} are not known here")]
+    #[error("unexpected message type {0}")]
     Type(u32),
     /// No identifier has so many bytes.
-    #[error("an identifier has a length that none has")]
+    #[error("invalid segment identifier length")]
     Identifier,
     /// No segment has such blocks.
-    #[error("the message names blocks that no segment has")]
+    #[error("the message contains an invalid block range")]
     Blocks,
     /// A cipher that is not known.
-    #[error("cipher {0} is not known")]
+    #[error("unknown cipher {0}")]
     Cipher(u32),
     /// Lengths of a block's data and vector that its cipher does not give, or too much data.
-    #[error("the block's data and vector have lengths that its cipher does not give")]
+    #[error("the block's data or initialization vector has an invalid length for its cipher")]
     Data,
 }
 

@@ -2,7 +2,7 @@
 
 /// A message ends before its fields do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the message ends too early")]
+#[error("the message is truncated")]
 pub(crate) struct Truncated;
 
 /// What is left of a message.

@@ -46,7 +46,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
         ),
     ] {
         if have > most {
-            return fail(path, format!("{have} entries; at most {most} are taken"));
+            return fail(path, format!("has {have} entries; the maximum is {most}"));
         }
     }
     let mut names = HashSet::new();
@@ -56,16 +56,22 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
         if !names.insert(account.name.as_str()) {
             return fail(
                 path("name"),
-                format!("`{}` stands here twice", account.name),
+                format!(
+                    "`{}` is listed twice; remove or rename one entry",
+                    account.name
+                ),
             );
         }
         if account.user.is_empty() || account.user.len() > limits::USER_BYTES_MAX {
-            return fail(path("user"), "is 1 to 255 bytes");
+            return fail(path("user"), "must be 1 to 255 bytes");
         }
         // What stands there may be a secret by mistake: it is never repeated.
         if !secret_exists(&account.secret) {
             let name = &account.name;
-            let reason = format!("account `{name}` names a secret that the store does not hold");
+            let reason = format!(
+                "the secret of CHAP account `{name}` is not in the secrets store; give the name of a stored secret, \
+             not the secret itself"
+            );
             return fail(path("secret"), reason);
         }
     }
@@ -73,7 +79,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
     for (n, portal) in config.portals.iter().enumerate() {
         address(&format!("portal[{n}].address"), portal.address)?;
         if !addresses.insert(portal.address) {
-            let reason = format!("{} stands here twice", portal.address);
+            let reason = format!("{} is listed twice; remove one entry", portal.address);
             return fail(format!("portal[{n}].address"), reason);
         }
         proof(&format!("portal[{n}].proof"), &portal.proof, &names)?;
@@ -84,11 +90,11 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Checked {
         if !ids.insert(at.id.as_str()) {
             return fail(
                 format!("attachment[{n}].id"),
-                format!("`{}` stands here twice", at.id),
+                format!("`{}` is listed twice; remove or rename one entry", at.id),
             );
         }
         if !units.insert((at.target.to_lowercase(), at.lun)) {
-            let reason = format!("LUN {} of {} is attached already", at.lun, at.target);
+            let reason = format!("LUN {} of target {} is already attached", at.lun, at.target);
             return fail(format!("attachment[{n}].lun"), reason);
         }
     }
@@ -109,13 +115,13 @@ fn attachment(path: &str, at: &Attachment, accounts: &HashSet<&str>) -> Checked 
         return fail(format!("{path}.target"), error.to_string());
     }
     if at.lun > 16_383 {
-        return fail(format!("{path}.lun"), "is 0 to 16383");
+        return fail(format!("{path}.lun"), "must be 0 to 16383");
     }
     let most = limits::PATHS_MAX;
     if at.portals.is_empty() || at.portals.len() > most {
         return fail(
             format!("{path}.portals"),
-            format!("are 1 to {most}: one path for each"),
+            format!("must list 1 to {most} portals, one for each path"),
         );
     }
     let mut seen = HashSet::new();
@@ -124,12 +130,15 @@ fn attachment(path: &str, at: &Attachment, accounts: &HashSet<&str>) -> Checked 
         if !seen.insert(portal) {
             return fail(
                 format!("{path}.portals[{n}]"),
-                format!("{portal} stands here twice"),
+                format!("{portal} is listed twice; remove one entry"),
             );
         }
     }
     if at.patience > limits::PATIENCE_SECONDS_MAX {
-        let reason = format!("at most {} s; 0 is for ever", limits::PATIENCE_SECONDS_MAX);
+        let reason = format!(
+            "must be 0 to {} seconds (0 waits indefinitely)",
+            limits::PATIENCE_SECONDS_MAX
+        );
         return fail(format!("{path}.patience"), reason);
     }
     proof(&format!("{path}.proof"), &at.proof, accounts)
@@ -137,7 +146,12 @@ fn attachment(path: &str, at: &Attachment, accounts: &HashSet<&str>) -> Checked 
 
 fn address(path: &str, address: SocketAddr) -> Checked {
     if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
-        return fail(path, format!("{address} is no address of a target"));
+        return fail(
+            path,
+            format!(
+                "invalid portal {address}: use a unicast address of the target and a port from 1 to 65535"
+            ),
+        );
     }
     Ok(())
 }
@@ -149,12 +163,12 @@ fn proof(path: &str, proof: &Proof, accounts: &HashSet<&str>) -> Checked {
         {
             return fail(
                 format!("{path}.{key}"),
-                format!("there is no account `{name}`"),
+                format!("CHAP account `{name}` is not defined in `[[initiator.chap]]`"),
             );
         }
     }
     if proof.mutual.is_some() && proof.account.is_none() {
-        let reason = "mutual CHAP also needs an account for this host";
+        let reason = "mutual CHAP also requires `account`, the CHAP account of this host";
         return fail(format!("{path}.mutual"), reason);
     }
     Ok(())
@@ -174,7 +188,7 @@ fn label(path: &str, text: &str) -> Checked {
     fail(
         path,
         format!(
-            "is 1 to {most} letters, digits, and - _ . : @, and starts with a letter or a digit"
+            "must be 1 to {most} letters, digits or - _ . : @, starting with a letter or digit"
         ),
     )
 }

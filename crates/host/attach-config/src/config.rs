@@ -5,20 +5,20 @@ use std::net::SocketAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The initiator of this host.
+/// Settings of this host's iSCSI initiator.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The name that targets know this host by; made once, then fixed.
+    /// Initiator name (IQN) of this host. Default: generated on first use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Where targets are looked for.
+    /// Discovery portals, at most 64. Default: none.
     #[serde(rename = "portal", skip_serializing_if = "Vec::is_empty")]
     pub portals: Vec<DiscoveryPortal>,
-    /// Accounts that this host proves itself with, and that targets prove themselves with to it.
+    /// CHAP accounts with which this host and its targets authenticate, at most 256. Default: none.
     #[serde(rename = "chap", skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<Account>,
-    /// LUNs that are disks of this host.
+    /// Attachments: LUNs connected to this host as disks, at most 256. Default: none.
     #[serde(rename = "attachment", skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<Attachment>,
 }
@@ -65,26 +65,27 @@ impl Config {
     }
 }
 
-/// Where targets are looked for.
+/// A portal at which this host discovers targets.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiscoveryPortal {
-    /// Address and port.
+    /// IP address and port of the portal. Default port: 3260.
     #[serde(deserialize_with = "user_text::de::socket::<3260, _>")]
     pub address: SocketAddr,
-    /// What is proven there.
+    /// CHAP authentication for discovery. Default: none.
     #[serde(default, skip_serializing_if = "Proof::is_none")]
     pub proof: Proof,
 }
 
-/// Which accounts are used.
+/// CHAP accounts to use at login.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Proof {
-    /// This host proves itself with it, by its name.
+    /// Name of the CHAP account with which this host authenticates. Default: no authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
-    /// The target has to prove itself with it, by its name.
+    /// Name of the CHAP account with which the target must authenticate (mutual CHAP). Requires `account`. Default:
+    /// none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mutual: Option<String>,
 }
@@ -96,45 +97,45 @@ impl Proof {
     }
 }
 
-/// An account for CHAP.
+/// A CHAP account of the initiator.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Account {
-    /// What it is called here.
+    /// Name by which portals and attachments refer to the account: 1 to 64 letters, digits or `-_.:@`.
     pub name: String,
-    /// CHAP_N.
+    /// CHAP user name (CHAP_N), 1 to 255 bytes.
     pub user: String,
     /// Name of the secret in the secrets store.
     pub secret: String,
 }
 
-/// Whether PDUs carry CRC32C.
+/// Use of CRC32C digests in iSCSI PDUs.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Digest {
-    /// Only where the target insists.
+    /// Use digests only if the target requires them.
     #[default]
     Avoid,
-    /// Where the target can.
+    /// Use digests if the target supports them.
     Prefer,
-    /// Refuses to connect without it.
+    /// Refuse to connect without digests.
     Require,
 }
 
-/// How a LUN becomes a block device.
+/// Attach method: how a LUN is presented to this host.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Way {
-    /// The best that works here.
+    /// The best method that is available on this host.
     #[default]
     Auto,
-    /// The kernel's own iSCSI, by open-iscsi.
+    /// The kernel's iSCSI initiator, through open-iscsi. Uses one path.
     Kernel,
-    /// The kernel asks our process for each request (ublk).
+    /// A ublk block device served by Sanctum's initiator.
     Ublk,
-    /// A file of our process with a loop device on it.
+    /// A loop device on a FUSE file served by Sanctum's initiator.
     Fuse,
-    /// No block device: an NBD export on a private socket, for virtual machines.
+    /// An NBD export on a private socket, for VMs. Creates no block device.
     Nbd,
 }
 
@@ -152,39 +153,41 @@ impl Way {
     }
 }
 
-/// One LUN of a target as a disk of this host.
+/// An attachment: one LUN of a target, connected to this host as a disk.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Attachment {
-    /// What it is called here; also the name of its directory.
+    /// Attachment ID, also the name of its runtime directory: 1 to 64 letters, digits or `-_.:@`.
     pub id: String,
-    /// The target's name.
+    /// iSCSI name (IQN) of the target.
     pub target: String,
-    /// The LUN's number.
+    /// LUN number, 0 to 16383. Default: 0.
     #[serde(default)]
     pub lun: u16,
-    /// The target's portals: one path for each.
+    /// Portals of the target, 1 to 8. Each portal is one path. Default port: 3260.
     #[serde(deserialize_with = "user_text::de::sockets::<3260, _>")]
     pub portals: Vec<SocketAddr>,
-    /// What is proven at login.
+    /// CHAP authentication at login. Default: none.
     #[serde(default, skip_serializing_if = "Proof::is_none")]
     pub proof: Proof,
-    /// Digest of headers.
+    /// Header digest. Default: `avoid`.
     #[serde(default)]
     pub header_digest: Digest,
-    /// Digest of data.
+    /// Data digest. Default: `avoid`.
     #[serde(default)]
     pub data_digest: Digest,
-    /// How it becomes a block device.
+    /// Attach method. Default: `auto`.
     #[serde(default)]
     pub way: Way,
-    /// Restored when the service starts.
+    /// Persistent: reconnect when the service starts. Default: true.
     #[serde(default = "yes")]
     pub favourite: bool,
-    /// How long I/O waits while no path answers, in seconds; 0 is for ever.
+    /// No-path timeout: seconds that I/O waits while all paths are down before it fails, 0 to 86400. 0 waits
+    /// indefinitely. Default: 120.
     #[serde(default = "Attachment::default_patience")]
     pub patience: u32,
-    /// What the unit said it is when it was attached first; another one is never taken for it.
+    /// Identifier that the LUN reported when it was first attached. A LUN with a different identifier is refused. Set
+    /// automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,
 }

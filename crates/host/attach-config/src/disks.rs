@@ -7,74 +7,74 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// What is known of a disk beside what the kernel shows: from its attachment.
+/// Details of an attached LUN, as reported by its attachment.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "KnownUnit")]
 pub struct Known {
-    /// The attachment.
+    /// Attachment ID.
     pub attachment: String,
     /// Kernel name of the block device, such as `loop3`.
     pub device: String,
-    /// Name of the unit (`naa.…`).
+    /// Identifier of the logical unit (`naa.…`).
     pub identity: String,
     /// Unit serial number.
     pub serial: String,
     /// Vendor and product.
     pub model: String,
-    /// The unit's size in bytes, as the target told last.
+    /// Size in bytes, as last reported by the target.
     pub size: u64,
-    /// Paths in use, and paths in all.
+    /// Number of active paths and total number of paths.
     pub paths: (usize, usize),
-    /// Keys registered by all hosts.
+    /// Persistent reservation keys registered by all hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
-    /// Who holds the reservation, for people; nobody where `None`.
+    /// Description of the reservation holder. Absent if the LUN is not reserved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<String>,
-    /// It is reserved by another host, in a way that forbids this one to write.
+    /// Whether another host's reservation prevents this host from writing.
     #[serde(default)]
     pub reserved_by_other: bool,
-    /// Why it is dead for good.
+    /// Why this host was fenced from the LUN. Absent if it is not fenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fenced: Option<String>,
-    /// The unit may not be written.
+    /// Whether the LUN is read-only.
     #[serde(default)]
     pub read_only: bool,
 }
 
-/// How a disk comes to this host.
+/// How a disk is connected to this host.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskKind {
-    /// One of our attachments.
+    /// A Sanctum attachment.
     Attached,
-    /// The kernel's own iSCSI.
+    /// A kernel iSCSI session that Sanctum does not manage.
     KernelIscsi,
-    /// A loop device of somebody else.
+    /// A loop device that Sanctum does not manage.
     Loop,
     /// Any other disk.
     Local,
 }
 
-/// What stands on a disk or a partition.
+/// Data detected on a disk or partition.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Contents {
-    /// Kind of the partition table (`gpt`, `dos`).
+    /// Partition table type (`gpt`, `dos`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
-    /// Its id.
+    /// Partition table ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_id: Option<String>,
-    /// File system, member of a RAID or volume group, swap …: what the whole holds.
+    /// Content type: a file system, RAID member, LVM physical volume, swap and so on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<String>,
-    /// Its label.
+    /// File system label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// Its id.
+    /// UUID of the file system or volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uuid: Option<String>,
-    /// Every signature that is found, also stale ones.
+    /// All signatures found, including stale ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signatures: Vec<Signature>,
 }
@@ -97,16 +97,16 @@ impl Contents {
             return Some(format!("a {table} partition table"));
         }
         let first = self.signatures.first()?;
-        Some(format!("a signature of {}", first.kind))
+        Some(format!("{} signature", first.kind))
     }
 }
 
-/// A magic number on a disk.
+/// A signature (magic number) on a disk.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Signature {
-    /// What has such.
+    /// Signature type, such as `ext4`.
     pub kind: String,
-    /// Where, in bytes.
+    /// Offset in bytes.
     pub offset: u64,
 }
 
@@ -115,22 +115,22 @@ pub struct Signature {
 pub struct Partition {
     /// Kernel name.
     pub name: String,
-    /// Its number.
+    /// Partition number.
     pub number: u32,
-    /// Where it begins, in bytes.
+    /// Start offset in bytes.
     pub start: u64,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// What is on it.
+    /// Data detected on the partition.
     pub contents: Contents,
 }
 
-/// A mount of a disk or of a partition of it, or swap on it.
+/// A mount or swap area on a disk or one of its partitions.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Mount {
-    /// Kernel name of what is mounted.
+    /// Kernel name of the mounted device.
     pub device: String,
-    /// Where; `swap` for swap.
+    /// Mount point, or `swap` for a swap area.
     pub at: PathBuf,
 }
 
@@ -143,40 +143,40 @@ pub struct Disk {
     pub path: PathBuf,
     /// Major and minor number.
     pub number: (u32, u32),
-    /// How it comes here.
+    /// How the disk is connected to this host.
     pub kind: DiskKind,
     /// Size in bytes.
     pub size: u64,
-    /// Logical block in bytes.
+    /// Logical block size in bytes.
     pub block: u32,
-    /// Physical block in bytes.
+    /// Physical block size in bytes.
     pub physical_block: u32,
-    /// It may not be written.
+    /// Whether the disk is read-only.
     pub read_only: bool,
     /// Vendor and model.
     pub model: String,
-    /// Serial number, where the kernel or the attachment knows it.
+    /// Serial number. Empty if unknown.
     pub serial: String,
-    /// World-wide name, where there is one.
+    /// World Wide Name (WWN). Empty if the disk has none.
     pub identity: String,
-    /// The file behind a loop device.
+    /// Backing file of a loop device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backing_file: Option<PathBuf>,
-    /// What is on the whole of it.
+    /// Data detected on the whole disk.
     pub contents: Contents,
-    /// Why it is not known what is on it; it is not blank then.
+    /// Why the disk's contents could not be read. Such a disk is not treated as blank.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread: Option<String>,
-    /// Its partitions.
+    /// Partitions of the disk.
     pub partitions: Vec<Partition>,
-    /// Where it, or a part of it, is mounted as far as this process sees.
+    /// Mounts of the disk and its partitions that are visible to the service.
     pub mounts: Vec<Mount>,
-    /// Devices made of it, or of a part: volumes, RAID, encryption.
+    /// Devices stacked on the disk or its partitions: LVM volumes, RAID arrays, encrypted volumes.
     pub holders: Vec<String>,
-    /// Processes that have it open, or mounted in a namespace of their own, in words.
+    /// Descriptions of the processes that have the disk open or mounted in another mount namespace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
-    /// What its attachment knows.
+    /// Details from the disk's attachment, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known: Option<Known>,
 }
@@ -197,7 +197,7 @@ impl Disk {
     #[must_use]
     pub fn words(&self) -> Option<String> {
         if let Some(why) = &self.unread {
-            return Some(format!("not known: {why}"));
+            return Some(format!("unknown: {why}"));
         }
         if self.partitions.is_empty() {
             return self.contents.words();
@@ -223,7 +223,7 @@ impl Disk {
     }
 }
 
-/// A file system that can be made.
+/// A file system that Sanctum can create.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FileSystem {
@@ -275,38 +275,38 @@ impl FileSystem {
             return Ok(());
         }
         Err(format!(
-            "a label of {} is 1 to {most} letters, digits, hyphens, underscores and dots, and \
-             starts with a letter or a digit",
+            "invalid {} label: use 1 to {most} letters, digits, hyphens, underscores and dots, starting with a \
+             letter or digit",
             self.name()
         ))
     }
 }
 
-/// What was made.
+/// Result of initializing a disk.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Initialized {
-    /// The disk.
+    /// Kernel name of the disk.
     pub disk: String,
-    /// Its one partition.
+    /// Device node of the new partition.
     pub partition: PathBuf,
-    /// The file system.
+    /// File system type.
     pub file_system: FileSystem,
-    /// Its id: what belongs into /etc/fstab.
+    /// File system UUID, for use in /etc/fstab.
     pub uuid: String,
-    /// Its label.
+    /// File system label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }
 
-/// What happens to the blocks between the ends of a disk.
+/// How much of a disk is wiped.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Zeroing {
-    /// They stay: what was there can still be read block by block.
+    /// Wipe only the signatures and both ends of the disk. The remaining data can still be recovered.
     #[default]
     Edges,
-    /// All are written with zeros.
+    /// Overwrite the whole disk with zeros.
     Zero,
-    /// All are given back to a thin disk.
+    /// Discard (unmap) all blocks of a thin-provisioned disk.
     Discard,
 }

@@ -9,22 +9,22 @@ use serde::{Deserialize, Serialize};
 use crate::config::Way;
 use crate::disks::Known;
 
-/// Where an attachment stands.
+/// State of an attachment.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "AttachmentState")]
 pub enum State {
-    /// On its way up.
+    /// Logging in to the target or creating the block device.
     Connecting,
-    /// In use.
+    /// Connected and usable.
     Online,
-    /// Taken offline, or not restored at start.
+    /// Taken offline, or not reconnected when the service started.
     Offline,
-    /// It was in use, and no path answers now: I/O waits.
+    /// All paths are down. I/O is queued until the no-path timeout expires.
     WaitingForPaths,
-    /// Another host has taken it over: dead until it is taken offline and online again.
+    /// Another host has taken over the LUN. I/O fails until the disk is taken offline and brought online again.
     Fenced,
-    /// Something stands against it.
+    /// An error prevents use of the disk; see `reason`.
     Failed,
 }
 
@@ -43,79 +43,79 @@ impl State {
     }
 }
 
-/// A path of an attachment, and what went over it.
+/// A path of an attachment, with its statistics.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "AttachmentPath")]
 pub struct Path {
-    /// Portal that it uses now.
+    /// Portal that the path currently uses.
     pub portal: SocketAddr,
-    /// Portal that it belongs to.
+    /// Portal that the path is configured for.
     pub home: SocketAddr,
-    /// Its ISID.
+    /// Initiator session ID (ISID).
     pub isid: String,
     /// Target portal group tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<u16>,
-    /// Its state, for people.
+    /// Description of the path's state.
     pub state: String,
-    /// In use.
+    /// Whether the path is active.
     pub ready: bool,
-    /// Asymmetric access state.
+    /// ALUA access state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<String>,
-    /// Headers carry digests.
+    /// Whether header digests are in use.
     pub header_digest: bool,
-    /// Data carries digests.
+    /// Whether data digests are in use.
     pub data_digest: bool,
-    /// Mean time of a command in microseconds.
+    /// Mean command latency in microseconds.
     pub latency_us: u64,
     /// Commands in flight.
     pub in_flight: usize,
-    /// Commands that have ended.
+    /// Completed commands.
     pub commands: u64,
     /// Bytes read.
     pub bytes_read: u64,
     /// Bytes written.
     pub bytes_written: u64,
-    /// Commands sent again.
+    /// Retried commands.
     pub replays: u64,
-    /// Times that it was lost.
+    /// Number of times that the path went down.
     pub losses: u64,
-    /// Its last trouble.
+    /// Last error on the path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
 }
 
-/// How an attachment stands.
+/// Status of an attachment.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "AttachmentStatus")]
 pub struct Status {
-    /// Where.
+    /// Current state.
     pub state: State,
-    /// Why it is not in use.
+    /// Why the attachment is not online.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What to do about it.
+    /// Recommended action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
-    /// How it becomes a block device.
+    /// Attach method.
     pub way: Way,
-    /// The block device.
+    /// Path of the block device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<PathBuf>,
-    /// The socket of the NBD export.
+    /// Socket of the NBD export.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nbd: Option<PathBuf>,
-    /// What is known of the unit, once it was reached.
+    /// Details of the LUN. Absent until the first successful login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<Known>,
-    /// Its paths.
+    /// Paths to the target.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<Path>,
-    /// Its process.
+    /// Process ID of the attach process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
-    /// What could be better: memory that is not locked, a bound that an administrator has set.
+    /// Notes and warnings, such as memory that could not be locked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -145,10 +145,9 @@ impl Status {
         match cut {
             false => offline,
             true => offline.because(
-                "its sessions were not logged out: the target may still carry out what was on its way \
-                 there",
-                "before another host uses it: once the target answers, bring the disk online here and \
-                 take it offline again",
+                "the sessions were not logged out, so the target may still execute commands that were in flight",
+                "before another host uses the disk, wait until the target is reachable, then run `sanctum disk \
+                 online DISK` and `sanctum disk offline DISK` on this host",
             ),
         }
     }
@@ -162,13 +161,13 @@ impl Status {
     }
 }
 
-/// What is known of one way on this host.
+/// Availability of one attach method on this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct WayReport {
-    /// The way.
+    /// Attach method.
     pub way: Way,
-    /// It can be gone.
+    /// Whether the method is available.
     pub usable: bool,
-    /// Why, or why not.
+    /// Description of the method, or why it is unavailable.
     pub reason: String,
 }

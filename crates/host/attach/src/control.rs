@@ -96,13 +96,13 @@ pub struct Refused {
 #[non_exhaustive]
 pub enum ControlError {
     /// Nobody listens there.
-    #[error("the attach process is not there")]
+    #[error("the attach process is not running")]
     Absent(#[source] io::Error),
     /// It does not answer.
-    #[error("the attach process does not answer within {} s", .0.as_secs())]
+    #[error("the attach process did not respond within {} s", .0.as_secs())]
     Late(Duration),
     /// The exchange broke off.
-    #[error("the exchange with the attach process broke off: {0}")]
+    #[error("communication with the attach process failed: {0}")]
     Broken(String),
     /// It refused.
     #[error(transparent)]
@@ -139,7 +139,7 @@ pub(crate) fn tell(
         .map_err(|error| broken(&error, bound))?;
     let answer = read(&line)?;
     let status = answer.status.map(|status| *status);
-    status.ok_or_else(|| ControlError::Broken("its answer holds no status".to_owned()))
+    status.ok_or_else(|| ControlError::Broken("the response contains no status".to_owned()))
 }
 
 /// Takes a duplicate of the FUSE device. Blocks.
@@ -156,7 +156,7 @@ pub(crate) fn hold(directory: &Path) -> Result<(OwnedFd, FuseState), ControlErro
     match (device, answer.fuse) {
         (Some(device), Some(state)) => Ok((device, state)),
         _ => Err(ControlError::Broken(
-            "its answer holds no device".to_owned(),
+            "the response contains no FUSE device".to_owned(),
         )),
     }
 }
@@ -205,10 +205,12 @@ fn connect(
 
 fn read(line: &[u8]) -> Result<Answer, ControlError> {
     if line.is_empty() {
-        return Err(ControlError::Broken("it closed the connection".to_owned()));
+        return Err(ControlError::Broken(
+            "the process closed the connection".to_owned(),
+        ));
     }
     let answer: Answer = serde_json::from_slice(line)
-        .map_err(|error| ControlError::Broken(format!("its answer cannot be read: {error}")))?;
+        .map_err(|error| ControlError::Broken(format!("invalid response: {error}")))?;
     match answer.refused {
         Some(refused) => Err(refused.into()),
         None => Ok(answer),

@@ -35,10 +35,10 @@ pub(crate) fn note(directory: &Path, why: &str) -> io::Result<()> {
 /// Why it was fenced. One that cannot be looked for is there. Blocks.
 pub(crate) fn noted(directory: &Path) -> Option<String> {
     match std::fs::read_to_string(directory.join(FENCED)) {
-        Ok(why) if why.is_empty() => Some("another host has taken it over".to_owned()),
+        Ok(why) if why.is_empty() => Some("another host has taken over the disk".to_owned()),
         Ok(why) => Some(why),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => Some(format!("whether it was fenced cannot be read: {error}")),
+        Err(error) => Some(format!("cannot read the fencing record: {error}")),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::wanted::{Secrets, chap, isid};
 #[non_exhaustive]
 pub enum FindError {
     /// The initiator could not be started.
-    #[error("the initiator cannot be started: {0}")]
+    #[error("cannot start the initiator: {0}")]
     Start(String),
     /// The secrets do not fit the accounts.
     #[error("{0}")]

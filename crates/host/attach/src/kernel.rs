@@ -120,40 +120,40 @@ pub(crate) enum KernelError {
         said: String,
     },
     /// The note of what is made.
-    #[error("what the kernel's way makes cannot be noted in {}: {source}", path.display())]
+    #[error("cannot access the kernel session's state file {}: {source}", path.display())]
     Note { path: PathBuf, source: io::Error },
     /// A target's name that is no file name.
-    #[error("open-iscsi cannot keep a record of a target named `{0}`")]
+    #[error("target name `{0}` is not valid in an open-iscsi node record")]
     TargetName(String),
     /// Another interface's record that ours would replace.
-    #[error("this host has a record of its own at {}, which ours would replace", path.display())]
+    #[error("an open-iscsi node record that Sanctum does not manage already exists at {}", path.display())]
     ForeignRecord { path: PathBuf },
     /// It made a record that is not found.
-    #[error("open-iscsi's record is in none of {places:?}")]
+    #[error("the new open-iscsi node record was not found in {places:?}")]
     NoRecord { places: Vec<PathBuf> },
     /// The record's file.
-    #[error("open-iscsi's record {} cannot be written: {source}", path.display())]
+    #[error("cannot write open-iscsi node record {}: {source}", path.display())]
     Record { path: PathBuf, source: io::Error },
     /// A value that a record cannot carry.
-    #[error("the {what} cannot be kept in open-iscsi's record")]
+    #[error("the {what} cannot be stored in an open-iscsi node record")]
     Value { what: &'static str },
     /// The session keeps its patience.
-    #[error("session {number} of the kernel does not take another patience: {source}")]
+    #[error("cannot set the no-path timeout of kernel session {number}: {source}")]
     Patience { number: u32, source: io::Error },
     /// The secrets store has none.
-    #[error("the secret of account {user} is missing")]
+    #[error("the secret of CHAP account {user} is missing")]
     NoSecret { user: String },
     /// Logged in, and no session is shown.
-    #[error("open-iscsi says that it is logged in to {target}, and the kernel shows no session")]
+    #[error("open-iscsi reported a login to {target}, but the kernel has no session")]
     NoSession { target: String },
     /// The scan.
-    #[error("the kernel could not look for LUN {lun}: {source}")]
+    #[error("cannot scan for LUN {lun}: {source}")]
     Scan { lun: u16, source: io::Error },
     /// The target does not show it.
-    #[error("the kernel finds no disk at LUN {lun} of {target}")]
+    #[error("the kernel found no disk at LUN {lun} of target {target}")]
     NoUnit { lun: u16, target: String },
     /// It is not what it was.
-    #[error("the LUN is {found}, and {expected} was attached before")]
+    #[error("the LUN's identifier changed from {expected} to {found}")]
     OtherUnit { found: String, expected: String },
     /// Somebody uses it.
     #[error("{device} is in use: {by}")]
@@ -162,17 +162,17 @@ pub(crate) enum KernelError {
     #[error(transparent)]
     Look(#[from] LookError),
     /// What is written on it is not stable.
-    #[error("{device} cannot be {what}: {source}")]
+    #[error("cannot {what} {device}: {source}")]
     Disk {
         device: String,
         what: &'static str,
         source: io::Error,
     },
     /// No answer.
-    #[error("{what} did not end within {} s", bound.as_secs())]
+    #[error("{what} timed out after {} s", bound.as_secs())]
     Late { what: &'static str, bound: Duration },
     /// The session is still there.
-    #[error("open-iscsi says that it has logged out of {target}, and the session is still there")]
+    #[error("open-iscsi reported a logout from {target}, but the session still exists")]
     Stays { target: String },
 }
 
@@ -180,26 +180,36 @@ impl KernelError {
     /// What to do.
     pub(crate) fn next_step(&self) -> &'static str {
         match self {
-            Self::Tool(ToolError::Missing { .. }) => "install open-iscsi, or choose --via fuse",
+            Self::Tool(ToolError::Missing { .. }) => {
+                "install open-iscsi, or connect with `--method fuse`"
+            }
             Self::Adm { code, .. } => adm_step(*code),
             Self::ForeignRecord { .. } => {
-                "log out of it and delete it (iscsiadm -m node -o delete), or connect with --via \
-                 fuse"
+                "log out of that node and delete its record (`iscsiadm -m node -T TARGET -o delete`), or connect \
+                 with `--method fuse`"
             }
             Self::Value { .. } => {
-                "use one without control characters and blanks at its ends, of at most 255 bytes, \
-                 or connect with --via fuse"
+                "use at most 255 bytes, without control characters or leading and trailing spaces, or connect with \
+                 `--method fuse`"
             }
-            Self::NoSecret { .. } => "disconnect it and connect it again with the secret",
-            Self::NoUnit { .. } => "see the LUNs of the target and its access rules for this host",
+            Self::NoSecret { .. } => {
+                "run `sanctum initiator disconnect`, then connect again with the CHAP secret"
+            }
+            Self::NoUnit { .. } => {
+                "check that the target has this LUN and that its access rules allow this host"
+            }
             Self::OtherUnit { .. } => {
-                "see which unit the target has there now; to take this one as a new disk, \
-                 disconnect it and connect it again"
+                "check which device the target exports at this LUN; to accept it as a new disk, run `sanctum \
+                 initiator disconnect` and connect again"
             }
-            Self::InUse { .. } => "unmount it, and end what has it open, then repeat",
-            Self::Note { .. } | Self::Record { .. } => "see the file system that it is on",
-            Self::TargetName(_) | Self::NoRecord { .. } => "connect with --via fuse",
-            _ => "see the system log (dmesg) and iscsiadm -m session -P 3; it is tried again",
+            Self::InUse { .. } => {
+                "unmount the disk and stop the programs that have it open, then try again"
+            }
+            Self::Note { .. } | Self::Record { .. } => {
+                "check that the file system is writable and has free space"
+            }
+            Self::TargetName(_) | Self::NoRecord { .. } => "connect with `--method fuse`",
+            _ => "check `dmesg` and `iscsiadm -m session -P 3`; the service retries automatically",
         }
     }
 
@@ -229,20 +239,19 @@ impl KernelError {
 const fn adm_step(code: Option<i32>) -> &'static str {
     match code {
         Some(4 | 5 | 8 | 11) => {
-            "see whether the target runs and its portal can be reached; it is \
-                                 tried again by itself"
+            "check that the target is running and its portal is reachable; the service retries automatically"
         }
-        Some(7) => "see that the kernel has iscsi_tcp (modprobe iscsi_tcp)",
+        Some(7) => "load the iSCSI kernel module with `modprobe iscsi_tcp`",
         Some(12 | 18 | 20) => START,
         Some(13) => "run the service as root",
-        Some(19) => "see the target's log, its access rules, and the digests that are required",
-        Some(24) => "see the CHAP user and secret, and the target's access rules for this host",
-        _ => "see the system log; iscsid tells there what it could not do",
+        Some(19) => "check the target's log, access rules and digest settings",
+        Some(24) => "check the CHAP user and secret, and the target's access rules for this host",
+        _ => "check the iscsid log with `journalctl -u iscsid`",
     }
 }
 
 /// The command that starts the daemon.
-pub(crate) const START: &str = "start iscsid: systemctl enable --now iscsid.socket";
+pub(crate) const START: &str = "start iscsid with `systemctl enable --now iscsid.socket`";
 
 /// What was made, so that it is found and taken away again.
 #[derive(Debug, Deserialize, Serialize)]
@@ -317,7 +326,9 @@ impl Kernel {
                 Ok(()) => return Ok(Status::new(State::Offline, Way::Kernel)),
                 Err(error) => Err(error),
             },
-            Verb::Hold | Verb::Cut => return Err(absent("no process of ours serves it")),
+            Verb::Hold | Verb::Cut => {
+                return Err(absent("the kernel attach method has no attach process"));
+            }
             Verb::Update => self.set_patience(),
         };
         match done {
@@ -347,7 +358,7 @@ impl Kernel {
             // Nobody shall take it for the one that was there.
             let (unit, other) = (unit.clone(), expected.clone());
             bounded(
-                "taking the wrong disk off",
+                "removing the mismatched disk",
                 limits::CHANGE_TIME_MAX,
                 move || unit.delete(),
             )?
@@ -369,14 +380,14 @@ impl Kernel {
         for node in note.nodes(&self.places) {
             let made = node.make(wanted, secrets).and_then(|()| node.log_in());
             let Err(error) = made else { return Ok(()) };
-            tracing::debug!(id = self.at.id, portal = %node.portal, %error, "no login");
+            tracing::debug!(id = self.at.id, portal = %node.portal, %error, "login failed");
             // It holds the secret. A login that did not end may yet come to something; it is
             // looked for then.
             if self.session(note).is_some() {
                 return Ok(());
             }
             if let Err(error) = node.delete() {
-                tracing::warn!(id = self.at.id, %error, "a node record is left");
+                tracing::warn!(id = self.at.id, %error, "cannot delete the open-iscsi node record");
             }
             last = Some(error);
         }
@@ -391,7 +402,7 @@ impl Kernel {
         let ready = |unit: &Unit| self.places.dev.join(unit.name.replace('!', "/")).exists();
         if session.unit(lun).is_none() {
             let (session, sys) = (session.clone(), self.places.sys.clone());
-            let scanned = bounded("the scan for the LUN", limits::LOOK_TIME_MAX, move || {
+            let scanned = bounded("the LUN scan", limits::LOOK_TIME_MAX, move || {
                 session.scan(&sys, lun)
             })?;
             scanned.map_err(|source| KernelError::Scan { lun, source })?;
@@ -407,11 +418,13 @@ impl Kernel {
         let note = self
             .note()
             .map_err(|error| ControlError::Broken(error.to_string()))?;
-        let note = note.ok_or_else(|| absent("nothing of it is there"))?;
+        let note =
+            note.ok_or_else(|| absent("no kernel session was created for the attachment"))?;
         let session = self.session(&note);
-        let session = session.ok_or_else(|| absent("the kernel has no session of it"))?;
+        let session =
+            session.ok_or_else(|| absent("the attachment's kernel session does not exist"))?;
         let unit = session.unit(self.at.lun);
-        let unit = unit.ok_or_else(|| absent("the kernel shows no disk of it"))?;
+        let unit = unit.ok_or_else(|| absent("the kernel has no block device for the LUN"))?;
         let identity = unit.identity();
         let other = self
             .at
@@ -445,22 +458,21 @@ impl Kernel {
     }
 
     fn standing(&self, session: &Session, unit: &Unit) -> Status {
-        let wait = "see whether the target runs and its portal can be reached; the kernel logs in \
-                    again by itself";
+        let wait = "check that the target is running and its portal is reachable; the kernel reconnects automatically";
         let waiting =
             |what: &str| Status::new(State::WaitingForPaths, Way::Kernel).because(what, wait);
         match (session.state.as_str(), unit.state.as_str()) {
             ("LOGGED_IN", "running") => Status::new(State::Online, Way::Kernel),
             ("LOGGED_IN", "blocked" | "transport-offline" | "quiesce") => {
-                waiting("the session is back, and the kernel begins to use it")
+                waiting("the session has reconnected; the kernel is resuming I/O")
             }
             ("LOGGED_IN", state) => Status::new(State::Failed, Way::Kernel).because(
-                format!("the kernel has given the disk up (it is {state})"),
-                "unmount it, then take it offline and online; see the system log",
+                format!("the kernel has disabled the disk (device state: {state})"),
+                "check `dmesg`; unmount the disk, then run `sanctum disk offline DISK` and `sanctum disk online DISK`",
             ),
-            ("FAILED", _) => waiting("the session is lost; I/O waits"),
+            ("FAILED", _) => waiting("no path to the target; I/O is queued"),
             _ => waiting(
-                "the session is lost for longer than its patience; I/O fails until it is back",
+                "no path to the target for longer than the timeout; I/O fails until the session reconnects",
             ),
         }
     }
@@ -475,7 +487,7 @@ impl Kernel {
             let bad = counted.timeouts + counted.digest_errors;
             let words = || {
                 format!(
-                    "{} time-outs and {} wrong digests so far",
+                    "timeouts: {}, digest errors: {}",
                     counted.timeouts, counted.digest_errors
                 )
             };
@@ -523,7 +535,7 @@ impl Kernel {
         let mut notes = Vec::new();
         if self.at.portals.len() > 1 {
             notes.push(format!(
-                "one path of {} portals: the kernel's way uses one session; --via fuse uses all",
+                "only 1 of {} portals is in use: the kernel attach method has one path; use `--method fuse` for multipath",
                 self.at.portals.len()
             ));
         }
@@ -566,7 +578,7 @@ impl Kernel {
         })?;
         read.map_err(|source| KernelError::Disk {
             device,
-            what: "measured",
+            what: "get the size of",
             source,
         })
     }
@@ -608,21 +620,19 @@ impl Kernel {
     fn take_off(&self, unit: &Unit) -> Result<(), KernelError> {
         let device = || unit.name.clone();
         let (node, name) = (self.places.dev.join(&unit.name), device());
-        let claimed = bounded(
-            "making the disk stable",
-            limits::CHANGE_TIME_MAX,
-            move || claim(&node, &name),
-        )?;
+        let claimed = bounded("flushing the disk", limits::CHANGE_TIME_MAX, move || {
+            claim(&node, &name)
+        })?;
         let claim = claimed?;
         let unit = unit.clone();
-        let deleted = bounded("taking the disk off", limits::CHANGE_TIME_MAX, move || {
+        let deleted = bounded("removing the disk", limits::CHANGE_TIME_MAX, move || {
             let deleted = unit.delete();
             drop(claim);
             deleted
         })?;
         deleted.map_err(|source| KernelError::Disk {
             device: device(),
-            what: "taken off",
+            what: "remove",
             source,
         })
     }
@@ -643,7 +653,7 @@ impl Kernel {
             source: error.into(),
         })?;
         if note.version != VERSION {
-            let source = io::Error::other(format!("version {} is not known", note.version));
+            let source = io::Error::other(format!("unsupported format version {}", note.version));
             return Err(KernelError::Note { path, source });
         }
         Ok(Some(note))
@@ -685,7 +695,8 @@ fn claim(node: &Path, name: &str) -> Result<File, KernelError> {
         move |source: io::Error| match source.kind() {
             io::ErrorKind::ResourceBusy => KernelError::InUse {
                 device: name.to_owned(),
-                by: "another program, or it is mounted where this service does not see it".into(),
+                by: "another program has it open, or it is mounted in another mount namespace"
+                    .into(),
             },
             _ => KernelError::Disk {
                 device: name.to_owned(),
@@ -694,8 +705,8 @@ fn claim(node: &Path, name: &str) -> Result<File, KernelError> {
             },
         }
     };
-    let file = opened.map_err(failed("opened"))?;
-    file.sync_all().map_err(failed("made stable"))?;
+    let file = opened.map_err(failed("open"))?;
+    file.sync_all().map_err(failed("flush"))?;
     Ok(file)
 }
 
@@ -716,7 +727,7 @@ fn bounded<T: Send + 'static>(
 /// What stands against the way on this host, or what there is.
 pub(crate) fn probe() -> Result<String, String> {
     if !rustix::process::geteuid().is_root() {
-        return Err("sessions of the kernel need root".to_owned());
+        return Err("kernel iSCSI sessions require root".to_owned());
     }
     let loaded = Path::new("/sys/class/iscsi_transport/tcp").exists();
     let loadable = || {
@@ -724,7 +735,7 @@ pub(crate) fn probe() -> Result<String, String> {
         modprobe.run(limits::LOOK_TIME_MAX).is_ok()
     };
     if !loaded && !loadable() {
-        return Err("this kernel has no iscsi_tcp".to_owned());
+        return Err("the iscsi_tcp kernel module is not available".to_owned());
     }
     let version = Tool::new("iscsiadm", "open-iscsi").arg("--version");
     let version = version
@@ -732,13 +743,16 @@ pub(crate) fn probe() -> Result<String, String> {
         .map_err(|error| error.to_string())?;
     let sockets = std::fs::read_to_string("/proc/net/unix").unwrap_or_default();
     if !listens(&sockets, "@ISCSIADM_ABSTRACT_NAMESPACE") {
-        return Err(format!("iscsid does not run; {START}"));
+        return Err(format!("iscsid is not running; {START}"));
     }
     if listens(&sockets, "@/org/kernel/linux/storage/multipathd") {
-        return Err("multipathd runs here and would take the disk, which is not driven".to_owned());
+        return Err(
+            "multipathd is running and would claim the disk, which Sanctum does not support"
+                .to_owned(),
+        );
     }
     Ok(format!(
-        "{}; one path, the kernel's own session",
+        "{}; kernel iSCSI session with a single path",
         version.stdout.trim()
     ))
 }

@@ -137,8 +137,8 @@ impl Claimed {
             Ok(Ok(Word::Refused(refusal))) => refusal,
             Ok(_) => self.disk.died(),
             Err(_) => failed(
-                "the block device does not appear in time",
-                "see the system log",
+                "timed out waiting for the disk's block device",
+                "check the system log with `journalctl -e`",
             ),
         };
         let _ = self.disk.drop_now(self.epoch).await;
@@ -176,7 +176,7 @@ impl Seen {
             Ok(Ok(Word::Claimed)) => return Ok(self.socket),
             Ok(Ok(Word::Refused(refusal))) => refusal,
             Ok(_) => self.disk.died(),
-            Err(_) => late("claimed", within),
+            Err(_) => late("reserving", within),
         };
         let _ = self.disk.drop_now(self.epoch).await;
         Err(refusal)
@@ -185,8 +185,8 @@ impl Seen {
 
 fn late(what: &str, within: Duration) -> Refusal {
     failed(
-        format!("the disk was not {what} within {} s", within.as_secs()),
-        "see whether this host reaches the SAN, and whether the SAN's disks answer",
+        format!("{what} the disk timed out after {} s", within.as_secs()),
+        "check that this host can reach the SAN and that the SAN's disks respond",
     )
 }
 
@@ -234,7 +234,7 @@ impl Owned {
             }),
             Ok(Ok(Word::Refused(refusal))) => Err(refusal),
             Ok(_) => Err(self.died()),
-            Err(_) => Err(late("claimed", within)),
+            Err(_) => Err(late("reserving", within)),
         }
     }
 
@@ -261,7 +261,7 @@ impl Owned {
             }),
             Ok(Ok(Word::Refused(refusal))) => Err(refusal),
             Ok(_) => Err(self.died()),
-            Err(_) => Err(late("seen", within)),
+            Err(_) => Err(late("connecting to", within)),
         }
     }
 
@@ -278,11 +278,12 @@ impl Owned {
         let wanted = claim.wanted(arrives).map_err(|why| Refusal {
             lasting: true,
             taken: false,
-            ..failed(why, "sanctum doctor tells what this host lacks")
+            ..failed(why, "run `sanctum doctor` to see what this host is missing")
         })?;
         wanted.write(&self.directory).map_err(unstarted)?;
         let command = start::command(&self.program, &self.directory);
-        let (command, input) = command.map_err(|why| failed(why, "see the system log"))?;
+        let (command, input) =
+            command.map_err(|why| failed(why, "check the system log with `journalctl -e`"))?;
         // Nobody waits for it: the runtime hears of its end, and it may live longer than that.
         let process = tokio::process::Command::from(command).spawn();
         drop(process.map_err(unstarted)?);
@@ -313,7 +314,10 @@ impl Owned {
         let disk = self.clone();
         blocking(move || {
             if !disk.is_of(epoch) {
-                return Err(failed("it was not started", "start it"));
+                return Err(failed(
+                    "the attach process has not been started",
+                    "start the role with `sanctum cluster role start ROLE`",
+                ));
             }
             match control::ask(&disk.directory, Verb::Status) {
                 Ok(status) => crate::status::usable(status),
@@ -406,11 +410,16 @@ impl Owned {
 
     fn kill(&self, why: &ControlError) -> Result<(), Refusal> {
         if let Some(process) = control::listener(&self.directory) {
-            tracing::warn!(%why, process = process.as_raw_pid(), "an attach process is killed");
+            tracing::warn!(%why, process = process.as_raw_pid(), "killing an attach process");
             let _ = kill_process(process, Signal::KILL);
         }
         let ended = until(limits::END_TIME_MAX, || (!self.is_served()).then_some(()));
-        ended.ok_or_else(|| failed("its attach process does not end", self.log()))
+        ended.ok_or_else(|| {
+            failed(
+                "the disk's attach process did not exit after it was killed",
+                self.log(),
+            )
+        })
     }
 
     /// A process has the directory.
@@ -434,7 +443,7 @@ impl Owned {
 
     fn clean(&self) {
         if let Err(error) = clean_now(&self.directory) {
-            tracing::warn!(%error, "what a dead process has left stays");
+            tracing::warn!(%error, "cannot clean up after an attach process that exited");
         }
     }
 
@@ -448,24 +457,30 @@ impl Owned {
     }
 
     fn log(&self) -> String {
-        format!("see {}", self.directory.join(start::LOG).display())
+        format!(
+            "check the log {}",
+            self.directory.join(start::LOG).display()
+        )
     }
 
     fn used(&self) -> Refusal {
         let used = remains::used(&self.directory);
-        let by = used.unwrap_or_else(|| "its attach process has not ended yet".to_owned());
-        let next = "unmount it, and end what has it open";
-        failed(format!("its block device is in use: {by}"), next)
+        let by = used.unwrap_or_else(|| "its attach process has not exited yet".to_owned());
+        let next = "unmount the disk and stop the programs that have it open";
+        failed(format!("the disk's block device is in use: {by}"), next)
     }
 
     fn died(&self) -> Refusal {
-        failed("its attach process has ended", self.log())
+        failed("the disk's attach process exited", self.log())
     }
 
     fn unstarted(&self, error: &io::Error) -> Refusal {
         failed(
-            format!("its attach process cannot be started: {error}"),
-            format!("see {} and the system log", self.directory.display()),
+            format!("cannot start the disk's attach process: {error}"),
+            format!(
+                "check the directory {} and the system log",
+                self.directory.display()
+            ),
         )
     }
 }
@@ -475,5 +490,10 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
 ) -> Result<T, Refusal> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| Err(failed(format!("the work broke off: {error}"), "try again")))
+    done.unwrap_or_else(|error| {
+        Err(failed(
+            format!("internal error: a background task failed: {error}"),
+            "try again",
+        ))
+    })
 }

@@ -122,12 +122,12 @@ pub fn refusal(owner: Owner, told: &[Registrant], gated: bool) -> Option<Refusal
     if !strangers.is_empty() {
         return Some(Refusal {
             what: format!(
-                "somebody outside this cluster uses the disk: {}",
+                "a host outside this cluster is registered on the disk: {}",
                 strangers.join(", ")
             ),
-            next_step: "see whether that host still needs it, and end its use there; what a dead host \
-                        has left is cleared with: sg_persist --out --register --param-sark=1 DEVICE, then \
-                        sg_persist --out --clear --param-rk=1 DEVICE"
+            next_step: "disconnect the disk on that host. If the host no longer exists, clear its registration with \
+             `sg_persist --out --register --param-sark=1 DEVICE`, then `sg_persist --out --clear --param-rk=1 \
+             DEVICE`"
                 .to_owned(),
             lasting: true,
             taken: true,
@@ -141,8 +141,8 @@ pub fn refusal(owner: Owner, told: &[Registrant], gated: bool) -> Option<Refusal
         .filter(|other| *other != owner && other.epoch() >= owner.epoch())
         .max_by_key(|other| other.epoch())?;
     Some(Refusal {
-        what: format!("the disk belongs to {later} by now; this claim is of {owner}"),
-        next_step: "nothing: the cluster has moved it".to_owned(),
+        what: format!("{owner} cannot reserve the disk: {later} now owns it"),
+        next_step: "no action is needed: the cluster has moved the disk to another node".to_owned(),
         lasting: true,
         taken: false,
     })
@@ -150,9 +150,9 @@ pub fn refusal(owner: Owner, told: &[Registrant], gated: bool) -> Option<Refusal
 
 fn stranger(entry: &Registrant) -> String {
     let who = entry.port.as_ref().map(|port| port.name.as_str());
-    let who = who.unwrap_or("an initiator that the target does not name");
+    let who = who.unwrap_or("an unidentified initiator");
     let holds = match entry.holds {
-        Some(kind) => format!(", which has reserved it ({kind:?})"),
+        Some(kind) => format!(", which holds the reservation ({kind:?})"),
         None => String::new(),
     };
     format!("{who} with key {:#018x}{holds}", entry.key.0)

@@ -58,7 +58,7 @@ const RUNNING: &str = "running";
 #[non_exhaustive]
 pub enum ProcessError {
     /// Another one has the attachment.
-    #[error("another attach process has {0}")]
+    #[error("another attach process is already using {0}")]
     Taken(String),
     /// Something of its directory.
     #[error("{what}: {source}")]
@@ -69,17 +69,18 @@ pub enum ProcessError {
         source: io::Error,
     },
     /// What was handed in.
-    #[error("what was handed in cannot be used: {0}; attach processes are started by the service")]
+    #[error("invalid startup message: {0}; only the service can start an attach process")]
     HandIn(String),
     /// The initiator.
     #[error("{0}")]
     Initiator(String),
     /// A cluster disk that this host cannot have.
-    #[error("not claimed: {0}")]
+    #[error("cannot take ownership of the cluster disk: {0}")]
     Unclaimed(Refusal),
     /// Another host has taken it over.
     #[error(
-        "fenced: {0}; to use it on this host again: sanctum disk offline, then sanctum disk online"
+        "fenced: {0}; to use the disk on this host again, run `sanctum disk offline DISK`, then `sanctum disk \
+         online DISK`"
     )]
     Fenced(String),
 }
@@ -95,7 +96,7 @@ fn failed(what: &'static str) -> impl FnOnce(io::Error) -> ProcessError {
 pub fn run(directory: &Path) -> Result<(), ProcessError> {
     // Not the leader of a group already: then it is a session of its own from here on.
     if let Err(error) = rustix::process::setsid() {
-        tracing::debug!(%error, "no session of its own");
+        tracing::debug!(%error, "setsid failed");
     }
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     // Before there are threads: they inherit it.
@@ -103,12 +104,12 @@ pub fn run(directory: &Path) -> Result<(), ProcessError> {
     let _lock = lock(directory)?;
     refuse_fenced(directory)?;
     let (hand_in, device) = handed_in()?;
-    let wanted = Wanted::read(directory).map_err(failed("attachment.json cannot be read"))?;
+    let wanted = Wanted::read(directory).map_err(failed("cannot read attachment.json"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
-        .map_err(failed("no runtime"))?;
+        .map_err(failed("cannot start the async runtime"))?;
     let options = Options {
         // A successor serves what waits; without an end of ours it would get errors instead.
         abort_with_shard: true,
@@ -132,7 +133,7 @@ pub fn run(directory: &Path) -> Result<(), ProcessError> {
         }
     };
     let mark = directory.join(RUNNING);
-    File::create(&mark).map_err(failed("the mark that it runs cannot be made"))?;
+    File::create(&mark).map_err(failed("cannot create the running marker file"))?;
     let predecessor = device.zip(hand_in.fuse);
     drop(hand_in.secrets);
     let notes = match guarded.complete() {
@@ -164,7 +165,9 @@ async fn claim_disk(
 ) -> Result<(Lun, Option<Talk>), ProcessError> {
     let input = io::stdin().as_fd().try_clone_to_owned();
     let service = input.and_then(Talk::new);
-    let service = service.map_err(failed("standard input cannot be talked over"))?;
+    let service = service.map_err(failed(
+        "cannot communicate with the service over standard input",
+    ))?;
     let claimed = match owner {
         Some(owner) => claim::begin(initiator, attach, owner, &service).await,
         None => claim::see(initiator, attach, &service).await,
@@ -201,11 +204,11 @@ fn lock(directory: &Path) -> Result<File, ProcessError> {
         .truncate(false)
         .mode(0o600)
         .open(directory.join(LOCK))
-        .map_err(failed("the lock cannot be opened"))?;
+        .map_err(failed("cannot open the lock file"))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(ProcessError::Taken(directory.display().to_string())),
-        Err(TryLockError::Error(source)) => Err(failed("the lock cannot be taken")(source)),
+        Err(TryLockError::Error(source)) => Err(failed("cannot acquire the lock")(source)),
     }
 }
 
@@ -234,7 +237,7 @@ fn handed_in() -> Result<(HandIn, Option<OwnedFd>), ProcessError> {
     let hand_in: HandIn = serde_json::from_slice(text).map_err(|error| wrong(&error))?;
     if hand_in.version != wanted::VERSION {
         return Err(wrong(&format!(
-            "version {} is another release's",
+            "unsupported version {} from another release",
             hand_in.version
         )));
     }

@@ -20,14 +20,16 @@ fn used_device(device: &Path) -> Option<String> {
     let users = match loopdev::users(device) {
         Ok(users) => users,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-        Err(error) => return Some(format!("who uses {name} cannot be read: {error}")),
+        Err(error) => return Some(format!("cannot determine what uses {name}: {error}")),
     };
     if !users.is_empty() {
         let users: Vec<String> = users.iter().map(ToString::to_string).collect();
         return Some(format!("{name}: {}", users.join(", ")));
     }
     match loopdev::take_alone(device) {
-        Ok(None) => Some(format!("{name}: the kernel (an unmount that waits?)")),
+        Ok(None) => Some(format!(
+            "{name}: held by the kernel, possibly by a pending unmount"
+        )),
         _ => None,
     }
 }

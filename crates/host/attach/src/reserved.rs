@@ -27,7 +27,7 @@ impl Reserved {
                 held |= own(port);
                 // The types for registrants, and for all registrants.
                 shared |= kind as u8 > 3;
-                let who = port.unwrap_or("an initiator that the target does not name");
+                let who = port.unwrap_or("an unidentified initiator");
                 reserved.holder = Some(format!("{who} ({kind:?})"));
             }
         }

@@ -48,7 +48,7 @@ pub struct Change {
 #[non_exhaustive]
 pub enum OrderError {
     /// There is no such attachment.
-    #[error("there is no attachment {0}")]
+    #[error("attachment {0} does not exist")]
     Unknown(String),
     /// The process refused.
     #[error("attachment {id}: {refused}")]

@@ -17,7 +17,7 @@ use crate::limits;
 #[non_exhaustive]
 pub enum ToolError {
     /// It is not installed, or may not be run.
-    #[error("{tool} cannot be run: {source}; install it ({package})")]
+    #[error("cannot run {tool}: {source}; install the package {package}")]
     Missing {
         /// Which.
         tool: &'static str,
@@ -35,7 +35,7 @@ pub enum ToolError {
         said: String,
     },
     /// It did not end.
-    #[error("{tool} did not end within {} s", bound.as_secs())]
+    #[error("{tool} timed out after {} s", bound.as_secs())]
     Late {
         /// Which.
         tool: &'static str,
@@ -43,7 +43,7 @@ pub enum ToolError {
         bound: Duration,
     },
     /// Its pipes broke.
-    #[error("{tool} cannot be talked to: {source}")]
+    #[error("cannot communicate with {tool}: {source}")]
     Pipe {
         /// Which.
         tool: &'static str,
@@ -161,7 +161,9 @@ mod tests {
             .run(BOUND)
             .unwrap_err();
         assert!(
-            missing.to_string().contains("install it (its-package)"),
+            missing
+                .to_string()
+                .contains("install the package its-package"),
             "{missing}"
         );
     }

@@ -127,7 +127,10 @@ impl Wanted {
         if wanted.version == VERSION {
             return Ok(wanted);
         }
-        let what = format!("version {} is of another release", wanted.version);
+        let what = format!(
+            "unsupported version {} from another release",
+            wanted.version
+        );
         Err(io::Error::other(what))
     }
 
@@ -192,7 +195,7 @@ pub fn chap(
     secrets: &Secrets,
 ) -> Result<Option<Chap>, String> {
     let Some(user) = user else { return Ok(None) };
-    let missing = |user: &str| format!("the secret of account {user} is missing");
+    let missing = |user: &str| format!("the secret of CHAP account {user} is missing");
     let secret = secrets.secret.as_deref().ok_or_else(|| missing(user))?;
     let mutual = match mutual_user {
         Some(user) => {

@@ -10,7 +10,7 @@ use crate::kernel;
 /// Looks at all ways, best first. Changes nothing. Blocks.
 #[must_use]
 pub fn probe() -> Vec<Report> {
-    let nbd = "a private socket, for virtual machines; no block device";
+    let nbd = "NBD export on a private socket, for VMs; no block device";
     let mut reports = vec![report(Way::Kernel, kernel::probe())];
     reports.extend(own());
     reports.push(report(Way::Nbd, Ok(nbd.into())));
@@ -44,7 +44,7 @@ pub fn choose(wish: Way, reports: &[Report]) -> Result<Way, String> {
                 .map(|report| format!("{}: {}", report.way.name(), report.reason))
                 .collect();
             format!(
-                "a LUN cannot become a block device on this host ({})",
+                "no attach method is available on this host ({})",
                 whys.join("; ")
             )
         });
@@ -52,7 +52,7 @@ pub fn choose(wish: Way, reports: &[Report]) -> Result<Way, String> {
     match reports.iter().find(|report| report.way == wish) {
         Some(report) if report.usable => Ok(wish),
         Some(report) => Err(format!("{}: {}", wish.name(), report.reason)),
-        None => Err(format!("there is no way {}", wish.name())),
+        None => Err(format!("attach method {} is not available", wish.name())),
     }
 }
 
@@ -85,20 +85,22 @@ fn ublk() -> Result<String, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
     match runtime.block_on(export::ublk::probe()) {
-        Ok(_) => Ok("a block device that our own process serves".to_owned()),
+        Ok(_) => Ok("ublk block device served by Sanctum's initiator".to_owned()),
         Err(missing) => Err(missing.to_string()),
     }
 }
 
 fn fuse() -> Result<String, String> {
     if !rustix::process::geteuid().is_root() {
-        return Err("mounts and loop devices need root".to_owned());
+        return Err("FUSE mounts and loop devices require root".to_owned());
     }
     for path in ["/dev/fuse", "/dev/loop-control"] {
         let opened = File::options().read(true).write(true).open(path);
-        opened.map_err(|error| format!("{path}: {error} (modprobe fuse, modprobe loop)"))?;
+        opened.map_err(|error| {
+            format!("cannot open {path}: {error}; run `modprobe fuse` and `modprobe loop`")
+        })?;
     }
-    Ok("a file of our own process with a loop device on it".to_owned())
+    Ok("loop device on a FUSE file served by Sanctum's initiator".to_owned())
 }
 
 #[cfg(test)]

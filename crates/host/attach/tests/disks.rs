@@ -210,8 +210,8 @@ fn ended_by_request_it_says_where_it_is() {
     };
     for (step, state) in [
         ("removing old signatures", "nothing was changed"),
-        ("writing a partition table", "partly gone"),
-        ("making a file system", "no usable file system"),
+        ("writing the partition table", "partly erased"),
+        ("creating the file system", "no usable file system"),
     ] {
         let ended = initialize(&disk.name, &Vec::new, &wish(Some(&disk.name)), &mut |at| {
             at != step
@@ -232,7 +232,7 @@ fn wiped_to_its_last_byte() {
     assert_eq!(part.contents.holds.as_deref(), Some("ext4"));
     let mut all = Wipe::default();
     let refused = wipe(&disk.name, &Vec::new, &all, &mut |_, _| true);
-    assert!(refused.unwrap_err().to_string().contains("holds data"));
+    assert!(refused.unwrap_err().to_string().contains("contains data"));
     all.destroy = Some(disk.name.clone());
     all.zeroing = Zeroing::Zero;
     let mut told = Vec::new();

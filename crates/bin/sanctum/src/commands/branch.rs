@@ -29,68 +29,108 @@ use crate::limits;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Gets a content through the branch, and tells where it came from
-    Get(Box<get::Get>),
-    /// Shows the files of a content server as a folder of this host, read only
-    Mount(Box<mount::Mount>),
-    /// The branch cache at a glance: where content comes from, what is listened at, what needs a person
+    /// Show the mode, cache usage, listen addresses, traffic and warnings
+    #[command(after_help = "Examples:\n  sanctum branch status")]
     Status,
-    /// Sets where this host looks for content before it asks the server
+    /// Set the client mode, hosted caches, latency threshold and cache sizes
+    ///
+    /// All options are applied as one change. Settings that you do not name keep their values.
+    #[command(after_help = "Examples:\n  \
+        sanctum branch set --mode distributed\n  \
+        sanctum branch set --mode hosted --server cache.branch.example\n  \
+        sanctum branch set --cache-size 20% --latency 20")]
+    Set(client::Set),
+    /// Download a file through the branch cache and show where the data came from
+    ///
+    /// An interrupted download resumes when you run the command again. An existing file is replaced only when the
+    /// download is complete.
+    #[command(after_help = "Examples:\n  \
+        sanctum branch get http://files.hq.example/images/disk.iso\n  \
+        sanctum branch get http://files.hq.example/images/disk.iso --file /tmp/disk.iso")]
+    Get(Box<get::Get>),
+    /// Mount a directory of a content server, read-only, through the branch cache
+    ///
+    /// The command runs until you press Ctrl-C or unmount the directory. It requires FUSE (package fuse3).
+    #[command(
+        after_help = "Examples:\n  sanctum branch mount http://files.hq.example/images/ /mnt/images"
+    )]
+    Mount(Box<mount::Mount>),
+    /// List this host's recent downloads and where their data came from
+    #[command(after_help = "Examples:\n  sanctum branch list")]
+    List,
+    /// Explain why a download was or was not shared in the branch
+    #[command(after_help = "Examples:\n  sanctum branch explain disk.iso")]
+    #[command(alias = "why")]
+    Explain {
+        /// URL of the download, or a unique part of it
+        url: String,
+    },
+    /// Empty the cache
+    ///
+    /// On a content server, this also discards the hashes of content that comes from a web server.
+    #[command(after_help = "Examples:\n  sanctum branch flush")]
+    Flush,
+    /// List the hosted caches that this host uses
+    #[command(after_help = "Examples:\n  sanctum branch servers")]
+    Servers,
+    /// Check that this host's firewall allows branch cache traffic, and add missing rules
+    #[command(after_help = "Examples:\n  \
+        sanctum branch firewall\n  \
+        sanctum branch firewall --open --network 10.1.0.0/16")]
+    Firewall(firewall::Firewall),
+    /// Publish directories and web servers from this host (content server)
+    #[command(subcommand)]
+    Content(content::Command),
+    /// Run the hosted cache of a branch on this host
+    #[command(subcommand)]
+    HostedCache(hosted::Command),
+    /// Manage the content server's secret key; servers with the same content need the same key
+    #[command(subcommand)]
+    Key(key::Command),
+    /// Preload a branch's cache from a package file instead of over the WAN link
+    #[command(subcommand)]
+    Package(package::Command),
+    /// Manage the TLS certificate of the content server and the hosted cache
+    #[command(subcommand)]
+    Certificate(certificate::Command),
+    /// Former name of `branch set --mode`
+    #[command(hide = true)]
     Mode(client::SetMode),
-    /// Has servers that answer faster than this be asked without the branch
+    /// Former name of `branch set --latency`
+    #[command(hide = true)]
     Latency {
-        /// Milliseconds that a connection takes; 0: all go through the branch
+        /// Latency threshold in milliseconds
         #[arg(value_name = "MS", value_parser = client::latency())]
         milliseconds: u32,
     },
-    /// Sets how much the cache may hold
+    /// Former name of `branch set --cache-size`
+    #[command(hide = true)]
     Size {
-        /// A share of its disk, such as 5%, or a size, such as 20G
+        /// Percentage of the disk (5%) or size (20G)
         #[arg(value_parser = client::size)]
         size: client::Size,
-        /// Of the hashes of what is published, in place of the blocks
+        /// Set the size of the hash cache instead
         #[arg(long)]
         hashes: bool,
     },
-    /// Empties the cache. A host that publishes a web server also discards its hashes
-    Flush,
-    /// Lists the hosted caches that this host uses
-    Servers,
-    /// Publishes a directory of this host, or stands before another server
+    /// Former name of `branch content add`
+    #[command(hide = true)]
     Serve(Box<content::Serve>),
-    /// Publishes something no more; it stays where it is
-    Unserve {
-        /// Where its addresses begin, such as /images
-        path: String,
+    /// Former name of `branch content remove`
+    #[command(hide = true)]
+    Unserve(content::Remove),
+    /// Former name of `branch content hash`
+    #[command(hide = true)]
+    Publish(content::Hash),
+    /// Former name of `branch hosted-cache enable`
+    #[command(hide = true)]
+    Cache {
+        #[command(flatten)]
+        enable: hosted::Enable,
+        /// Disable the hosted cache
+        #[arg(long, conflicts_with_all = ["listen", "listen_tls", "networks"])]
+        off: bool,
     },
-    /// Makes the hashes of what is published now, not when it is first asked for
-    Publish {
-        /// Of what lies under this path alone
-        path: Option<String>,
-        /// Makes those that are there again, too, and says whether they were true
-        #[arg(long)]
-        verify: bool,
-    },
-    /// Makes this host the hosted cache of a branch, or changes it
-    Cache(hosted::Cache),
-    /// Files with blocks, with which a branch begins without the link
-    #[command(subcommand)]
-    Package(package::Command),
-    /// The key of the content server; servers with the same content need the same
-    #[command(subcommand)]
-    Key(key::Command),
-    /// The certificate for HTTPS, which clients know a hosted cache by
-    #[command(subcommand)]
-    Certificate(certificate::Command),
-    /// Lists what programs of this host have asked for, and where it came from
-    List,
-    /// Tells why something was shared in the branch, or was not
-    Why {
-        /// Its address, or a part of it
-        url: String,
-    },
-    /// Finds out whether this host's firewall lets the branch in, and the rules that are missing
-    Firewall(firewall::Firewall),
 }
 
 impl Command {
@@ -104,23 +144,29 @@ impl Command {
             Self::Get(get) => Box::pin(get.run(context)).await,
             Self::Mount(mount) => Box::pin(mount.run(context)).await,
             Self::Status => status::show(context).await,
-            Self::Mode(mode) => mode.run(context).await,
-            Self::Latency { milliseconds } => client::set_latency(context, milliseconds).await,
-            Self::Size { size, hashes } => client::set_size(context, size, hashes).await,
+            Self::Set(set) => set.run(context).await,
+            Self::Mode(mode) => client::Set::from(mode).run(context).await,
+            Self::Latency { milliseconds } => client::Set::latency(milliseconds).run(context).await,
+            Self::Size { size, hashes } => client::Set::size(size, hashes).run(context).await,
             Self::Flush => {
                 context.client.flush_branch().await?;
-                context.output.done(&(), "the cache is empty")
+                context.output.done(&(), "flushed the cache")
             }
             Self::Servers => client::servers(context).await,
             Self::Serve(serve) => Box::pin(serve.run(context)).await,
-            Self::Unserve { path } => content::remove(context, &path).await,
-            Self::Publish { path, verify } => content::publish(context, path, verify).await,
-            Self::Cache(cache) => cache.run(context).await,
+            Self::Content(command) => command.run(context).await,
+            Self::Unserve(remove) => remove.run(context).await,
+            Self::Publish(hash) => hash.run(context).await,
+            Self::HostedCache(hosted::Command::Enable(enable))
+            | Self::Cache { enable, off: false } => enable.run(context).await,
+            Self::HostedCache(hosted::Command::Disable) | Self::Cache { off: true, .. } => {
+                hosted::disable(context).await
+            }
             Self::Package(command) => command.run(context).await,
             Self::Key(command) => command.run(context).await,
             Self::Certificate(command) => command.run(context).await,
             Self::List => fetched::list(context).await,
-            Self::Why { url } => fetched::why(context, &url).await,
+            Self::Explain { url } => fetched::why(context, &url).await,
             Self::Firewall(firewall) => firewall.run(context).await,
         }
     }
@@ -152,8 +198,11 @@ fn read(file: &Path, most: u64) -> Result<Vec<u8>, Failure> {
     read.map_err(|error| Failure::local(format!("cannot read {}", file.display()), &error))?;
     if bytes.len() as u64 > most {
         return Err(Failure::usage(
-            format!("{} is too large for what it is to hold", file.display()),
-            "check that it is the right file",
+            format!(
+                "cannot read {}: it is larger than {most} bytes",
+                file.display()
+            ),
+            "check that you named the right file",
         ));
     }
     Ok(bytes)

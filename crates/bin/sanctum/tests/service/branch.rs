@@ -33,7 +33,7 @@ fn a_service_of_its_own_starts_and_ends() {
     assert!(ready.starts_with("ready portal= socket="), "{ready}");
     assert_eq!(service.json("status")["shards"], 0);
     let told = service.run("branch status").ok().out;
-    for word in ["mode", "cache", "sanctum branch mode"] {
+    for word in ["mode", "cache", "sanctum branch set --mode"] {
         assert!(told.contains(word), "`{word}` is missing: {told}");
     }
     service.stop();
@@ -166,9 +166,77 @@ fn a_hosted_cache_begins_and_ends() {
     let files = site.scratch("files");
     std::fs::create_dir(&files).unwrap();
     let mut serve = service.command(&format!("branch serve --at 127.0.0.1:{at}"));
-    run(serve.arg(&files)).fails(1, &["hosted.listen", "taken by publish.listen"]);
+    run(serve.arg(&files)).fails(1, &["hosted.listen", "already used by publish.listen"]);
     service.run("branch cache --off").ok();
     assert!(settings(&service)["hosted"].get("listen").is_none());
+    service.stop();
+}
+
+#[test]
+fn set_applies_all_options_as_one_revision() {
+    let site = Site::of("branch");
+    let service = started(&site);
+    let revisions = || service.json("settings history").as_array().unwrap().len();
+    let before = revisions();
+    let set = "branch set --server 127.0.0.1:9 --latency 80 --cache-size 10% --hash-size 1G";
+    let out = service.run(set).ok().out;
+    assert_eq!(out.lines().count(), 4, "{out}");
+    assert_eq!(revisions(), before + 1);
+    let branch = settings(&service);
+    assert_eq!(branch["mode"], "hosted");
+    assert_eq!(branch["server"][0]["address"], "127.0.0.1:9");
+    assert_eq!(branch["latency_ms"], 80);
+    assert_eq!(branch["cache"]["percent"], 10);
+    assert_eq!(branch["hashes"]["bytes"], 1 << 30);
+
+    service.run("branch set").fails(2, &["--mode"]);
+    let refused = service.run("branch set --mode local --discover --latency 5");
+    refused.fails(2, &["only to the mode `hosted`"]);
+    assert_eq!(settings(&service), branch);
+
+    service.run("branch set --mode local").ok();
+    let after = settings(&service);
+    assert_eq!(after["mode"], "local");
+    for key in ["server", "latency_ms", "cache", "hashes"] {
+        assert_eq!(after[key], branch[key], "{key}");
+    }
+    service.stop();
+}
+
+#[test]
+fn content_is_added_listed_hashed_and_removed() {
+    let site = Site::of("branch");
+    let service = started(&site);
+    let (files, at) = (site.scratch("files"), format!("127.0.0.1:{}", free_port()));
+    std::fs::create_dir(&files).unwrap();
+    let add = format!("branch content add --path /images --listen {at} --tag *.iso");
+    run(service.command(&add).arg(&files)).ok();
+    assert_eq!(settings(&service)["publish"]["listen"][0], at);
+    let list = service.run("branch content list").ok().out;
+    for cell in ["/images", files.to_str().unwrap(), "*.iso"] {
+        assert!(list.contains(cell), "{cell}: {list}");
+    }
+    assert_eq!(service.json("branch content list")[0]["hashes"], "tagged");
+    service.run("branch content hash /images --verify").ok();
+    service.run("branch key generate").ok();
+    service.run("branch content remove /images").ok();
+    assert_eq!(service.json("branch content list"), serde_json::json!([]));
+    service.stop();
+}
+
+#[test]
+fn the_hosted_cache_is_enabled_and_disabled() {
+    let site = Site::of("branch");
+    let service = started(&site);
+    let [at, tls] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let enable = format!("branch hosted-cache enable --listen {at} --listen-tls {tls}");
+    service.run(&enable).ok();
+    let hosted = &settings(&service)["hosted"];
+    assert_eq!(hosted["listen"][0], at);
+    assert_eq!(hosted["listen_tls"][0], tls);
+    service.run("branch hosted-cache disable").ok();
+    let hosted = &settings(&service)["hosted"];
+    assert!(hosted.get("listen").is_none() && hosted.get("listen_tls").is_none());
     service.stop();
 }
 

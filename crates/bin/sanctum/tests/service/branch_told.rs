@@ -37,7 +37,7 @@ fn why_something_was_not_shared() {
         list.contains("http://hq/a.iso") && list.contains("4 KiB"),
         "{list}"
     );
-    let why = fake.run("branch why b.txt", "").ok().out;
+    let why = fake.run("branch explain b.txt", "").ok().out;
     assert!(why.contains("no: it is smaller than 64 KiB"), "{why}");
     fake.run("branch why none", "")
         .fails(1, &["sanctum branch list"]);
@@ -131,5 +131,5 @@ fn the_firewall_is_asked_about_what_others_reach() {
 
     let alone = Fake::new(|_, _| (200, status(&json!([]))));
     let told = alone.run("branch firewall", "").ok().out;
-    assert!(told.contains("nobody else"), "{told}");
+    assert!(told.contains("no firewall rules are needed"), "{told}");
 }

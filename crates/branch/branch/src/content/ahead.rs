@@ -90,11 +90,12 @@ impl Server {
             None => Ok(done),
             Some(first) => Err(Refused {
                 what: format!(
-                    "{} of the files had changed without a sign, {} among them; their hashes are true now",
+                    "stale hashes were found and regenerated for {} of the files, including {}: the content \
+                     changed but the timestamps did not",
                     wrong.len(),
                     first.display()
                 ),
-                next_step: "see what writes to them: put new versions in place by renaming them"
+                next_step: "find the program that modifies these files in place; write each new version to a temporary file and rename it"
                     .to_owned(),
                 source: None,
             }),
@@ -137,8 +138,8 @@ impl Server {
         match failures.into_iter().next() {
             None => Ok((progress(), wrong)),
             Some(first) => Err(Refused {
-                what: format!("{many} of {files} files have no hashes"),
-                next_step: "see that the service may read them, and that nobody writes to them"
+                what: format!("cannot hash {many} of {files} files"),
+                next_step: "check that the service can read the files and that no program is writing to them, then try again"
                     .to_owned(),
                 source: Some(first.into()),
             }),
@@ -240,13 +241,16 @@ impl Server {
     /// The files that have hashes, of all contents or of what lies under a path.
     pub(super) async fn items(&self, path: Option<&str>) -> Result<Vec<Item>, Refused> {
         let sites = self.0.sites();
-        let nothing = || Refused {
+        let nothing = || {
+            Refused {
             what: match path {
                 Some(path) => format!("no directory is published at {path}"),
                 None => "no directory is published".to_owned(),
             },
-            next_step: "publish one: sanctum branch serve DIRECTORY".to_owned(),
+            next_step: "list the published paths with `sanctum branch content list`, or publish a directory with `sanctum \
+             branch content add DIRECTORY`".to_owned(),
             source: None,
+        }
         };
         let begins: Vec<(&Site, PathBuf)> = match path {
             None => sites.iter().map(|site| (site, PathBuf::new())).collect(),
@@ -266,8 +270,9 @@ impl Server {
             gather(site, tree, begin, &mut items)
                 .await
                 .map_err(|error| Refused {
-                    what: format!("{} cannot be published", shown.display()),
-                    next_step: "see that it is there, and that the service may read it".to_owned(),
+                    what: format!("cannot list the files in {}", shown.display()),
+                    next_step: "check that the path exists and that the service can read it"
+                        .to_owned(),
                     source: Some(error.into()),
                 })?;
         }
@@ -295,7 +300,10 @@ async fn gather(site: &Site, tree: &Tree, begin: PathBuf, items: &mut Vec<Item>)
     let mut take = |path: PathBuf, size: u64| {
         if site.policy.hashes(path.as_os_str()) && hashable(size) {
             if items.len() >= limits::PUBLISHED_MAX {
-                let many = format!("there are more than {} files", limits::PUBLISHED_MAX);
+                let many = format!(
+                    "more than {} files to hash; select a subdirectory",
+                    limits::PUBLISHED_MAX
+                );
                 return Err(io::Error::other(many));
             }
             let tree = tree.clone();

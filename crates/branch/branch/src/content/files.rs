@@ -42,7 +42,7 @@ pub(crate) async fn answer(
     if !matches!(request.method, Method::GET | Method::HEAD) {
         let mut answer = text(
             StatusCode::METHOD_NOT_ALLOWED,
-            "this is only there to be read",
+            "method not allowed: this content is read-only",
         );
         let allowed = HeaderValue::from_static("GET, HEAD");
         answer.headers_mut().insert(header::ALLOW, allowed);
@@ -94,7 +94,7 @@ pub(crate) async fn answer(
     }
     text(
         StatusCode::SERVICE_UNAVAILABLE,
-        "the file is being written to; try again later",
+        "the file is being modified; try again later",
     )
 }
 
@@ -138,23 +138,26 @@ pub(super) fn refused(error: &io::Error) -> Answer {
         Some(Errno::XDEV | Errno::LOOP) => {}
         None if error.kind() == io::ErrorKind::NotFound => {}
         Some(Errno::ACCESS | Errno::PERM) => {
-            let own = "this is not for everybody: the server's user, or anybody but its owner, may not read it";
+            let own = "permission denied: the file must be readable by the service and by users other than its owner";
             return text(StatusCode::FORBIDDEN, own);
         }
         _ => {
-            tracing::warn!(%error, "a published file cannot be read");
+            tracing::warn!(%error, "cannot read a published file");
             let status = match error.kind() {
                 io::ErrorKind::TimedOut => StatusCode::SERVICE_UNAVAILABLE,
                 _ => StatusCode::INTERNAL_SERVER_ERROR,
             };
-            return text(status, "the server cannot read this now");
+            return text(status, "the server cannot read this file; try again later");
         }
     }
     nothing()
 }
 
 fn nothing() -> Answer {
-    text(StatusCode::NOT_FOUND, "there is nothing here")
+    text(
+        StatusCode::NOT_FOUND,
+        "not found: nothing is published at this URL",
+    )
 }
 
 /// A request for a file.
@@ -425,7 +428,7 @@ impl Hashing<'_> {
             Some(Err(error)) => match *error {
                 HashError::Changed => Ready::Changed,
                 _ => {
-                    tracing::warn!(%error, "a file cannot be hashed");
+                    tracing::warn!(%error, "cannot hash a published file");
                     Ready::Never
                 }
             },

@@ -231,7 +231,7 @@ impl Hashes {
         if !self.0.state.lock().loaded
             && let Err(error) = self.load()
         {
-            tracing::warn!(%error, "hashes are kept in memory alone");
+            tracing::warn!(%error, "cannot load the hash cache; hashes are kept in memory only");
             return;
         }
         let (bytes, percent, used) = {
@@ -276,7 +276,7 @@ impl Hashes {
                 Some(known)
             }
             None => {
-                tracing::warn!(path = %key.path(&self.0.directory).display(), "hashes are damaged, and made anew");
+                tracing::warn!(path = %key.path(&self.0.directory).display(), "stored hashes are corrupt and will be regenerated");
                 self.forget(key);
                 None
             }
@@ -315,7 +315,7 @@ impl Hashes {
             return;
         }
         if let Err(error) = self.write(&key, &known.wire) {
-            tracing::warn!(%error, path = %self.0.directory.display(), "hashes cannot be kept");
+            tracing::warn!(%error, path = %self.0.directory.display(), "cannot write to the hash cache");
             return;
         }
         let mut kept = self.0.state.lock();

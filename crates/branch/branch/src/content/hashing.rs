@@ -24,19 +24,19 @@ const LONGEST: usize = SEGMENT_V2_BYTES_MAX as usize;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HashError {
     /// It cannot be read.
-    #[error("the content cannot be read")]
+    #[error("cannot read the content")]
     Read(#[from] io::Error),
     /// It is another one by now.
-    #[error("the content changed while it was read")]
+    #[error("the content changed while it was being read")]
     Changed,
     /// The server that has it did not give it.
-    #[error("the server that has the content did not give it: {0}")]
+    #[error("cannot download the content from the origin server: {0}")]
     Refused(String),
     /// It is none that can have hashes.
-    #[error("the content has no hashes")]
+    #[error("cannot build content information for the content")]
     None(#[from] ContentError),
     /// Too much is being hashed, or the service ends.
-    #[error("the hashes were not made")]
+    #[error("hashing was canceled because the service is busy or stopping")]
     GivenUp,
 }
 

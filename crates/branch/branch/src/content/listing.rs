@@ -157,7 +157,10 @@ impl Wanted {
 }
 
 fn busy() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "too many directories are listed")
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        "too many concurrent directory listings",
+    )
 }
 
 /// Whether the client asks for a listing as JSON.
@@ -216,7 +219,10 @@ pub(super) async fn answer(
 /// The addresses on a directory's page begin behind its slash.
 fn with_slash(asked: &str, query: Option<&str>) -> Answer {
     let query = query.map_or_else(String::new, |query| format!("?{query}"));
-    let mut answer = text(StatusCode::MOVED_PERMANENTLY, "this is a directory");
+    let mut answer = text(
+        StatusCode::MOVED_PERMANENTLY,
+        "this is a directory; add a trailing slash to the URL",
+    );
     // No address with an empty name leads here, so this cannot name another server.
     if let Ok(there) = HeaderValue::from_str(&format!("{asked}/{query}")) {
         answer.headers_mut().insert(header::LOCATION, there);
@@ -253,7 +259,7 @@ fn page(asked: &str, entries: &[Entry]) -> String {
          <style>:root{{color-scheme:light dark}}body{{font-family:sans-serif;margin:2em}}\
          td,th{{padding:.2em 2em .2em 0;text-align:left}}.size{{text-align:right}}</style></head>\n\
          <body><h1>{here}</h1><table>\
-         <tr><th>Name</th><th class=\"size\">Bytes</th><th>Changed</th></tr>\n"
+         <tr><th>Name</th><th class=\"size\">Bytes</th><th>Modified</th></tr>\n"
     );
     if asked != "/" {
         page.push_str("<tr><td><a href=\"../\">../</a></td><td></td><td></td></tr>\n");

@@ -20,7 +20,7 @@ async fn next(body: &mut Body) -> Result<Bytes, BodyError> {
         let frame = body
             .frame()
             .await
-            .ok_or("the server's answer ended early")??;
+            .ok_or("the server's response is truncated")??;
         if let Ok(data) = frame.into_data() {
             return Ok(data);
         }
@@ -72,7 +72,7 @@ pub(super) fn proven(
                 }
                 let block = known
                     .block_at(range.start)
-                    .ok_or("there is no such block")?;
+                    .ok_or("the requested block does not exist")?;
                 let end = block.place.end.min(range.end);
                 let length = narrow(end - range.start);
                 while had.len() < length {
@@ -84,7 +84,7 @@ pub(super) fn proven(
                 let algorithm = known.information.algorithm();
                 if whole && !block.segment.proves(algorithm, block.index, &had) {
                     workshop.forget(*key).await;
-                    return Err("the content has changed on its server".into());
+                    return Err("the content changed on the server".into());
                 }
                 Ok(Some((Bytes::from(had), (body, end..range.end, rest))))
             }

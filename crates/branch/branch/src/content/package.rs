@@ -78,7 +78,7 @@ impl Told {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::Interrupted,
-                "it was ended early",
+                "the operation was canceled",
             )),
         }
     }
@@ -124,7 +124,7 @@ impl Writing {
                 let mut data = vec![0; block.len()];
                 file.read_exact_at(&mut data, segment.offset + u64::from(block.start))?;
                 if !segment.proves(information.algorithm(), index, &data) {
-                    return Err(io::Error::other("it changed while it was read"));
+                    return Err(io::Error::other("the file changed while it was being read"));
                 }
                 let name = name_of(information.version(), &id, segment, index);
                 self.add_block(&name, segment, data)?;
@@ -204,11 +204,14 @@ impl Server {
         let items = self.items(path).await?;
         let all = items.iter().map(|item| item.size).sum();
         let told = Told::new();
-        let unwritten = |error: io::Error| Refused {
-            what: format!("{} cannot be written", to.display()),
-            next_step: "see that its disk has room, and that the service may write there"
+        let unwritten = |error: io::Error| {
+            Refused {
+            what: format!("cannot write package {}", to.display()),
+            next_step: "check that the file does not exist yet, that the disk has free space and that the service can write \
+             to the directory"
                 .to_owned(),
             source: Some(error.into()),
+        }
         };
         let place = to.clone();
         let begin = move |_: &Told| {
@@ -219,12 +222,14 @@ impl Server {
             .await
             .map_err(unwritten)?;
         for item in &items {
-            let failed = |source| Refused {
-                what: format!("{} is not in the package", item.path.display()),
+            let failed = |source| {
+                Refused {
+                what: format!("cannot add {} to the package", item.path.display()),
                 next_step:
-                    "see that the service may read it and that nobody writes to it, and begin again"
+                    "check that the service can read the file and that no program is writing to it, then export again"
                         .to_owned(),
                 source: Some(source),
+            }
             };
             let hashed = AtomicU64::new(0);
             let known = self.known(item, version, &hashed);
@@ -258,19 +263,19 @@ fn beside(path: &Path) -> io::Result<NamedTempFile> {
 }
 
 fn ended_early() -> io::Error {
-    io::Error::new(io::ErrorKind::Interrupted, "it was ended early")
+    io::Error::new(io::ErrorKind::Interrupted, "the operation was canceled")
 }
 
 /// Why a package ends early.
 #[derive(Debug, thiserror::Error)]
 enum PackageError {
-    #[error("it cannot be read")]
+    #[error("cannot read the file")]
     Read(#[from] io::Error),
-    #[error("it is no package of a branch cache")]
+    #[error("the file is not a Sanctum branch cache package")]
     Other,
-    #[error("the block {0} is damaged")]
+    #[error("block {0} is corrupt")]
     Damaged(String),
-    #[error("it ends too early")]
+    #[error("the package is truncated")]
     Truncated,
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -302,12 +307,13 @@ pub(crate) async fn import_package(
     let taken = taken.load(Ordering::Relaxed);
     Err(Refused {
         what: format!(
-            "{}: {taken} blocks were taken, and then no more",
+            "import of package {} stopped after {taken} blocks",
             from.display()
         ),
         next_step: match error {
-            PackageError::Store(_) => "give the cache more room in the settings".to_owned(),
-            _ => "copy it again from where it was made; what was taken stays".to_owned(),
+            PackageError::Store(_) => "check the cache's disk, or enlarge the cache with `sanctum branch set --cache-size SIZE`, then import again".to_owned(),
+            _ => "check that the service can read the file, or copy it again from the content server; imported blocks \
+             stay in the cache".to_owned(),
         },
         source: Some(error.into()),
     })

@@ -106,13 +106,16 @@ pub(crate) async fn answer(
     }
     let path = percent_decode_str(rest).decode_utf8_lossy();
     if leads_elsewhere(rest) {
-        return text(StatusCode::BAD_REQUEST, "this address leads elsewhere");
+        return text(
+            StatusCode::BAD_REQUEST,
+            "invalid path: it could resolve outside the published path",
+        );
     }
     if !remote.mapping.request(request.headers_mut()) {
         // RFC 4918, 9.8.5.
         return text(
             StatusCode::BAD_GATEWAY,
-            "the Destination is outside this published path",
+            "the Destination header points outside this published path",
         );
     }
     let socket = WebSocket::requested(&mut request);
@@ -123,12 +126,12 @@ pub(crate) async fn answer(
         .map_or_else(String::new, |query| format!("?{query}"));
     let slash = if rest.is_empty() { "/" } else { "" };
     let Ok(uri) = format!("{}{rest}{slash}{query}", remote.mapping.base).parse() else {
-        return text(StatusCode::BAD_REQUEST, "there can be no such address");
+        return text(StatusCode::BAD_REQUEST, "invalid URL");
     };
     parts.uri = uri;
     let via = parts.headers.get_all(header::VIA);
     if via.iter().any(|passed| *passed == shared.ways.name) {
-        let loops = "this request has been here before: its server leads back here";
+        let loops = "request loop detected: the origin server points back to this content server";
         return text(StatusCode::LOOP_DETECTED, loops);
     }
     let told = Told::of(&parts.headers);
@@ -489,7 +492,7 @@ impl Asked<'_> {
                 self.send(head, taken.boxed_unsync())
             }
             Err(error) => {
-                tracing::info!(%error, uri = shown(&self.parts.uri), "no hashes of this");
+                tracing::info!(%error, uri = shown(&self.parts.uri), "cannot hash the response; sending it without content information");
                 self.pass(Response::from_parts(head, body))
             }
         }
@@ -577,7 +580,8 @@ impl Fetch {
         let (mut pending, mut length) = (Vec::new(), 0);
         loop {
             let frame = timeout(limits::STALL_TIME_MAX, body.frame()).await;
-            let frame = frame.map_err(|_| HashError::Refused("it stopped".to_owned()))?;
+            let frame =
+                frame.map_err(|_| HashError::Refused("the response timed out".to_owned()))?;
             let frame = frame.transpose();
             let frame = frame.map_err(|error| HashError::Refused(error.to_string()))?;
             let ended = frame.is_none();

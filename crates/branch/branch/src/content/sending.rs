@@ -49,7 +49,7 @@ impl Sending {
                 let (reading, asked) = (Arc::clone(&sending), range.clone());
                 let piece = sending.tree.run(move |_| reading.read(asked)).await;
                 let piece = piece.inspect_err(|error| {
-                    tracing::debug!(%error, "a file is sent no further");
+                    tracing::debug!(%error, "file transfer aborted");
                 })?;
                 sending.tally.sent(piece.len(), sending.missing);
                 let next = range.start + piece.len() as u64;
@@ -111,5 +111,5 @@ impl Sending {
 }
 
 fn changed() -> io::Error {
-    io::Error::other("the file changed while it was sent")
+    io::Error::other("the file changed during the transfer")
 }

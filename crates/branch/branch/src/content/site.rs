@@ -92,7 +92,7 @@ impl Site {
     ) -> Option<Self> {
         let mut trouble = |cause: String, next_step: &str| {
             troubles.push(Trouble {
-                what: format!("the content at {}", content.path),
+                what: format!("content {} is misconfigured", content.path),
                 cause,
                 next_step: next_step.to_owned(),
             });
@@ -106,14 +106,14 @@ impl Site {
                     Source::Server(Arc::new(Remote::new(&uri, here)))
                 }
                 _ => {
-                    let cause = format!("{origin} is no address of a server");
-                    trouble(cause, "write it like http://files.example");
+                    let cause = format!("invalid origin URL {origin}");
+                    trouble(cause, "use a URL such as http://files.example");
                     return None;
                 }
             },
             _ => {
-                let cause = "it has to be either a directory or a server".to_owned();
-                trouble(cause, "set one of `directory` and `origin`");
+                let cause = "it must have exactly one source".to_owned();
+                trouble(cause, "set either `directory` or `origin`");
                 return None;
             }
         };
@@ -121,8 +121,8 @@ impl Site {
         let accounts = content.accounts.iter().filter_map(|account| {
             let secret = secret_of(&account.secret);
             if secret.is_none() {
-                let cause = format!("there is no secret {}", account.secret);
-                trouble(cause, "set it; until then this account lets nobody in");
+                let cause = format!("secret {} is not in the secrets store, so its account cannot sign in", account.secret);
+                trouble(cause, "remove the content and add it again with `sanctum branch content add --user NAME`");
             }
             Some((hashed(&account.user), hashed(&secret?)))
         });
@@ -195,7 +195,10 @@ impl Site {
             .iter()
             .any(|network| network.contains(&address));
         if !(near || self.networks.is_empty()) {
-            let answer = text(StatusCode::FORBIDDEN, "this is not for your network");
+            let answer = text(
+                StatusCode::FORBIDDEN,
+                "access denied: your network is not allowed to access this content",
+            );
             return Err(answer);
         }
         // A server judges for itself.
@@ -212,7 +215,7 @@ impl Site {
         }
         let mut answer = text(
             StatusCode::UNAUTHORIZED,
-            "a user name and its secret are needed",
+            "authentication required: send a valid user name and password",
         );
         let how = HeaderValue::from_static("Basic realm=\"content\", charset=\"UTF-8\"");
         answer.headers_mut().insert(header::WWW_AUTHENTICATE, how);

@@ -108,7 +108,7 @@ impl Tree {
             });
             work.await.map_err(io::Error::other)?
         });
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the disk does not answer");
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "disk I/O timed out");
         done.await.map_err(late)?
     }
 

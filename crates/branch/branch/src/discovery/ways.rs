@@ -60,7 +60,7 @@ pub(super) async fn tend(inner: Arc<Inner>, ears: Ears) {
             Ok(interfaces) => interfaces,
             Err(error) => {
                 // What is known still holds.
-                tracing::warn!(%error, "the interfaces of this host are not told");
+                tracing::warn!(%error, "cannot list the network interfaces");
                 sleep(limits::INTERFACES_EVERY).await;
                 continue;
             }
@@ -95,7 +95,9 @@ fn follow(inner: &Arc<Inner>, hearing: &mut Hearing, wanted: Vec<(u32, IpNet)>, 
                 hearing.insert((index, network), task);
                 inner.ways.write().push(way);
             }
-            Err(error) => tracing::debug!(%error, %network, "nobody is found there"),
+            Err(error) => {
+                tracing::debug!(%error, %network, "cannot start peer discovery on this network")
+            }
         }
     }
 }
@@ -153,7 +155,7 @@ fn way(index: u32, network: IpNet, port: u16, ears: &Ears) -> io::Result<Way> {
     // After a change of settings, the previous socket may still be closing.
     socket.set_reuse_address(true)?;
     if let Err(error) = socket.bind(&SocketAddr::new(network.addr(), port).into()) {
-        tracing::warn!(%error, port, "cannot use this UDP port for discovery; a firewall may drop the answers of peers");
+        tracing::warn!(%error, port, "cannot use this UDP port for discovery; a firewall may drop responses from peers");
         socket.bind(&SocketAddr::new(network.addr(), 0).into())?;
     }
     Ok(Way {

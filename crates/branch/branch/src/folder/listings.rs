@@ -104,7 +104,7 @@ impl Listings {
 
 fn parse(json: &[u8]) -> Result<Entries, VisitError> {
     let mut entries: Vec<Entry> = serde_json::from_slice(json).map_err(|error| {
-        let reason = format!(" with something that is no list of files ({error})");
+        let reason = format!(" with an invalid directory listing ({error})");
         VisitError::Refused(StatusCode::OK, reason)
     })?;
     // Ignore names that would lead out of the directory.

@@ -37,7 +37,7 @@ pub(super) async fn tend(service: Weak<Inner>) {
                 let synced = store.sync();
                 let done = synced.and_then(|()| if tidy { store.tidy() } else { Ok(()) });
                 if let Err(error) = done {
-                    tracing::warn!(%error, "the cache");
+                    tracing::warn!(%error, "cache maintenance failed");
                 }
             }));
         }
@@ -100,9 +100,9 @@ impl Inner {
                 Some((at, Ok(announced))) => Some((at, announced)),
                 Some((at, Err(error))) => {
                     problems.push(Trouble {
-                        what: format!("clients do not find the hosted cache at {at} by themselves"),
+                        what: format!("cannot advertise the hosted cache at {at} with DNS-SD; clients cannot discover it"),
                         cause: error.to_string(),
-                        next_step: "name it on each of them: sanctum branch mode hosted --server"
+                        next_step: "configure it on each client with `sanctum branch set --mode hosted --server HOST`"
                             .to_owned(),
                     });
                     None
@@ -161,10 +161,10 @@ impl Inner {
                         Err(error) => {
                             self.parts.engine.branch.set(Way::Alone);
                             problems.push(Trouble {
-                                what: "peers are not looked for, and not answered (UDP port 3702)"
+                                what: "peer discovery cannot listen on UDP port 3702; content is not shared with peers"
                                     .to_owned(),
                                 cause: error.to_string(),
-                                next_step: "end the other program that has this port to itself"
+                                next_step: "find the program that uses the port with `ss -ulpn sport = :3702` and stop it"
                                     .to_owned(),
                             });
                         }
@@ -248,17 +248,17 @@ impl Inner {
         let caches = running.caches.as_ref().map(|(.., caches)| caches);
         if let Some(cause) = caches.and_then(HostedCaches::trouble) {
             problems.push(Trouble {
-                what: "the hosted cache is not used".to_owned(),
+                what: "the hosted cache is unavailable".to_owned(),
                 cause,
-                next_step: "see that it runs and can be reached from here: sanctum branch servers"
+                next_step: "check that the hosted cache is running and reachable from this host; `sanctum branch servers` shows its state"
                     .to_owned(),
             });
         }
         if config.mode == Mode::Distributed && peers > limits::PEERS_FOR_HOSTED {
             problems.push(Trouble {
-                what: format!("{peers} machines share in this network"),
-                cause: "each question goes to all of them".to_owned(),
-                next_step: "let one of them be a hosted cache for all: sanctum branch cache"
+                what: format!("{peers} peers use distributed cache mode on this network"),
+                cause: "every discovery probe goes to all peers, which scales poorly".to_owned(),
+                next_step: "run `sanctum branch hosted-cache enable` on one server and `sanctum branch set --mode hosted` on the clients"
                     .to_owned(),
             });
         }

@@ -241,7 +241,7 @@ impl Index {
             return;
         }
         if damaged {
-            tracing::warn!(%error, directory = %self.directory.display(), "the cache is damaged and begins anew");
+            tracing::warn!(%error, directory = %self.directory.display(), "the cache database is corrupt; starting with an empty cache");
         }
         opened.number += 1;
         // Nobody can open it twice.
@@ -257,7 +257,7 @@ impl Index {
                 let coming = std::mem::take(&mut before.coming);
                 *before = Counts { coming, ..counts };
             }
-            Err(error) => tracing::warn!(%error, "the cache cannot be opened again"),
+            Err(error) => tracing::warn!(%error, "cannot reopen the cache database"),
         }
     }
 }
@@ -273,8 +273,9 @@ impl Opened {
 /// What the database does, also where it panics.
 fn caught<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     // What it has half done is not used any more.
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| Err(redb::Error::Corrupted("it has panicked".to_owned()).into()))
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        Err(redb::Error::Corrupted("the database library panicked".to_owned()).into())
+    })
 }
 
 /// Opens a database and counts what it has. A damaged one begins anew, and so does one that is known to be.
@@ -298,7 +299,7 @@ fn open(directory: &Path, damaged: bool) -> Result<(Database, Counts), StoreErro
     private.create(&segments).map_err(failed)?;
     match caught(|| load(&path, &segments)) {
         Err(StoreError::Database(error)) if !damaged && is_damage(&error) => {
-            tracing::warn!(%error, path = %path.display(), "the cache is damaged and begins anew");
+            tracing::warn!(%error, path = %path.display(), "the cache database is corrupt; starting with an empty cache");
             open(directory, true)
         }
         loaded => loaded,
@@ -318,7 +319,7 @@ fn load(path: &Path, files: &Path) -> Result<(Database, Counts), StoreError> {
         // Blocks of the last second may lie here of which the database knows nothing.
         let known = |segment: &SegmentId| !matches!(table.get(segment.as_slice()), Ok(None));
         if let Err(error) = sweep(files, known) {
-            tracing::warn!(%error, "files of the cache that nobody needs stay");
+            tracing::warn!(%error, "cannot delete orphaned cache files");
         }
     }
     drop(table);

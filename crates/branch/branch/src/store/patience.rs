@@ -54,7 +54,7 @@ impl Store {
         };
         let done = timeout(limits::STORE_TIME_MAX, done).await;
         if done.is_err() {
-            tracing::warn!(directory = %self.directory().display(), "the cache's disk takes too long, and is left alone for a while");
+            tracing::warn!(directory = %self.directory().display(), "the cache's disk is too slow; bypassing the cache temporarily");
             *patience.late.lock() = Some(Instant::now());
         }
         done.ok().flatten()

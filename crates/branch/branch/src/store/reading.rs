@@ -89,7 +89,7 @@ impl Store {
     }
 
     fn damaged(&self, segment: &SegmentId, index: u32) {
-        tracing::warn!(%segment, index, "a block of the cache is damaged, and forgotten");
+        tracing::warn!(%segment, index, "discarding a corrupt block from the cache");
         self.forget(segment, index);
     }
 

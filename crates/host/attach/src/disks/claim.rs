@@ -20,13 +20,13 @@ pub enum ClaimError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// This process may not.
-    #[error("disk {disk} can only be changed by root; run the service as root on this host")]
+    #[error("cannot modify disk {disk}: permission denied; run the service as root on this host")]
     NotRoot {
         /// The disk.
         disk: String,
     },
     /// The system would not.
-    #[error("disk {disk} cannot be {what}: {source}")]
+    #[error("cannot {what} disk {disk}: {source}")]
     System {
         /// The disk.
         disk: String,
@@ -67,17 +67,15 @@ impl Claim {
                 what: what.to_owned(),
             })
         };
-        let data = file
-            .metadata()
-            .map_err(|error| failed("looked at", error))?;
+        let data = file.metadata().map_err(|error| failed("inspect", error))?;
         let number = (major(data.rdev()), minor(data.rdev()));
         if !data.file_type().is_block_device() || number != disk.number {
-            return Err(changed("its device node leads to another device"));
+            return Err(changed("its device node now refers to another device"));
         }
         let end = file.seek(SeekFrom::End(0));
-        let size = end.map_err(|error| failed("measured", error))?;
+        let size = end.map_err(|error| failed("get the size of", error))?;
         if size != disk.size {
-            return Err(changed("its size is another one"));
+            return Err(changed("its size changed"));
         }
         // Asks the system's device manager to leave it alone meanwhile; where that is at it right
         // now, the exclusive open is what counts.
@@ -128,7 +126,7 @@ impl Claim {
                 .file
                 .seek(SeekFrom::Start(at))
                 .and_then(|_| self.file.write_all(&zeros));
-            written.map_err(|source| self.failed("written", source))?;
+            written.map_err(|source| self.failed("write to", source))?;
         }
         self.sync()
     }
@@ -136,7 +134,7 @@ impl Claim {
     /// Makes what was written stable.
     pub(crate) fn sync(&self) -> Result<(), ClaimError> {
         let synced = self.file.sync_all();
-        synced.map_err(|source| self.failed("made stable", source))
+        synced.map_err(|source| self.failed("flush", source))
     }
 
     fn failed(&self, what: &'static str, source: io::Error) -> ClaimError {
@@ -150,7 +148,7 @@ fn not_opened(disk: &Disk, source: io::Error) -> ClaimError {
     match source.kind() {
         io::ErrorKind::ResourceBusy => {
             let user = match disk.users.as_slice() {
-                [] => "a program or a mount that this service cannot see".into(),
+                [] => "a process or mount that is not visible to the service has it open".into(),
                 users => users.join(", "),
             };
             Refusal::Busy { disk: name, user }.into()
@@ -159,12 +157,12 @@ fn not_opened(disk: &Disk, source: io::Error) -> ClaimError {
         io::ErrorKind::PermissionDenied => ClaimError::NotRoot { disk: name },
         io::ErrorKind::NotFound => Refusal::Changed {
             disk: name,
-            what: "it is gone".to_owned(),
+            what: "the device no longer exists".to_owned(),
         }
         .into(),
         _ => ClaimError::System {
             disk: name,
-            what: "opened",
+            what: "open",
             source,
         },
     }

@@ -41,7 +41,7 @@ pub enum InitializeError {
     #[error("{0}; nothing was changed")]
     Label(String),
     /// It was ended by request.
-    #[error("the initialization of disk {disk} was ended by request: {state}")]
+    #[error("initialization of disk {disk} was canceled: {state}")]
     Cancelled {
         /// The disk.
         disk: String,
@@ -49,7 +49,7 @@ pub enum InitializeError {
         state: &'static str,
     },
     /// A step failed.
-    #[error("disk {disk}: {step} failed: {source}; {state}")]
+    #[error("cannot initialize disk {disk}: {step} failed: {source}; {state}")]
     Step {
         /// The disk.
         disk: String,
@@ -83,11 +83,12 @@ pub enum StepError {
     NotThere(String),
 }
 
-const HALF_WIPED: &str = "its old signatures are partly gone; initialize it again";
-const NO_TABLE: &str = "it is blank now, or holds a part of a new partition table; initialize it \
-                        again";
-const NO_FILE_SYSTEM: &str = "it has a partition table with one partition and no usable file \
-                              system; initialize it again, or make a file system by hand";
+const HALF_WIPED: &str =
+    "the old signatures are partly erased; run `sanctum disk initialize` again";
+const NO_TABLE: &str =
+    "the disk is blank or has an incomplete partition table; run `sanctum disk initialize` again";
+const NO_FILE_SYSTEM: &str = "the disk has one partition but no usable file system; run `sanctum disk initialize` again, or create a file \
+ system manually";
 
 impl From<ClaimError> for InitializeError {
     fn from(error: ClaimError) -> Self {
@@ -131,7 +132,7 @@ pub fn initialize(
     if wish.destroy.is_none() && !claim.is_zero()? {
         return Err(InitializeError::Refused(Refusal::HoldsData {
             word: disk.word().to_owned(),
-            holds: "data of a kind that no tool here knows".to_owned(),
+            holds: "unrecognized data".to_owned(),
             disk: disk.name,
         }));
     }
@@ -144,18 +145,24 @@ pub fn initialize(
     };
     go_on("removing old signatures", "nothing was changed")?;
     clear(&disk).map_err(|error| failed(&disk, "removing old signatures", error, HALF_WIPED))?;
-    go_on("writing a partition table", HALF_WIPED)?;
+    go_on("writing the partition table", HALF_WIPED)?;
     let (partition, table) = partition(&disk, &claim)
-        .map_err(|error| failed(&disk, "writing a partition table", error, NO_TABLE))?;
-    go_on("making a file system", NO_FILE_SYSTEM)?;
+        .map_err(|error| failed(&disk, "writing the partition table", error, NO_TABLE))?;
+    go_on("creating the file system", NO_FILE_SYSTEM)?;
     // The tool takes the partition itself, which it cannot while the disk is ours. As long as somebody has
     // it open it is not taken offline, and no other disk gets its name.
-    let open = File::open(&disk.path)
-        .map_err(|error| failed(&disk, "making a file system", error.into(), NO_FILE_SYSTEM))?;
+    let open = File::open(&disk.path).map_err(|error| {
+        failed(
+            &disk,
+            "creating the file system",
+            error.into(),
+            NO_FILE_SYSTEM,
+        )
+    })?;
     drop(claim);
     let made = format(&disk, &partition, &table, wish);
     drop(open);
-    made.map_err(|error| failed(&disk, "making a file system", error, NO_FILE_SYSTEM))
+    made.map_err(|error| failed(&disk, "creating the file system", error, NO_FILE_SYSTEM))
 }
 
 fn failed(
@@ -205,14 +212,14 @@ fn partition(disk: &Disk, claim: &Claim) -> Result<(PathBuf, String), StepError>
     claim.sync()?;
     kernel::update(&disk.path)?;
     let (_, node) = kernel::first_partition(disk).ok_or_else(|| {
-        StepError::NotThere("the kernel does not show the new partition".to_owned())
+        StepError::NotThere("the kernel did not detect the new partition".to_owned())
     })?;
     Ok((node, table_of(&disk.name)?))
 }
 
 fn table_of(disk: &str) -> Result<String, StepError> {
     let table = look(disk, &[])?.contents.table_id;
-    table.ok_or_else(|| StepError::NotThere("the new partition table is not there".to_owned()))
+    table.ok_or_else(|| StepError::NotThere("the new partition table was not found".to_owned()))
 }
 
 fn format(
@@ -222,7 +229,7 @@ fn format(
     wish: &Initialize,
 ) -> Result<Initialized, StepError> {
     if table_of(&disk.name)? != table {
-        let what = "somebody has written another partition table meanwhile";
+        let what = "another program replaced the partition table";
         return Err(StepError::NotThere(what.to_owned()));
     }
     let tool = match wish.file_system {
@@ -239,12 +246,12 @@ fn format(
     let contents = made.partitions.into_iter().next().map(|part| part.contents);
     let contents = contents.unwrap_or_default();
     let (Some(found), Some(uuid)) = (contents.holds, contents.uuid) else {
-        let what = "no file system is found on it afterwards";
+        let what = "no file system was detected after formatting";
         return Err(StepError::NotThere(what.to_owned()));
     };
     if found != wish.file_system.name() {
         return Err(StepError::NotThere(format!(
-            "{found} is found on it afterwards"
+            "{found} was detected after formatting"
         )));
     }
     Ok(Initialized {

@@ -29,7 +29,7 @@ pub enum Refusal {
         places: Vec<String>,
     },
     /// Other devices are made of it.
-    #[error("disk {disk} is in use: {} made of it", listed(holders))]
+    #[error("disk {disk} is in use: it is part of {}", holders.join(", "))]
     Held {
         /// The disk.
         disk: String,
@@ -45,7 +45,7 @@ pub enum Refusal {
         user: String,
     },
     /// It holds data, and its destruction was not asked for.
-    #[error("disk {disk} holds data: {holds}")]
+    #[error("disk {disk} contains data: {holds}")]
     HoldsData {
         /// The disk.
         disk: String,
@@ -55,7 +55,7 @@ pub enum Refusal {
         word: String,
     },
     /// Everything on it would go, and that was not asked for.
-    #[error("everything on disk {disk} would be destroyed, and that was not confirmed")]
+    #[error("destroying all data on disk {disk} was not confirmed")]
     Unconfirmed {
         /// The disk.
         disk: String,
@@ -63,7 +63,7 @@ pub enum Refusal {
         word: String,
     },
     /// Another disk was confirmed.
-    #[error("the confirmation `{typed}` is not that of disk {disk}, which is `{word}`")]
+    #[error("confirmation `{typed}` does not match disk {disk}: expected `{word}`")]
     OtherDisk {
         /// The disk.
         disk: String,
@@ -95,7 +95,7 @@ pub enum Refusal {
         disk: String,
     },
     /// It has another size.
-    #[error("disk {disk} has {found} bytes, and {expected} were expected")]
+    #[error("disk {disk} has a size of {found} bytes, not the expected {expected}")]
     OtherSize {
         /// The disk.
         disk: String,
@@ -105,7 +105,7 @@ pub enum Refusal {
         expected: u64,
     },
     /// It is too small.
-    #[error("disk {disk} has {found} bytes; at least {least} are needed")]
+    #[error("disk {disk} is too small: it has {found} bytes and needs at least {least}")]
     TooSmall {
         /// The disk.
         disk: String,
@@ -115,7 +115,7 @@ pub enum Refusal {
         least: u64,
     },
     /// It changed while it was looked at.
-    #[error("disk {disk} changed while it was looked at: {what}")]
+    #[error("disk {disk} changed during the check: {what}")]
     Changed {
         /// The disk.
         disk: String,
@@ -123,18 +123,11 @@ pub enum Refusal {
         what: String,
     },
     /// No path leads to it.
-    #[error("no path to disk {disk} is up")]
+    #[error("all paths to disk {disk} are down")]
     NoPath {
         /// The disk.
         disk: String,
     },
-}
-
-fn listed(names: &[String]) -> String {
-    match names {
-        [one] => format!("{one} is"),
-        _ => format!("{} are", names.join(", ")),
-    }
 }
 
 impl Refusal {
@@ -142,41 +135,38 @@ impl Refusal {
     #[must_use]
     pub fn next_step(&self) -> String {
         match self {
-            Self::Mounted { .. } => "unmount it (umount; swapoff for swap), then repeat".to_owned(),
-            Self::Held { .. } => "take these devices apart first (vgchange -an, mdadm --stop, \
-                                  cryptsetup close), then repeat"
+            Self::Mounted { .. } => "unmount the disk with `umount` (`swapoff` for swap), then try again".to_owned(),
+            Self::Held { .. } => "deactivate those devices (`vgchange -an`, `mdadm --stop` or `cryptsetup close`), then try again"
                 .to_owned(),
-            Self::Busy { .. } => "end what uses it (another mount namespace or container may have \
-                                  it mounted: lsof, fuser), then repeat"
+            Self::Busy { .. } => "find what uses the disk with `lsof` or `fuser` (it may be mounted in a container), stop it, then try again"
                 .to_owned(),
             Self::HoldsData { word, .. } | Self::Unconfirmed { word, .. } => format!(
-                "look at what is on it; to have it destroyed for good, say so: --destroy-data {word}"
+                "check that the data is no longer needed; to destroy it permanently, add --destroy-data {word}"
             ),
             Self::OtherDisk { .. } => {
-                "look which disk is meant (sanctum disk list) and type its own word".to_owned()
+                "identify the disk with `sanctum disk list`, then confirm with its serial number, or its name if it has none".to_owned()
             }
             Self::Reserved { .. } => {
-                "use it on the host that holds it, or release the reservation \
-                                      there; never take it from a host that may still write"
+                "use the disk on the host that holds the reservation, or release the reservation there; never take \
+                 a disk from a host that may still write to it"
                     .to_owned()
             }
-            Self::Fenced { .. } => "another host owns it now; to use it on this host again: \
-                                    sanctum disk offline, then sanctum disk online"
+            Self::Fenced { .. } => "another host owns the disk; to use it on this host again, run `sanctum disk offline DISK`, then \
+             `sanctum disk online DISK`"
                 .to_owned(),
-            Self::ReadOnly { .. } => "see why: the LUN, its device or the access rule at the \
-                                      target may be read-only; then rescan the disk"
+            Self::ReadOnly { .. } => "check whether the LUN, its device or the access rule is read-only on the target, then run `sanctum \
+             disk rescan`"
                 .to_owned(),
             Self::OtherSize { .. } => {
-                "it may be another disk than you think: compare its serial number (sanctum disk \
-                 list)"
+                "check that this is the intended disk: compare its serial number in `sanctum disk list`"
                     .to_owned()
             }
             Self::TooSmall { .. } => {
-                "grow it at the target and rescan, or choose another file system".to_owned()
+                "enlarge the LUN on the target and run `sanctum disk rescan`, or choose another file system".to_owned()
             }
-            Self::Changed { .. } => "look again (sanctum disk list), then repeat".to_owned(),
+            Self::Changed { .. } => "check the disk with `sanctum disk list`, then try again".to_owned(),
             Self::NoPath { .. } => {
-                "see what its paths say: sanctum initiator sessions; then repeat".to_owned()
+                "check the paths with `sanctum initiator sessions`, then try again".to_owned()
             }
         }
     }
@@ -199,8 +189,8 @@ pub fn refuse_used(disk: &Disk) -> Result<(), Refusal> {
     let name = || disk.name.clone();
     if !disk.mounts.is_empty() {
         let place = |mount: &super::Mount| match mount.at.to_str() {
-            Some("swap") => format!("{} is swap", mount.device),
-            _ => format!("{} is mounted at {}", mount.device, mount.at.display()),
+            Some("swap") => format!("{} is used as swap", mount.device),
+            _ => format!("{} is mounted on {}", mount.device, mount.at.display()),
         };
         return Err(Refusal::Mounted {
             disk: name(),
@@ -233,7 +223,7 @@ pub fn refuse(disk: &Disk, wish: &Wish) -> Result<(), Refusal> {
             let holder = known.holder.clone();
             return Err(Refusal::Reserved {
                 disk: name(),
-                holder: holder.unwrap_or_else(|| "its holder is not known".to_owned()),
+                holder: holder.unwrap_or_else(|| "unknown holder".to_owned()),
             });
         }
         if disk.kind == DiskKind::Attached && known.paths.0 == 0 {
@@ -340,22 +330,22 @@ mod tests {
         let told = [
             (
                 refused(|disk, _| disk.mounts = vec![mount("loop3p1", "/mnt"), mount("x", "swap")]),
-                "disk loop3 is in use: loop3p1 is mounted at /mnt, x is swap",
+                "disk loop3 is in use: loop3p1 is mounted on /mnt, x is used as swap",
             ),
             (
                 refused(|disk, _| disk.holders = vec!["dm-0".to_owned()]),
-                "disk loop3 is in use: dm-0 is made of it",
+                "disk loop3 is in use: it is part of dm-0",
             ),
             (
                 refused(|disk, _| disk.contents.holds = Some("LVM2_member".to_owned())),
-                "disk loop3 holds data: LVM2_member",
+                "disk loop3 contains data: LVM2_member",
             ),
             (
                 refused(|disk, _| {
                     let (kind, offset) = ("zfs_member".to_owned(), 7);
                     disk.contents.signatures.push(Signature { kind, offset });
                 }),
-                "disk loop3 holds data: a signature of zfs_member",
+                "disk loop3 contains data: zfs_member signature",
             ),
             (
                 refused(|disk, _| disk.known.as_mut().unwrap().fenced = Some("x".to_owned())),
@@ -371,7 +361,7 @@ mod tests {
             ),
             (
                 refused(|disk, _| disk.known.as_mut().unwrap().paths.0 = 0),
-                "no path to disk loop3 is up",
+                "all paths to disk loop3 are down",
             ),
             (
                 refused(|disk, _| disk.read_only = true),
@@ -379,19 +369,19 @@ mod tests {
             ),
             (
                 refused(|_, wish| wish.expect_size = Some(7)),
-                "disk loop3 has 67108864 bytes, and 7 were expected",
+                "disk loop3 has a size of 67108864 bytes, not the expected 7",
             ),
             (
                 refused(|_, wish| wish.min_size = 1 << 30),
-                "disk loop3 has 67108864 bytes; at least 1073741824 are needed",
+                "disk loop3 is too small: it has 67108864 bytes and needs at least 1073741824",
             ),
             (
                 refused(|_, wish| wish.destroy = Some("s-2".to_owned())),
-                "the confirmation `s-2` is not that of disk loop3, which is `s-1`",
+                "confirmation `s-2` does not match disk loop3: expected `s-1`",
             ),
             (
                 refused(|_, wish| wish.always_confirm = true),
-                "everything on disk loop3 would be destroyed, and that was not confirmed",
+                "destroying all data on disk loop3 was not confirmed",
             ),
         ];
         for (said, wanted) in told {
@@ -413,7 +403,7 @@ mod tests {
         let told = refuse(&full, &wish).unwrap_err();
         assert_eq!(
             told.to_string(),
-            "disk loop3 holds data: partitions loop3p1 (blank)"
+            "disk loop3 contains data: partitions loop3p1 (blank)"
         );
         assert!(told.next_step().ends_with("--destroy-data s-1"));
         for word in ["s-1", "loop3"] {

@@ -18,10 +18,10 @@ use crate::tool::{Tool, ToolError};
 #[non_exhaustive]
 pub enum LookError {
     /// There is none of that name.
-    #[error("there is no disk {0} on this host")]
+    #[error("disk {0} does not exist on this host")]
     Unknown(String),
     /// What is named is a part of a disk.
-    #[error("{name} is a partition of {disk}; name the whole disk")]
+    #[error("{name} is a partition; specify the whole disk, {disk}")]
     Partition {
         /// What was named.
         name: String,
@@ -29,7 +29,7 @@ pub enum LookError {
         disk: String,
     },
     /// Several disks answer to the name.
-    #[error("several disks are called {name}: {}", disks.join(", "))]
+    #[error("{name} matches several disks: {}", disks.join(", "))]
     Several {
         /// What was named.
         name: String,
@@ -37,7 +37,7 @@ pub enum LookError {
         disks: Vec<String>,
     },
     /// sysfs or the mount table cannot be read.
-    #[error("{} cannot be read: {source}", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     Read {
         /// What.
         path: PathBuf,
@@ -45,7 +45,7 @@ pub enum LookError {
         source: io::Error,
     },
     /// A tool failed.
-    #[error("what is on {disk} cannot be told: {source}")]
+    #[error("cannot detect the contents of disk {disk}: {source}")]
     Tool {
         /// The disk.
         disk: String,
@@ -319,7 +319,7 @@ fn holders(dir: &Path, partitions: &[Partition]) -> Vec<String> {
 fn fill(disk: &mut Disk, bound: Duration) -> Result<(), ToolError> {
     // A tool that asks a disk without a path would hang in it.
     if disk.known.as_ref().is_some_and(|known| known.paths.0 == 0) {
-        disk.unread = Some("no path is up".to_owned());
+        disk.unread = Some("all paths are down".to_owned());
         return Ok(());
     }
     disk.contents = contents(&disk.path, bound)?;
@@ -398,8 +398,8 @@ fn read_signatures(text: &str) -> Result<Vec<Signature>, String> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let report: WipefsReport = serde_json::from_str(text)
-        .map_err(|error| format!("its answer cannot be read: {error}"))?;
+    let report: WipefsReport =
+        serde_json::from_str(text).map_err(|error| format!("invalid response: {error}"))?;
     let lines = report.signatures.into_iter().map(|line| {
         let hex = line.offset.trim_start_matches("0x");
         Signature {

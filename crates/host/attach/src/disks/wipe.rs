@@ -43,8 +43,7 @@ pub enum WipeError {
     Claim(ClaimError),
     /// It was ended by request.
     #[error(
-        "the wipe of disk {disk} was ended by request: its signatures are gone, {done} of {size} \
-         bytes are wiped"
+        "wipe of disk {disk} was canceled: its signatures are erased and {done} of {size} bytes are wiped"
     )]
     Cancelled {
         /// The disk.
@@ -56,7 +55,8 @@ pub enum WipeError {
     },
     /// A step failed.
     #[error(
-        "disk {disk}: {source}; its data is partly destroyed ({done} of {size} bytes): wipe it again"
+        "cannot wipe disk {disk}: {source}; its data is partly destroyed ({done} of {size} bytes); run `sanctum \
+         disk wipe` again"
     )]
     Step {
         /// The disk.
@@ -120,7 +120,7 @@ pub fn wipe(
     drop(claim);
     let after = look(name, &known())?;
     if let Some(holds) = after.words() {
-        let left = StepError::NotThere(format!("afterwards it still holds {holds}"));
+        let left = StepError::NotThere(format!("the disk still contains {holds} after the wipe"));
         return Err(step(left, disk.size));
     }
     Ok(Wiped {

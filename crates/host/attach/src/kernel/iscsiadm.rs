@@ -45,12 +45,12 @@ impl Node<'_> {
             .databases()
             .any(|at| at.join("ifaces").join(self.iface).exists())
         {
-            self.run("make an interface record", iface().args(["-o", "new"]))?;
+            self.run("create an interface record", iface().args(["-o", "new"]))?;
         }
         let named = ["-o", "update", "-n", "iface.initiatorname", "-v"];
         let update = iface().args(named).arg(&wanted.initiator);
-        self.run("set the initiator's name", update)?;
-        self.run("make a node record", self.node().args(["-o", "new"]))?;
+        self.run("set the initiator name", update)?;
+        self.run("create a node record", self.node().args(["-o", "new"]))?;
         let (database, path) = self.record().ok_or_else(|| KernelError::NoRecord {
             places: self.places.databases.clone(),
         })?;

@@ -269,7 +269,7 @@ fn another_unit_is_not_taken() {
     scene.show_disk(&[0x60, 0x01, 0x40, 0x50, 0, 0, 0, 3]);
     let status = scene.kernel.ask(Verb::Status).unwrap();
     assert_eq!(status.state, State::Failed);
-    assert!(status.reason.unwrap().contains("was attached before"));
+    assert!(status.reason.unwrap().contains("identifier changed from"));
 }
 
 #[test]

@@ -85,7 +85,7 @@ pub(super) async fn enroll(lun: &Lun, owner: Owner) -> bool {
     };
     let enrolled = enrolls.await;
     if let Err(error) = &enrolled {
-        tracing::info!(%error, "it is registered when it is claimed");
+        tracing::info!(%error, "cannot register early; registering at takeover instead");
     }
     enrolled.is_ok()
 }
@@ -156,8 +156,9 @@ async fn arbitrate(lun: &Lun, (owner, gated): (Owner, bool)) -> Result<(), Refus
         }
     }
     Err(Refusal {
-        what: format!("the SAN does not let {owner} have the disk"),
-        next_step: "see there which hosts it lets write: sanctum lun list".to_owned(),
+        what: format!("the SAN does not allow {owner} to reserve the disk"),
+        next_step: "check which hosts may write to the LUN with `sanctum lun list` on the SAN"
+            .to_owned(),
         lasting: false,
         taken: false,
     })
@@ -173,7 +174,7 @@ async fn go_on(lun: &Lun, owner: Owner, told: &[Registrant], aptpl: bool) -> Res
     match owner::step(owner, told) {
         Step::Preempt(victims) => {
             for victim in victims {
-                tracing::info!(victim = %Owner(victim.0), "an earlier owner's key is taken away");
+                tracing::info!(victim = %Owner(victim.0), "preempting the reservation key of a previous owner");
                 match reservations.preempt_and_abort(key, victim, KIND).await {
                     Err(OpError::Unknown) => lun.reset().await?,
                     preempted => preempted?,
@@ -199,7 +200,7 @@ pub(super) async fn keep(lun: Lun, owner: Owner) {
     while lun.fenced().is_none() {
         match look_after(&lun, owner, aptpl, seen).await {
             Ok(settled) => seen = settled,
-            Err(error) => tracing::debug!(%error, "the claim cannot be looked after"),
+            Err(error) => tracing::debug!(%error, "cannot check the reservation"),
         }
         sleep(limits::WATCH_EVERY).await;
     }
@@ -226,7 +227,7 @@ async fn look_after(
     }
     if let Some(refusal) = owner::refusal(owner, &told, false) {
         // A node to which a machine moves, perhaps. Whoever means it preempts us, and then the handle is fenced.
-        tracing::info!(%refusal, "somebody else has registered");
+        tracing::info!(%refusal, "another initiator has registered on the disk");
     }
     let settled = go_on(lun, owner, &told, aptpl).await?;
     Ok(settled.then_some(generation))
@@ -242,15 +243,18 @@ pub(super) async fn withdraw(lun: &Lun, owner: Owner) {
     let reservations = lun.reservations();
     let withdrawn = reservations.withdraw(owner.key());
     match timeout(limits::WITHDRAW_TIME_MAX, withdrawn).await {
-        Ok(Ok(())) => tracing::info!("the claim is given back"),
+        Ok(Ok(())) => tracing::info!("released the reservation"),
         // The next owner preempts it.
-        not => tracing::warn!(?not, "the claim is not given back"),
+        not => tracing::warn!(
+            ?not,
+            "cannot release the reservation; the next owner will preempt it"
+        ),
     }
 }
 
 fn nobody() -> Refusal {
     Refusal {
-        what: "the service does not want it any more".to_owned(),
+        what: "the service canceled the request for the disk".to_owned(),
         next_step: String::new(),
         lasting: false,
         taken: false,
@@ -260,7 +264,7 @@ fn nobody() -> Refusal {
 fn unattached(error: &AttachError) -> Refusal {
     Refusal {
         what: error.to_string(),
-        next_step: "see whether this host reaches the SAN, and may use the LUN there".to_owned(),
+        next_step: "check that this host can reach the SAN and that the target's access rules allow it to use the LUN".to_owned(),
         lasting: matches!(
             error,
             AttachError::OtherUnit { .. } | AttachError::Invalid(_)
@@ -272,13 +276,13 @@ fn unattached(error: &AttachError) -> Refusal {
 fn unclaimed(error: &OpError) -> Refusal {
     let (next_step, lasting) = match error {
         OpError::Refused { .. } => (
-            "use a LUN that knows persistent reservations: no other can be a cluster disk",
+            "use a LUN that supports SCSI-3 persistent reservations, which cluster disks require",
             true,
         ),
-        _ => ("see whether this host reaches the SAN", false),
+        _ => ("check that this host can reach the SAN", false),
     };
     Refusal {
-        what: format!("the disk cannot be reserved: {error}"),
+        what: format!("cannot reserve the disk: {error}"),
         next_step: next_step.to_owned(),
         lasting,
         taken: false,

@@ -52,9 +52,11 @@ impl Trouble {
     }
 }
 
-const FUSE_STEP: &str = "the service must run as root on a host with /dev/fuse (modprobe fuse)";
-const WRITTEN_STEP: &str = "see its paths (sanctum initiator sessions), then repeat";
-const LOOP_STEP: &str = "the service must run as root on a host with loop devices (modprobe loop)";
+const FUSE_STEP: &str =
+    "run the service as root and make sure that /dev/fuse exists (`modprobe fuse`)";
+const WRITTEN_STEP: &str = "check the paths with `sanctum initiator sessions`, then try again";
+const LOOP_STEP: &str =
+    "run the service as root and make sure that loop devices are available (`modprobe loop`)";
 
 /// A way that is up.
 pub(super) enum Host {
@@ -119,11 +121,16 @@ pub(super) fn raise_nbd(directory: &Path, lun: &Lun, name: &str) -> Result<Host,
         limits: nbd::Limits::default(),
     };
     let server = nbd::Server::bind(options, Arc::new(lun.clone()));
-    let server = server.map_err(|error| Trouble::new(&error, "see the attachment's directory"))?;
+    let server = server.map_err(|error| {
+        Trouble::new(
+            &error,
+            "check that the attachment's directory is writable and has free space",
+        )
+    })?;
     let handle = server.handle();
     tokio::spawn(async move {
         if let Err(error) = server.serve().await {
-            tracing::error!(%error, "the NBD export ended");
+            tracing::error!(%error, "the NBD export failed");
         }
     });
     Ok(Host::Nbd { socket, handle })
@@ -140,8 +147,14 @@ pub(super) async fn raise_loop(
     let volume = Arc::new(lun.clone());
     let shape = volume.shape();
     let mount = match predecessor {
-        Some((device, state)) => Mount::resume(volume, Handover { device, state })
-            .map_err(|error| Trouble::new(&error, "take the disk offline, then online again"))?,
+        Some((device, state)) => {
+            Mount::resume(volume, Handover { device, state }).map_err(|error| {
+                Trouble::new(
+                    &error,
+                    "run `sanctum disk offline DISK`, then `sanctum disk online DISK`",
+                )
+            })?
+        }
         None => {
             clean(directory).await?;
             std::fs::create_dir_all(&at).map_err(|error| Trouble::new(&error, FUSE_STEP))?;
@@ -156,8 +169,8 @@ pub(super) async fn raise_loop(
     let handle = mount.handle();
     tokio::spawn(async move {
         match mount.serve().await {
-            Ok(ended) => tracing::info!(?ended, "the FUSE mount is not served any more"),
-            Err(error) => tracing::error!(%error, "the FUSE mount ended"),
+            Ok(ended) => tracing::info!(?ended, "the FUSE server stopped"),
+            Err(error) => tracing::error!(%error, "the FUSE server failed"),
         }
     });
     let file = at.join(FILE);
@@ -178,7 +191,7 @@ pub(super) async fn raise_loop(
     let path = device.path().to_owned();
     let note = Binding::of(&path).map(|binding| binding.note());
     if let Err(error) = std::fs::write(directory.join(NOTE), note.unwrap_or_default()) {
-        tracing::warn!(%error, "the loop device is not noted");
+        tracing::warn!(%error, "cannot record the loop device");
     }
     tell_partitions(&path).await?;
     Ok(Host::Loop(LoopHost {
@@ -194,7 +207,7 @@ async fn tell_partitions(device: &Path) -> Result<(), Trouble> {
     let name = kernel_name(device);
     let settled = blocking(move || disks::settle_partitions(&name, &[]).map(drop)).await?;
     if let Err(error) = settled {
-        tracing::warn!(%error, "the kernel was not told of partitions");
+        tracing::warn!(%error, "cannot update the kernel's partition table");
     }
     Ok(())
 }
@@ -207,7 +220,7 @@ async fn clean(directory: &Path) -> Result<(), Trouble> {
 
 /// As `clean`, for who has no runtime. Blocks.
 pub(crate) fn clean_now(directory: &Path) -> Result<(), Trouble> {
-    const STEP: &str = "unmount what is on its loop device, then take it offline and online";
+    const STEP: &str = "unmount the loop device, then run `sanctum disk offline DISK` and `sanctum disk online DISK`";
     ublk::clean(directory)?;
     let at = directory.join(MOUNT);
     let loops = left_loops(directory);
@@ -267,10 +280,20 @@ impl Host {
             }
         };
         let told = host.handle.changed();
-        told.map_err(|error| Trouble::new(&error, "take the disk offline and online"))?;
+        told.map_err(|error| {
+            Trouble::new(
+                &error,
+                "run `sanctum disk offline DISK`, then `sanctum disk online DISK`",
+            )
+        })?;
         let device = Arc::clone(&host.device);
         let grown = blocking(move || device.grow()).await?;
-        grown.map_err(|error| Trouble::new(&error, "take the disk offline and online"))
+        grown.map_err(|error| {
+            Trouble::new(
+                &error,
+                "run `sanctum disk offline DISK`, then `sanctum disk online DISK`",
+            )
+        })
     }
 
     /// Takes it down; nothing is changed while somebody uses it.
@@ -283,8 +306,8 @@ impl Host {
                 let clients = handle.connections();
                 if clients > 0 && !dead {
                     return Err(Trouble {
-                        what: format!("its NBD export is in use ({clients} connections)"),
-                        next_step: "stop what uses it (a virtual machine?), then repeat",
+                        what: format!("the disk's NBD export is in use (connections: {clients})"),
+                        next_step: "stop the VM or other NBD client that uses the disk, then try again",
                         in_use: true,
                     });
                 }
@@ -303,7 +326,8 @@ impl LoopHost {
     }
 
     async fn lower(&self, dead: bool) -> Result<(), Trouble> {
-        const STEP: &str = "unmount it, and end what has it open, then repeat";
+        const STEP: &str =
+            "unmount the disk and stop the programs that have it open, then try again";
         let trouble = |error| Trouble {
             in_use: matches!(error, loopdev::LoopError::Busy(..)),
             ..Trouble::new(&error, STEP)
@@ -341,7 +365,7 @@ impl LoopHost {
             }
             Err(_) => Err(Trouble {
                 what: format!(
-                    "what was written to it has not reached the target within {} s",
+                    "flushing cached writes to the target timed out after {} s",
                     limits::SYNC_TIME_MAX.as_secs()
                 ),
                 next_step: WRITTEN_STEP,
@@ -367,13 +391,13 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, Trouble> {
     let late = |what: &str| Trouble {
         what: what.to_owned(),
-        next_step: "see the attachment's log and the system log",
+        next_step: "check the attachment's log and the system log",
         in_use: false,
     };
     match tokio::time::timeout(limits::HOST_TIME_MAX, tokio::task::spawn_blocking(work)).await {
         Ok(Ok(done)) => Ok(done),
-        Ok(Err(_)) => Err(late("the work broke off")),
-        Err(_) => Err(late("the disk does not answer")),
+        Ok(Err(_)) => Err(late("internal error: a background task failed")),
+        Err(_) => Err(late("the block device operation timed out")),
     }
 }
 

@@ -72,16 +72,18 @@ struct Live {
 
 /// Serves until it is told to stop; whether its sessions were logged out.
 pub(super) async fn serve(start: Start<'_>) -> Result<bool, ProcessError> {
-    let opened = short_path(start.directory).map_err(failed("its directory cannot be opened"))?;
+    let opened =
+        short_path(start.directory).map_err(failed("cannot open the attachment's directory"))?;
     let (_directory, socket) = opened;
     // Whoever left it is dead: the lock is ours.
     match std::fs::remove_file(&socket) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(failed("the old control socket cannot be removed")(error));
+            return Err(failed("cannot remove the old control socket")(error));
         }
         _ => {}
     }
-    let listener = UnixListener::bind(&socket).map_err(failed("no control socket"))?;
+    let listener =
+        UnixListener::bind(&socket).map_err(failed("cannot create the control socket"))?;
     let shared = Arc::new(Shared {
         directory: start.directory.to_owned(),
         wanted: start.wanted,
@@ -99,7 +101,7 @@ pub(super) async fn serve(start: Start<'_>) -> Result<bool, ProcessError> {
         shared.keep();
     }
     let mut terminate =
-        signal(SignalKind::terminate()).map_err(failed("signals cannot be waited for"))?;
+        signal(SignalKind::terminate()).map_err(failed("cannot install the signal handler"))?;
     tokio::spawn(follow(Arc::clone(&shared)));
     tokio::spawn(listen(Arc::clone(&shared), listener));
     tokio::spawn(raise(Arc::clone(&shared), start.predecessor, start.service));
@@ -108,7 +110,7 @@ pub(super) async fn serve(start: Start<'_>) -> Result<bool, ProcessError> {
             () = shared.ended.notified() => break,
             _ = terminate.recv() => match shared.stop().await {
                 Ok(()) => break,
-                Err(refused) => tracing::warn!(%refused, "asked to end, and not ended"),
+                Err(refused) => tracing::warn!(%refused, "cannot stop on SIGTERM; still serving the disk"),
             },
         }
     }
@@ -146,8 +148,11 @@ async fn raise(
         Way::Ublk => host::raise_ublk(&shared.directory, &shared.lun).await,
         Way::Nbd => host::raise_nbd(&shared.directory, &shared.lun, &shared.wanted.id),
         other => Err(Trouble {
-            what: format!("an attach process does not do the way {}", other.name()),
-            next_step: "choose another one: --via",
+            what: format!(
+                "an attach process does not support the attach method {}",
+                other.name()
+            ),
+            next_step: "choose another attach method with --method",
             in_use: false,
         }),
     };
@@ -185,7 +190,7 @@ async fn listen(shared: Arc<Shared>, listener: UnixListener) {
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             if let Err(error) = shared.answer(stream).await {
-                tracing::debug!(%error, "a control connection broke off");
+                tracing::debug!(%error, "control connection failed");
             }
             drop(place);
         });
@@ -220,7 +225,7 @@ impl Shared {
         match claim::take_over(&self.lun, (owner, gated), service, enrolled).await {
             Ok(()) => self.keep(),
             Err(refusal) => {
-                tracing::info!(%refusal, "the disk is not taken over");
+                tracing::info!(%refusal, "cannot take over the disk");
                 self.cut_off().await;
             }
         }
@@ -253,11 +258,11 @@ impl Shared {
         match raised {
             Ok(host) => {
                 live.size = self.lun.facts().size();
-                tracing::info!(device = ?host.device(), socket = ?host.socket(), "the disk is there");
+                tracing::info!(device = ?host.device(), socket = ?host.socket(), "the disk is attached");
                 live.host = Some(Arc::new(host));
             }
             Err(trouble) => {
-                tracing::error!(%trouble, "no way to the host");
+                tracing::error!(%trouble, "cannot present the disk to the host");
                 if waited_for {
                     // What is on the disk waits: another process tries again.
                     self.cut.store(true, Ordering::Relaxed);
@@ -289,14 +294,14 @@ impl Shared {
         let noted = tokio::task::spawn_blocking(move || fence::note(&directory, &why));
         match noted.await {
             Ok(Ok(())) => {}
-            noted => tracing::error!(?noted, "the fence is not noted"),
+            noted => tracing::error!(?noted, "cannot record that the disk is fenced"),
         }
     }
 
     async fn heard(self: &Arc<Self>, event: LunEvent) {
         match event {
             LunEvent::PathReady { path, portal } => {
-                tracing::info!(path, %portal, "a path is ready");
+                tracing::info!(path, %portal, "path is up");
                 self.reached.send_replace(true);
                 let mut live = self.live();
                 live.silent = None;
@@ -310,21 +315,21 @@ impl Shared {
                 let shared = Arc::clone(self);
                 tokio::spawn(async move {
                     if let Err(trouble) = shared.grow().await {
-                        tracing::error!(%trouble, "the new size is not passed on");
+                        tracing::error!(%trouble, "cannot resize the block device");
                     }
                 });
             }
             LunEvent::OtherUnit {
                 found, expected, ..
             } => {
-                let what = format!("the LUN is {found}, and {expected} was attached before");
-                tracing::error!(what, "another unit");
-                let next = "see which unit the target has there now; to take this one as a new \
-                            disk, disconnect it and connect it again";
+                let what = format!("the LUN's identifier changed from {expected} to {found}");
+                tracing::error!(what, "the target presents a different LUN");
+                let next = "check which device the target exports at this LUN; to accept it as a new disk, run `sanctum \
+                 initiator disconnect` and connect again";
                 self.live().failed = Some((what, next.to_owned()));
             }
             LunEvent::AllPathsDown => {
-                tracing::warn!("no path answers");
+                tracing::warn!("all paths are down");
                 self.live().silent = Some(Instant::now());
             }
             LunEvent::Fenced(fence) => {
@@ -363,15 +368,15 @@ impl Shared {
             }
             Ok(request) => Err(Refused {
                 what: format!(
-                    "version {} of the control protocol is not known",
+                    "unsupported control protocol version {}",
                     request.version
                 ),
-                next_step: "take the disk offline and online, which starts a new process".into(),
+                next_step: "restart the attach process with `sanctum disk offline DISK`, then `sanctum disk online DISK`".into(),
                 in_use: false,
             }),
             Err(error) => Err(Refused {
-                what: format!("the request cannot be read: {error}"),
-                next_step: "see which version of the service asks".to_owned(),
+                what: format!("invalid control request: {error}"),
+                next_step: "check that the service and the attach process are compatible versions".to_owned(),
                 in_use: false,
             }),
         };
@@ -415,12 +420,12 @@ impl Shared {
                 let why = match rescan {
                     Ok(Ok(_)) => None,
                     Ok(Err(error)) => Some(error.to_string()),
-                    Err(_) => Some("the target does not answer".to_owned()),
+                    Err(_) => Some("no response from the target".to_owned()),
                 };
                 if let Some(why) = why {
                     return Err(Refused {
-                        what: format!("the size cannot be read: {why}"),
-                        next_step: "see its paths: sanctum initiator sessions".to_owned(),
+                        what: format!("cannot read the size of the LUN: {why}"),
+                        next_step: "check the paths with `sanctum initiator sessions`".to_owned(),
                         in_use: false,
                     });
                 }
@@ -442,7 +447,7 @@ impl Shared {
         let host = self.live().host.clone();
         let none = |what: &str| Refused {
             what: what.to_owned(),
-            next_step: "ask again once the disk is online".to_owned(),
+            next_step: "try again when the disk is online".to_owned(),
             in_use: false,
         };
         match host.as_deref() {
@@ -450,7 +455,7 @@ impl Shared {
                 let held = host.duplicate().map_err(|error| none(&error.to_string()))?;
                 Ok(Done::Held(held.0, held.1))
             }
-            _ => Err(none("there is no FUSE device to hold")),
+            _ => Err(none("the attachment has no FUSE device")),
         }
     }
 
@@ -477,7 +482,7 @@ impl Shared {
         }
         let logout = self.lun.clone().detach();
         if timeout(limits::LOGOUT_TIME_MAX, logout).await.is_err() {
-            tracing::warn!("the sessions are cut: no answer to the logout in time");
+            tracing::warn!("logout timed out; closing the connections");
             self.cut.store(true, Ordering::Relaxed);
         }
         Ok(())
@@ -489,12 +494,14 @@ impl Shared {
         let look = tokio::task::spawn_blocking(move || remains::used(&directory));
         let used = match timeout(limits::LOOK_TIME_MAX, look).await {
             Ok(used) => used.unwrap_or_else(|error| Some(error.to_string())),
-            Err(_) => Some("its block device does not answer".to_owned()),
+            Err(_) => Some("the block device is not responding".to_owned()),
         };
         used.map_or(Ok(()), |used| {
             Err(Refused {
-                what: format!("it is in use, and waits for its target: {used}"),
-                next_step: "unmount it, and end what has it open, then repeat".to_owned(),
+                what: format!("the disk is in use and waiting for its target: {used}"),
+                next_step:
+                    "unmount the disk and stop the programs that have it open, then try again"
+                        .to_owned(),
                 in_use: true,
             })
         })
@@ -516,7 +523,7 @@ impl Shared {
                 let reserved = Reserved::of(&told, &self.wanted.initiator);
                 self.live().reservations = Some(reserved);
             }
-            told => tracing::debug!(?told, "the reservations are not told"),
+            told => tracing::debug!(?told, "cannot read the persistent reservations"),
         }
     }
 
@@ -530,7 +537,8 @@ impl Shared {
             .and_then(|wanted| wanted.attach(&secrets));
         let attach = attach.map_err(|what| Refused {
             what,
-            next_step: "take the disk offline and online".to_owned(),
+            next_step: "run `sanctum disk offline DISK`, then `sanctum disk online DISK`"
+                .to_owned(),
             in_use: false,
         })?;
         self.lun.set_terms(attach.patience, attach.login.chap);
@@ -541,32 +549,34 @@ impl Shared {
     fn standing(&self, live: &Live, paths: &[status::Path]) -> Status {
         let (way, owned) = (self.wanted.way, self.wanted.owner.is_some());
         let trouble = paths.iter().find_map(|path| path.trouble.clone());
-        let trouble = trouble.unwrap_or_else(|| "no answer yet".to_owned());
-        let wait = "see its paths: sanctum initiator sessions; it goes on by itself";
+        let trouble = trouble.unwrap_or_else(|| "no response from the target yet".to_owned());
+        let wait = "check the paths with `sanctum initiator sessions`; the initiator reconnects automatically";
         let again = match owned {
-            true => "nothing: the cluster starts it where it can run",
-            false => "to use it on this host again: sanctum disk offline, then sanctum disk online",
+            true => "no action is needed: the cluster starts the role on a node that can run it",
+            false => {
+                "to use the disk on this host again, run `sanctum disk offline DISK`, then `sanctum disk online DISK`"
+            }
         };
         let silent = live.silent.map_or(Duration::ZERO, |since| since.elapsed());
         let lost = live.host.as_deref().is_some_and(|host| !host.is_there());
         match (self.lun.fenced(), &live.failed, &live.host) {
             _ if lost => Status::new(State::Failed, way).because(
-                "its block device was taken away by somebody else",
-                "unmount what is left of it, then take the disk offline and online",
+                "another program removed the block device",
+                "unmount any remaining file systems, then run `sanctum disk offline DISK` and `sanctum disk online DISK`",
             ),
             (Some(why), ..) => Status::new(State::Fenced, way).because(why.to_string(), again),
             (None, Some((what, next)), _) => {
                 Status::new(State::Failed, way).because(what.clone(), next.clone())
             }
             _ if self.cut.load(Ordering::Relaxed) => {
-                Status::new(State::Failed, way).because("it is being given up", again)
+                Status::new(State::Failed, way).because("the disk is being forcibly disconnected", again)
             }
             (None, None, None) => Status::new(State::Connecting, way).because(trouble, wait),
             _ if paths.iter().any(|path| path.ready) => Status::new(State::Online, way),
             _ if owned && silent.as_secs() > self.wanted.patience.into() => {
                 Status::new(State::Failed, way).because(
-                    format!("no path to it for {} s: {trouble}", silent.as_secs()),
-                    "see whether this host reaches the SAN",
+                    format!("no path to the target for {} s: {trouble}", silent.as_secs()),
+                    "check that this host can reach the SAN",
                 )
             }
             _ => Status::new(State::WaitingForPaths, way).because(trouble, wait),

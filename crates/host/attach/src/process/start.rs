@@ -22,15 +22,18 @@ pub(crate) const LOG: &str = "log";
 /// dropped.
 pub(crate) fn command(program: &Path, directory: &Path) -> Result<(Command, OwnedFd), String> {
     let failed = |what: &str, error: io::Error| format!("{what}: {error}");
-    let log = log(directory).map_err(|error| failed("its log cannot be opened", error))?;
-    let second = log.try_clone().map_err(|error| failed("its log", error))?;
+    let log = log(directory).map_err(|error| failed("cannot open the attachment's log", error))?;
+    let second = log
+        .try_clone()
+        .map_err(|error| failed("cannot duplicate the log's file descriptor", error))?;
     let pair = socketpair(
         AddressFamily::UNIX,
         SocketType::SEQPACKET,
         SocketFlags::CLOEXEC,
         None,
     );
-    let (ours, theirs) = pair.map_err(|error| failed("no socket", error.into()))?;
+    let (ours, theirs) =
+        pair.map_err(|error| failed("cannot create a socket pair", error.into()))?;
     let mut command = Command::new(program);
     command
         .arg("attach")

@@ -165,7 +165,7 @@ impl Keeper {
         let before = self.status.send_replace(status);
         // One that is not heard is still seen by who looks.
         if before.state != told.state && self.changes.try_send(told).is_err() {
-            tracing::debug!(id = self.at.id, "a change of state is not told");
+            tracing::debug!(id = self.at.id, "state change notification dropped");
         }
     }
 
@@ -233,7 +233,7 @@ impl Keeper {
         self.adopt(&told);
         self.aim = aim;
         if let Err(error) = self.update().await {
-            tracing::info!(id = self.at.id, %error, "its settings count from its next start");
+            tracing::info!(id = self.at.id, %error, "the new settings take effect when the attachment next starts");
         }
     }
 
@@ -324,7 +324,9 @@ impl Keeper {
         };
         match initiator::registrants(&attach.login, self.at.lun).await {
             Ok(told) => Reserved::of(&told, name).put(unit),
-            Err(error) => tracing::warn!(id = self.at.id, %error, "its reservations are not told"),
+            Err(error) => {
+                tracing::warn!(id = self.at.id, %error, "cannot read the persistent reservations")
+            }
         }
     }
 
@@ -338,7 +340,7 @@ impl Keeper {
         if gone {
             let directory = self.directory.clone();
             let removed = blocking(move || std::fs::remove_dir_all(directory)).await;
-            tracing::info!(id = self.at.id, ?removed, "an attachment is gone");
+            tracing::info!(id = self.at.id, ?removed, "attachment removed");
             if let Some((settings, aim)) = self.next.take() {
                 self.adopt(&settings);
                 self.aim = aim;
@@ -366,7 +368,7 @@ impl Keeper {
             if let Err(error) = self.stop().await {
                 status = status.because(
                     error.to_string(),
-                    "stop what uses it; it then goes offline by itself",
+                    "stop the programs that use the disk; it then goes offline automatically",
                 );
                 self.publish(status);
             }
@@ -389,7 +391,7 @@ impl Keeper {
     async fn note_fence(&self, why: String) {
         let directory = self.directory.clone();
         if let Some(Err(error)) = blocking(move || fence::note(&directory, &why)).await {
-            tracing::error!(id = self.at.id, %error, "its fence is not noted");
+            tracing::error!(id = self.at.id, %error, "cannot record that the disk is fenced");
         }
     }
 
@@ -404,7 +406,7 @@ impl Keeper {
                 self.held_of = status.pid;
             }
             Some(Err(error)) => {
-                tracing::warn!(id = self.at.id, %error, "its FUSE device is not held");
+                tracing::warn!(id = self.at.id, %error, "cannot hold the FUSE device; I/O will fail if the attach process exits");
             }
             None => {}
         }
@@ -417,7 +419,7 @@ impl Keeper {
             .as_mut()
             .and_then(|child| child.try_wait().ok().flatten());
         if let Some(dead) = dead {
-            self.last_words = Some(format!("its process ended ({dead})"));
+            self.last_words = Some(format!("the attach process exited ({dead})"));
             self.child = None;
         }
         let directory = self.directory.clone();
@@ -429,13 +431,13 @@ impl Keeper {
         let begins = Status::new(State::Connecting, self.at.way);
         if (locked || self.child.is_some()) && young {
             self.status
-                .send_replace(begins.because("its process starts", ""));
+                .send_replace(begins.because("the attach process is starting", ""));
             return;
         }
         if locked || self.child.is_some() {
             let failed = Status::new(State::Failed, self.at.way).because(
                 error.to_string(),
-                format!("see {}", self.directory.join(LOG).display()),
+                format!("check the log {}", self.directory.join(LOG).display()),
             );
             self.publish(failed);
             return;
@@ -452,7 +454,7 @@ impl Keeper {
             {
                 // Records are left; they are deleted at one of the next looks.
                 let status = Status::new(State::Failed, Way::Kernel);
-                self.publish(status.because(error.to_string(), "see what it says"));
+                self.publish(status.because(error.to_string(), "check the open-iscsi records with `iscsiadm -m node`; the service retries automatically"));
                 return;
             }
             self.dead_and_unwanted(used).await;
@@ -470,9 +472,9 @@ impl Keeper {
             let words = self
                 .last_words
                 .clone()
-                .unwrap_or_else(|| "it was not started".into());
+                .unwrap_or_else(|| "the attach process has not been started".into());
             let next = format!(
-                "it is started again by itself; see {}",
+                "the service restarts it automatically; check the log {}",
                 self.directory.join(LOG).display()
             );
             self.publish(begins.because(words, next));
@@ -496,8 +498,8 @@ impl Keeper {
             Aim::Gone => State::Failed,
             _ => State::Offline,
         };
-        let why = format!("its process is dead, but not all that uses it: {used}");
-        self.publish(Status::new(state, self.at.way).because(why, "unmount it"));
+        let why = format!("the attach process exited, but the disk is still in use: {used}");
+        self.publish(Status::new(state, self.at.way).because(why, "unmount the disk"));
     }
 
     /// Whether a successor can serve what a dead process has left.
@@ -514,11 +516,12 @@ impl Keeper {
             false => Ok(()),
         });
         if let Some(Err(error)) = cut.await {
-            tracing::warn!(id = self.at.id, %error, "its ublk device ends when nobody uses it");
+            tracing::warn!(id = self.at.id, %error, "cannot remove the ublk device yet; it is removed when it is no longer in use");
         }
         let mut status = Status::new(State::Fenced, self.at.way).because(
             why.clone(),
-            "to use it on this host again: unmount it, then sanctum disk offline, then sanctum disk online",
+            "to use the disk on this host again, unmount it, then run `sanctum disk offline DISK` and `sanctum \
+             disk online DISK`",
         );
         {
             let before = self.status.borrow();
@@ -536,7 +539,7 @@ impl Keeper {
     async fn fence(&self) -> Option<String> {
         let directory = self.directory.clone();
         let noted = blocking(move || fence::noted(&directory)).await;
-        noted.unwrap_or_else(|| Some("whether it was fenced is not known".to_owned()))
+        noted.unwrap_or_else(|| Some("cannot determine whether the disk was fenced".to_owned()))
     }
 
     /// A person brings it online. Only of what was offline, and nobody uses, the fence goes.
@@ -547,7 +550,7 @@ impl Keeper {
         }
         let directory = self.directory.clone();
         if let Some(Err(error)) = blocking(move || fence::lift(&directory)).await {
-            tracing::error!(id = self.at.id, %error, "its fence cannot be lifted");
+            tracing::error!(id = self.at.id, %error, "cannot clear the fencing record");
         }
     }
 
@@ -557,8 +560,8 @@ impl Keeper {
         let look = blocking(move || remains::used(&directory));
         match tokio::time::timeout(limits::LOOK_TIME_MAX, look).await {
             Ok(Some(used)) => used,
-            Ok(None) => Some("the look at its users broke off".to_owned()),
-            Err(_) => Some("its block device does not answer".to_owned()),
+            Ok(None) => Some("cannot determine what uses the disk".to_owned()),
+            Err(_) => Some("the block device is not responding".to_owned()),
         }
     }
 
@@ -566,7 +569,7 @@ impl Keeper {
     async fn clear(&self) {
         let directory = self.directory.clone();
         if let Some(Err(error)) = blocking(move || clean_now(&directory)).await {
-            tracing::warn!(id = self.at.id, %error, "what a dead process left stays");
+            tracing::warn!(id = self.at.id, %error, "cannot clean up after an attach process that exited");
         }
     }
 
@@ -585,19 +588,19 @@ impl Keeper {
         self.failed = None;
         let state = match launched {
             Some(Ok(Launched::Kernel)) => {
-                self.last_words = Some("the kernel has lost its session".to_owned());
-                Status::new(State::Connecting, Way::Kernel).because("the disk is there", "")
+                self.last_words = Some("the kernel iSCSI session was lost".to_owned());
+                Status::new(State::Connecting, Way::Kernel).because("the disk is attached", "")
             }
             Some(Ok(Launched::Process(child))) => {
                 self.child = Some(child);
                 let words = self
                     .last_words
                     .clone()
-                    .unwrap_or_else(|| "its process starts".into());
+                    .unwrap_or_else(|| "the attach process is starting".into());
                 Status::new(State::Connecting, self.at.way).because(words, "")
             }
             Some(Err(LaunchError::Kernel(error))) => {
-                tracing::warn!(id = self.at.id, %error, "the kernel's way did not come up");
+                tracing::warn!(id = self.at.id, %error, "cannot attach the disk with the kernel method");
                 let failed = kernel::failed(&error);
                 self.failed = Some(failed.clone());
                 failed
@@ -606,7 +609,7 @@ impl Keeper {
                 self.last_words = Some(error.clone());
                 Status::new(State::Failed, self.at.way).because(
                     error,
-                    "fix what is said above; it is tried again automatically",
+                    "fix the reported problem; the service retries automatically",
                 )
             }
             None => return,
@@ -616,7 +619,9 @@ impl Keeper {
 
     fn beginning(&self) -> Result<Beginning, String> {
         let name = self.config.name.as_deref();
-        let name = name.ok_or("this host has no initiator name: sanctum initiator name NAME")?;
+        let name = name.ok_or(
+            "this host has no initiator name; set one with `sanctum initiator rename NAME`",
+        )?;
         let held = match &self.held {
             Some((device, state)) => {
                 let device = device.try_clone().map_err(|error| error.to_string())?;
@@ -647,13 +652,15 @@ impl Keeper {
                 let directory = self.directory.clone();
                 let locked = blocking(move || is_locked(&directory)).await;
                 if locked.and_then(Result::ok).unwrap_or(true) {
-                    return Err(self.not_stopped("its process begins or hangs"));
+                    return Err(
+                        self.not_stopped("the attach process is starting or not responding")
+                    );
                 }
                 // What is mounted waits for a successor: without the device it would get errors.
                 if let Some(used) = self.used().await {
                     let refused = Refused {
-                        what: format!("it is in use, and its process has just died: {used}"),
-                        next_step: "unmount it, and end what has it open, then repeat".to_owned(),
+                        what: format!("the disk is in use and its attach process has just exited: {used}"),
+                        next_step: "unmount the disk and stop the programs that have it open, then try again".to_owned(),
                         in_use: true,
                     };
                     return Err(OrderError::Refused { id, refused });
@@ -690,7 +697,11 @@ impl Keeper {
             false => control::ask(&directory, verb),
         });
         let asked = asked.await;
-        asked.unwrap_or_else(|| Err(ControlError::Broken("the work broke off".to_owned())))
+        asked.unwrap_or_else(|| {
+            Err(ControlError::Broken(
+                "internal error: a background task failed".to_owned(),
+            ))
+        })
     }
 
     /// Remembers whether it was taken offline.
@@ -704,7 +715,7 @@ impl Keeper {
             },
         });
         if let Some(Err(error)) = marked.await {
-            tracing::warn!(id = self.at.id, %error, "whether it is offline is not remembered");
+            tracing::warn!(id = self.at.id, %error, "cannot record whether the disk is offline");
         }
     }
 }

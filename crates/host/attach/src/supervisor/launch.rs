@@ -56,9 +56,9 @@ impl Beginning {
             .recursive(true)
             .mode(0o700)
             .create(&self.directory);
-        made.map_err(|error| format!("its directory cannot be made: {error}"))?;
+        made.map_err(|error| format!("cannot create the attachment's directory: {error}"))?;
         let written = self.wanted.write(&self.directory);
-        written.map_err(|error| format!("its file cannot be written: {error}"))?;
+        written.map_err(|error| format!("cannot write attachment.json: {error}"))?;
         if self.wanted.way == Way::Kernel {
             let raised = self.kernel.raise(&self.wanted, &self.secrets);
             return raised
@@ -68,7 +68,9 @@ impl Beginning {
         if kernel::is_noted(&self.directory) {
             // Records of a session that is gone: a restart of the host, and another way since.
             let left = self.kernel.ask(Verb::Stop);
-            left.map_err(|error| format!("what the kernel's way has left: {error}"))?;
+            left.map_err(|error| {
+                format!("cannot clean up the previous kernel iSCSI session: {error}")
+            })?;
         }
         Ok(Launched::Process(self.start()?))
     }
@@ -90,10 +92,10 @@ impl Beginning {
         let (mut command, input) = start::command(&self.program, &self.directory)?;
         let child = command
             .spawn()
-            .map_err(|error| format!("its process cannot be started: {error}"))?;
+            .map_err(|error| format!("cannot start the attach process: {error}"))?;
         // It is found dead at the next look.
         if let Err(error) = start::hand_in(&input, self.secrets, self.held) {
-            tracing::warn!(%error, "an attach process did not take what was handed in");
+            tracing::warn!(%error, "cannot send the startup message to the attach process");
         }
         Ok(child)
     }

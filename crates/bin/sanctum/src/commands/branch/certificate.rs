@@ -13,16 +13,19 @@ use crate::{input, limits};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows it, with what clients know it by
+    /// Show the certificate and its SHA-256 thumbprint
+    #[command(after_help = "Examples:\n  sanctum branch certificate show")]
     Show,
-    /// Writes it with its key to a file that only its owner reads, for another server of the same name
+    /// Export the certificate and its private key, for another server with the same host name
+    #[command(after_help = "Examples:\n  sanctum branch certificate export /root/cache.pem")]
     Export {
-        /// The file; it must not exist
+        /// PEM file to create, readable only by its owner; it must not exist
         file: PathBuf,
     },
-    /// Takes another one
+    /// Replace the certificate and its private key
+    #[command(after_help = "Examples:\n  sanctum branch certificate import /root/cache.pem")]
     Import {
-        /// A file with the certificate, what it is signed by, and its key (PEM)
+        /// PEM file with the certificate, its chain and its private key
         file: PathBuf,
     },
 }
@@ -43,7 +46,7 @@ impl Command {
                 let exported = client.export_branch_certificate().await?;
                 write_private(&file, exported.pem.expose().as_bytes())?;
                 let sentence = format!(
-                    "certificate and key are in {}: keep it as you keep passwords",
+                    "exported the certificate and its private key to {}; keep this file secret",
                     file.display()
                 );
                 context.output.done(&(), &sentence)
@@ -54,7 +57,10 @@ impl Command {
                     pem: Secret::new(text),
                 };
                 let shown = client.import_branch_certificate(&with).await?;
-                let sentence = format!("clients know it by the thumbprint {}", shown.thumbprint);
+                let sentence = format!(
+                    "imported the certificate with thumbprint {}",
+                    shown.thumbprint
+                );
                 context.output.done(&shown, &sentence)
             }
         }

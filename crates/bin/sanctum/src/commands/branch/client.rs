@@ -1,11 +1,11 @@
 //! What this host does as a client of the branch.
 
 use api::branch::{
-    BranchChange, Cache, HOSTED_PORT, Hashes, HostedCacheStatus, LATENCY_MS_MAX, Mode, Server,
-    host_and_port,
+    BranchChange, Cache, Config, HOSTED_PORT, Hashes, HostedCacheStatus, LATENCY_MS_MAX, Mode,
+    Server, host_and_port,
 };
 use clap::builder::RangedI64ValueParser;
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 
 use super::edit;
 use crate::cli::Context;
@@ -15,13 +15,13 @@ use crate::limits;
 /// Modes by the names of the settings.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Where {
-    /// Nowhere: the server is asked for everything
+    /// Download everything from the content server
     Disabled,
-    /// In its own cache alone
+    /// Use only this host's cache
     Local,
-    /// With the other machines of its network
+    /// Share content with peers on the same subnet (distributed cache mode)
     Distributed,
-    /// In a hosted cache
+    /// Share content through a hosted cache (hosted cache mode)
     Hosted,
 }
 
@@ -36,32 +36,69 @@ impl From<Where> for Mode {
     }
 }
 
-/// The mode, with what belongs to it.
-#[derive(Args, Debug)]
-pub(crate) struct SetMode {
-    /// Where
-    #[arg(value_enum)]
-    mode: Where,
-    /// Hosted cache, HOST or HOST:PORT; repeat for several, best first (hosted; default: as set before, else
-    /// found in the network)
+/// Options of `branch set`.
+#[derive(Args, Debug, Default)]
+#[command(group = ArgGroup::new("change").required(true).multiple(true)
+    .args(["mode", "servers", "discover", "latency", "cache_size", "hash_size"]))]
+pub(crate) struct Set {
+    /// Where this host looks for content before it asks the content server
+    #[arg(long, value_enum)]
+    mode: Option<Where>,
+    #[command(flatten)]
+    caches: Caches,
+    /// Bypass the cache for servers that accept a connection within this many milliseconds; 0 never bypasses it
+    #[arg(long, value_name = "MS", value_parser = latency())]
+    latency: Option<u32>,
+    /// Maximum size of the cache: a percentage of its disk (5%) or a size (20G)
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    cache_size: Option<Size>,
+    /// Maximum size of a content server's hash cache: a percentage of its disk (1%) or a size (2G)
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    hash_size: Option<Size>,
+}
+
+/// Options that select the hosted caches.
+#[derive(Args, Debug, Default)]
+struct Caches {
+    /// Hosted cache to use, as HOST or HOST:PORT; repeat in order of preference. Replaces the current list and implies
+    /// --mode hosted
     #[arg(long = "server", value_name = "HOST", value_parser = host)]
     servers: Vec<String>,
-    /// Forgets the hosted caches that were named, and finds them in the network (hosted)
+    /// Clear the list of hosted caches and discover them on the local network (DNS-SD). Implies --mode hosted
     #[arg(long, conflicts_with = "servers")]
     discover: bool,
-    /// Port of the hosted caches for offers over TLS, as Windows 7 makes them (default: 443 with a thumbprint, else over
-    /// HTTP)
+    /// TLS port of the hosted caches for version 1 (Windows 7) offers (default: 443 with --thumbprint, otherwise no TLS)
     #[arg(long, value_name = "PORT", requires = "servers", value_parser = clap::value_parser!(u16).range(1..))]
     tls_port: Option<u16>,
-    /// What the hosted cache's certificate is known by: `sanctum branch certificate show` tells it there
+    /// SHA-256 thumbprint of the hosted cache's certificate, from `sanctum branch certificate show` on that host
     #[arg(long, value_name = "SHA256", requires = "servers", value_parser = thumbprint)]
     thumbprint: Option<String>,
+}
+
+/// Arguments of the hidden `branch mode`.
+#[derive(Args, Debug)]
+pub(crate) struct SetMode {
+    /// Client mode
+    #[arg(value_enum)]
+    mode: Where,
+    #[command(flatten)]
+    caches: Caches,
+}
+
+impl From<SetMode> for Set {
+    fn from(SetMode { mode, caches }: SetMode) -> Self {
+        Self {
+            mode: Some(mode),
+            caches,
+            ..Self::default()
+        }
+    }
 }
 
 fn host(text: &str) -> Result<String, String> {
     match host_and_port(text, HOSTED_PORT) {
         Some(_) => Ok(text.to_owned()),
-        None => Err("HOST or HOST:PORT ([ADDRESS]:PORT for IPv6)".to_owned()),
+        None => Err("expected HOST or HOST:PORT ([ADDRESS]:PORT for IPv6)".to_owned()),
     }
 }
 
@@ -71,21 +108,105 @@ fn thumbprint(text: &str) -> Result<String, String> {
     if digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(digits.to_lowercase());
     }
-    Err("64 hexadecimal digits (SHA-256; what Windows shows is SHA-1)".to_owned())
+    Err(
+        "expected 64 hexadecimal digits (SHA-256); the thumbprint that Windows shows is SHA-1"
+            .to_owned(),
+    )
 }
 
-impl SetMode {
-    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        if self.mode != Where::Hosted && (self.discover || !self.servers.is_empty()) {
+impl Set {
+    pub(super) fn latency(milliseconds: u32) -> Self {
+        Self {
+            latency: Some(milliseconds),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn size(size: Size, hashes: bool) -> Self {
+        Self {
+            cache_size: (!hashes).then_some(size),
+            hash_size: hashes.then_some(size),
+            ..Self::default()
+        }
+    }
+
+    pub(super) async fn run(mut self, context: &Context) -> Result<(), Failure> {
+        let servers = self.caches.servers()?;
+        if servers.is_some() && *self.mode.get_or_insert(Where::Hosted) != Where::Hosted {
             return Err(Failure::usage(
-                "hosted caches are for the mode `hosted`",
-                "write: sanctum branch mode hosted --server HOST",
+                "--server and --discover apply only to the mode `hosted`",
+                "run `sanctum branch set --mode hosted --server HOST`, or omit these options",
             ));
         }
+        let change = BranchChange {
+            mode: self.mode.map(Mode::from),
+            servers,
+            latency_ms: self.latency,
+            ..BranchChange::default()
+        };
+        let applied = match self.cache_size.or(self.hash_size) {
+            Some(_) => edit(context, |now| Ok(self.with_sizes(change.clone(), now))).await?,
+            None => context.client.change_branch(&change).await?,
+        };
+        context.output.done(&applied, &self.summary())
+    }
+
+    /// Adds the sizes to `change`. A change replaces a whole section, so the other keys are copied from `now`.
+    fn with_sizes(&self, mut change: BranchChange, now: &Config) -> BranchChange {
+        change.cache = self.cache_size.map(|size| {
+            let (percent, bytes) = size.limits(now.cache.percent);
+            Cache {
+                percent,
+                bytes,
+                ..now.cache.clone()
+            }
+        });
+        change.hashes = self.hash_size.map(|size| {
+            let (percent, bytes) = size.limits(now.hashes.percent);
+            Hashes {
+                percent,
+                bytes,
+                ..now.hashes.clone()
+            }
+        });
+        change
+    }
+
+    /// One line for each setting that was changed.
+    fn summary(&self) -> String {
+        let mode = self.mode.map(|mode| match mode {
+            Where::Disabled => "mode set to disabled: downloads bypass the cache",
+            Where::Local => "mode set to local: downloads use only this host's cache",
+            Where::Distributed => {
+                "mode set to distributed: content is shared with peers on the same subnet"
+            }
+            Where::Hosted => "mode set to hosted: content is shared through a hosted cache",
+        });
+        let latency = self.latency.map(|milliseconds| match milliseconds {
+            0 => "latency threshold set to 0: the cache is used for all servers".to_owned(),
+            _ => format!(
+                "latency threshold set to {milliseconds} ms: faster servers bypass the cache"
+            ),
+        });
+        let lines = [
+            mode.map(str::to_owned),
+            latency,
+            self.cache_size
+                .map(|size| format!("cache size set to {size}")),
+            self.hash_size
+                .map(|size| format!("hash cache size set to {size}")),
+        ];
+        lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl Caches {
+    /// The new list of hosted caches, or `None` if the list is not changed.
+    fn servers(&self) -> Result<Option<Vec<Server>>, Failure> {
         if self.thumbprint.is_some() && self.servers.len() > 1 {
             return Err(Failure::usage(
-                "a thumbprint is that of one server",
-                "name one server, or set the others in the settings: sanctum settings apply",
+                "--thumbprint cannot be used with more than one --server",
+                "name one server, or set a thumbprint for each `[[branch.server]]` with `sanctum settings apply`",
             ));
         }
         let named = self.servers.iter().map(|address| Server {
@@ -93,38 +214,12 @@ impl SetMode {
             tls_port: self.tls_port,
             thumbprint: self.thumbprint.clone(),
         });
-        let named: Vec<Server> = named.collect();
-        let to = BranchChange {
-            mode: Some(self.mode.into()),
-            servers: (self.discover || !named.is_empty()).then_some(named),
-            ..BranchChange::default()
-        };
-        let applied = context.client.change_branch(&to).await?;
-        let sentence = match self.mode {
-            Where::Disabled => "content is fetched without the branch",
-            Where::Local => "content is looked for in this host's own cache",
-            Where::Distributed => "content is shared with the machines of this network",
-            Where::Hosted => "content is looked for in a hosted cache",
-        };
-        context.output.done(&applied, sentence)
+        Ok((self.discover || !self.servers.is_empty()).then(|| named.collect()))
     }
 }
 
 pub(super) fn latency() -> RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(0..=i64::from(LATENCY_MS_MAX))
-}
-
-pub(super) async fn set_latency(context: &Context, milliseconds: u32) -> Result<(), Failure> {
-    let to = BranchChange {
-        latency_ms: Some(milliseconds),
-        ..BranchChange::default()
-    };
-    let applied = context.client.change_branch(&to).await?;
-    let sentence = match milliseconds {
-        0 => "all servers are asked through the branch".to_owned(),
-        _ => format!("servers that answer within {milliseconds} ms are asked without the branch"),
-    };
-    context.output.done(&applied, &sentence)
 }
 
 /// How much a cache may hold.
@@ -133,6 +228,25 @@ pub(crate) enum Size {
     /// Of its disk.
     Percent(u8),
     Bytes(u64),
+}
+
+impl Size {
+    /// The values of the `percent` and `bytes` settings. A size in bytes keeps the `current` percentage.
+    const fn limits(self, current: u8) -> (u8, Option<u64>) {
+        match self {
+            Self::Percent(percent) => (percent, None),
+            Self::Bytes(bytes) => (current, Some(bytes)),
+        }
+    }
+}
+
+impl std::fmt::Display for Size {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Percent(percent) => write!(f, "{percent}% of the disk"),
+            Self::Bytes(bytes) => f.write_str(&crate::size::show(*bytes)),
+        }
+    }
 }
 
 pub(super) fn size(text: &str) -> Result<Size, String> {
@@ -145,7 +259,7 @@ pub(super) fn size(text: &str) -> Result<Size, String> {
             );
             // `netsh branchcache set cachesize` takes a share for a number.
             return Err(format!(
-                "that is {is}, and a cache has {least} at least; a share of the disk is written 10%"
+                "{is} is below the minimum of {least}; for a percentage of the disk, write 10%"
             ));
         }
         return Ok(Size::Bytes(bytes));
@@ -154,47 +268,7 @@ pub(super) fn size(text: &str) -> Result<Size, String> {
     let percent = percent.filter(|percent| (1..=100).contains(percent));
     percent
         .map(Size::Percent)
-        .ok_or_else(|| "a share is 1% to 100%".to_owned())
-}
-
-pub(super) async fn set_size(context: &Context, size: Size, hashes: bool) -> Result<(), Failure> {
-    let changed = edit(context, |now| {
-        let share = |usual: u8| match size {
-            Size::Percent(percent) => (percent, None),
-            Size::Bytes(bytes) => (usual, Some(bytes)),
-        };
-        Ok(if hashes {
-            let (percent, bytes) = share(now.hashes.percent);
-            let hashes = Hashes {
-                percent,
-                bytes,
-                ..now.hashes.clone()
-            };
-            BranchChange {
-                hashes: Some(hashes),
-                ..BranchChange::default()
-            }
-        } else {
-            let (percent, bytes) = share(now.cache.percent);
-            let cache = Cache {
-                percent,
-                bytes,
-                ..now.cache.clone()
-            };
-            BranchChange {
-                cache: Some(cache),
-                ..BranchChange::default()
-            }
-        })
-    });
-    let applied = changed.await?;
-    let what = if hashes { "hashes" } else { "cache" };
-    let most = match size {
-        Size::Percent(percent) => format!("{percent} % of its disk"),
-        Size::Bytes(bytes) => crate::size::show(bytes),
-    };
-    let sentence = format!("the {what} may hold {most}");
-    context.output.done(&applied, &sentence)
+        .ok_or_else(|| "the percentage must be 1% to 100%".to_owned())
 }
 
 pub(super) async fn servers(context: &Context) -> Result<(), Failure> {
@@ -208,7 +282,7 @@ pub(super) async fn servers(context: &Context) -> Result<(), Failure> {
         let status = caches.iter().find(|cache| cache.address == server.address);
         let known = match &server.thumbprint {
             Some(thumbprint) => format!("thumbprint {thumbprint}"),
-            None => "an authority".to_owned(),
+            None => "certificate authority".to_owned(),
         };
         vec![
             server.address.clone(),
@@ -222,7 +296,7 @@ pub(super) async fn servers(context: &Context) -> Result<(), Failure> {
     let mut rows: Vec<Vec<String>> = rows.collect();
     if rows.is_empty() {
         rows.extend(caches.iter().map(|found| {
-            let state = format!("found in the network {}", state(found));
+            let state = format!("discovered {}", state(found));
             vec![
                 found.address.clone(),
                 String::new(),
@@ -231,7 +305,7 @@ pub(super) async fn servers(context: &Context) -> Result<(), Failure> {
             ]
         }));
     }
-    let header = ["server", "tls port", "known by", "state"];
+    let header = ["server", "tls port", "verified by", "state"];
     context.output.list(&settings.servers, &header, rows)
 }
 

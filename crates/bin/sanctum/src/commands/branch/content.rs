@@ -4,60 +4,109 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use api::branch::{
-    BranchChange, HOSTED_PORT, HOSTED_TLS_PORT, Hashed, NewContent, NewVisitor, Publish, Published,
+    BranchChange, Content, HOSTED_PORT, HOSTED_TLS_PORT, Hashed, NewContent, NewVisitor, Publish,
+    Published,
 };
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
 
 use super::edit;
 use crate::cli::Context;
+use crate::commands::listed;
 use crate::commands::portal::address_or;
 use crate::failure::Failure;
 use crate::{progress, prompt};
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the published content
+    #[command(after_help = "Examples:\n  sanctum branch content list")]
+    List,
+    /// Publish a directory of this host, or act as a reverse proxy for a web server
+    #[command(after_help = "Examples:\n  \
+        sanctum branch content add /srv/images --path /images\n  \
+        sanctum branch content add http://127.0.0.1:8080 --path /intranet --listen 8081\n  \
+        sanctum branch content add /srv/updates --path /updates --tag '*.iso' --network 10.0.0.0/8")]
+    Add(Box<Serve>),
+    /// Stop publishing a path; its files are not deleted
+    #[command(after_help = "Examples:\n  sanctum branch content remove /images")]
+    Remove(Remove),
+    /// Generate the hashes of published directories now instead of on the first request
+    #[command(
+        after_help = "Examples:\n  sanctum branch content hash /images\n  sanctum branch content hash --verify"
+    )]
+    Hash(Hash),
+}
+
+impl Command {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        match self {
+            Self::List => list(context).await,
+            Self::Add(serve) => Box::pin(serve.run(context)).await,
+            Self::Remove(remove) => remove.run(context).await,
+            Self::Hash(hash) => hash.run(context).await,
+        }
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Remove {
+    /// Published URL path, such as /images
+    path: String,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Hash {
+    /// Hash only the files under this URL path (default: all)
+    path: Option<String>,
+    /// Also recompute existing hashes, and fail if any were out of date
+    #[arg(long)]
+    verify: bool,
+}
+
 /// Of what hashes are given, by the names of the settings.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Of {
-    /// Everything
+    /// Publish hashes for all files
     All,
-    /// Names that match a --tag
+    /// Publish hashes for files that match a --tag
     Tagged,
-    /// Nothing: it is served as by any web server
+    /// Publish no hashes: act as an ordinary web server
     None,
 }
 
-/// What is to be published.
+/// Options of `branch content add`.
 #[derive(Args, Debug)]
 pub(crate) struct Serve {
-    /// A directory of this host, or the address of a server: http://… or https://…
+    /// Directory on this host, or URL of a web server (http:// or https://)
     #[arg(value_name = "DIRECTORY|URL")]
     source: String,
-    /// Where its addresses begin
+    /// URL path under which the content is published
     #[arg(long, value_name = "PATH", default_value = "/")]
     path: String,
-    /// ADDRESS, PORT or ADDRESS:PORT for HTTP; repeat for several (default: those that there are, else port 80
-    /// of all addresses)
-    #[arg(long = "at", value_name = "ADDRESS", value_parser = http)]
-    at: Vec<SocketAddr>,
-    /// The same for HTTPS, with port 443 where none is said (default: none)
-    #[arg(long = "tls-at", value_name = "ADDRESS", value_parser = https)]
-    tls_at: Vec<SocketAddr>,
-    /// Of what hashes are given, so that branches share it (default: all, or tagged with --tag)
+    /// Listen for HTTP on ADDRESS, PORT or ADDRESS:PORT; repeatable (default: the current addresses, or port 80 on all
+    /// addresses)
+    #[arg(long, alias = "at", value_name = "ADDRESS", value_parser = http)]
+    listen: Vec<SocketAddr>,
+    /// Listen for HTTPS on ADDRESS (port 443), PORT or ADDRESS:PORT; repeatable
+    #[arg(long, alias = "tls-at", value_name = "ADDRESS", value_parser = https)]
+    listen_tls: Vec<SocketAddr>,
+    /// Hash publication: which files branches can cache and share (default: all, or tagged with --tag)
     #[arg(long, value_enum)]
     hashes: Option<Of>,
-    /// Names of files that hashes are given of, such as *.iso; repeat for several
+    /// Publish hashes for files that match this pattern, such as '*.iso'; repeatable
     #[arg(long = "tag", value_name = "PATTERN")]
     tags: Vec<String>,
-    /// Match file names whatever their letter case and Unicode normal form, as a Windows server does
+    /// Ignore letter case and Unicode normalization in file names, as a Windows server does
     #[arg(long)]
     ignore_case: bool,
-    /// Network that may ask, such as 10.0.0.0/8; repeat for several (default: all)
+    /// Allow clients only from this network, such as 10.0.0.0/8; repeatable (default: all networks)
     #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
     networks: Vec<IpNet>,
-    /// Somebody who may ask, by name and password; everybody else may not (default: everybody may)
+    /// Require this user name and a password, with HTTP Basic authentication (default: anonymous access)
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Reads their password from the first line of a file; `-` is standard input (default: asks)
+    /// Read the password from the first line of FILE, or `-` for standard input (default: prompt)
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
 }
@@ -102,7 +151,7 @@ fn is_url(text: &str) -> bool {
 impl Serve {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let user = self.user.clone().map(|user| {
-            let of = format!("password of {user}");
+            let of = format!("password for {user}");
             let password = prompt::secret(&of, self.password_file.as_deref(), "--password-file")?;
             Ok::<_, Failure>(NewVisitor {
                 user,
@@ -117,7 +166,7 @@ impl Serve {
             new.listen.push(everywhere(HOSTED_PORT));
         }
         let applied = context.client.add_branch_content(&new).await?;
-        let sentence = format!("{} is published under {}", self.source, new.path);
+        let sentence = format!("published {} at {}", self.source, new.path);
         context.output.done(&applied, &sentence)
     }
 
@@ -126,7 +175,7 @@ impl Serve {
             true => (None, Some(self.source.clone())),
             false => {
                 let whole = std::path::absolute(&self.source).map_err(|error| {
-                    Failure::local(format!("cannot find {}", self.source), &error)
+                    Failure::local(format!("cannot resolve the path {}", self.source), &error)
                 })?;
                 (Some(whole), None)
             }
@@ -145,43 +194,80 @@ impl Serve {
             ignore_case: self.ignore_case,
             networks: self.networks.clone(),
             accounts,
-            listen: self.at.clone(),
-            listen_tls: self.tls_at.clone(),
+            listen: self.listen.clone(),
+            listen_tls: self.listen_tls.clone(),
         })
     }
 }
 
-/// With the last content its addresses go, too.
-pub(super) async fn remove(context: &Context, path: &str) -> Result<(), Failure> {
-    let mut applied = context.client.remove_branch_content(path).await?;
-    let left = context.client.branch_settings().await?.settings;
-    let mut sentence = format!("{path} is published no more");
-    if left.contents.is_empty() && left.publish != Publish::default() {
-        let closed = edit(context, |now| {
-            Ok(BranchChange {
-                publish: now.contents.is_empty().then(Publish::default),
-                ..BranchChange::default()
-            })
-        });
-        applied = closed.await?;
-        sentence.push_str(", and nothing else is: its addresses are closed");
+/// The directory or web server that a content comes from.
+pub(super) fn source(content: &Content) -> String {
+    match (&content.directory, &content.origin) {
+        (Some(directory), _) => directory.display().to_string(),
+        (None, origin) => origin.clone().unwrap_or_default(),
     }
-    context.output.done(&applied, &sentence)
 }
 
-pub(super) async fn publish(
-    context: &Context,
-    path: Option<String>,
-    verify: bool,
-) -> Result<(), Failure> {
-    let wanted = Published { path, verify };
-    let task = context.client.publish_branch(&wanted).await?;
-    let done = progress::follow(&context.client, task).await?;
-    let sentence = match verify {
-        true => "the hashes of what is published are true",
-        false => "the hashes of what is published are there",
-    };
-    context.output.done(&done, sentence)
+async fn list(context: &Context) -> Result<(), Failure> {
+    let contents = context.client.branch_contents().await?;
+    let rows = contents.iter().map(|content| {
+        let hashes = match content.hashes {
+            Hashed::All => "all".to_owned(),
+            Hashed::Tagged => content.tagged.join(", "),
+            Hashed::None => "none".to_owned(),
+        };
+        let networks: Vec<String> = content.networks.iter().map(ToString::to_string).collect();
+        let users: Vec<String> = content
+            .accounts
+            .iter()
+            .map(|account| account.user.clone())
+            .collect();
+        vec![
+            content.path.clone(),
+            source(content),
+            hashes,
+            listed(&networks, "any"),
+            listed(&users, "any"),
+        ]
+    });
+    let header = ["path", "source", "hashes", "networks", "users"];
+    context.output.list(&contents, &header, rows.collect())
+}
+
+impl Remove {
+    /// Removing the last content also removes the listen addresses.
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let mut applied = context.client.remove_branch_content(&self.path).await?;
+        let left = context.client.branch_settings().await?.settings;
+        let mut sentence = format!("stopped publishing {}", self.path);
+        if left.contents.is_empty() && left.publish != Publish::default() {
+            let closed = edit(context, |now| {
+                Ok(BranchChange {
+                    publish: now.contents.is_empty().then(Publish::default),
+                    ..BranchChange::default()
+                })
+            });
+            applied = closed.await?;
+            sentence.push_str("; no content remains, so the content server's ports are closed");
+        }
+        context.output.done(&applied, &sentence)
+    }
+}
+
+impl Hash {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let Self { path, verify } = self;
+        let task = context
+            .client
+            .publish_branch(&Published { path, verify })
+            .await?;
+        let done = progress::follow(&context.client, task).await?;
+        let sentence = match verify {
+            true => "verified the hashes of the published files",
+            false => "generated the hashes of the published files",
+        };
+        context.output.done(&done, sentence)
+    }
 }
 
 #[cfg(test)]
@@ -204,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_directory_or_a_server() {
-        let new = content("/srv/www --at 8080 --at 10.0.0.1 --tls-at ::1");
+        let new = content("/srv/www --listen 8080 --at 10.0.0.1 --listen-tls ::1");
         assert_eq!(new.directory, Some("/srv/www".into()));
         let at = ["0.0.0.0:8080", "10.0.0.1:80"].map(|text| text.parse().unwrap());
         assert_eq!(new.listen, at);

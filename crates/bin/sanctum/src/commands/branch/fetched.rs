@@ -30,12 +30,12 @@ pub(super) async fn list(context: &Context) -> Result<(), Failure> {
         ]
     });
     let header = [
-        "last",
+        "last request",
         "size",
         "from branch",
         "from server",
         "shared",
-        "content",
+        "url",
     ];
     context.output.list(&all, &header, rows.collect())
 }
@@ -65,19 +65,18 @@ fn find<'a>(all: &'a [Fetched], url: &str) -> Result<&'a Fetched, Problem> {
     match similar.as_slice() {
         [found] => Ok(found),
         [] => {
-            let what = format!("no program of this host has asked the branch cache for {url}");
+            let what = format!("no recent download on this host matches {url}");
             Err(Problem::new(Code::NotFound, what).next(
-                "see what was asked for (sanctum branch list); programs ask by the proxy that `sanctum branch status` \
-                 names",
+                "list downloads with `sanctum branch list`; programs must use the proxy that `sanctum branch status` shows",
             ))
         }
         several => {
-            let what = format!("{url} is in {} addresses", several.len());
+            let what = format!("{url} matches {} downloads", several.len());
             let named = several.iter().take(limits::NAMED_MAX);
             let problem = named.fold(Problem::new(Code::InvalidRequest, what), |problem, one| {
                 problem.detail(one.url.clone())
             });
-            Err(problem.next("name one of them"))
+            Err(problem.next("give the full URL"))
         }
     }
 }
@@ -85,9 +84,9 @@ fn find<'a>(all: &'a [Fetched], url: &str) -> Result<&'a Fetched, Problem> {
 fn fields(one: &Fetched) -> Vec<(&'static str, String)> {
     let shared = match (&one.not_shared, one.from.from_server) {
         (Some(reason), _) => format!("no: {reason}"),
-        (None, 0) => "yes, all of it".to_owned(),
+        (None, 0) => "yes, completely".to_owned(),
         (None, left) => format!(
-            "yes; {} came from the server, as nobody of the branch had it in time",
+            "yes; {} came from the server because no cache in the branch supplied it in time",
             bytes(left)
         ),
     };
@@ -98,13 +97,13 @@ fn fields(one: &Fetched) -> Vec<(&'static str, String)> {
         )
     });
     let mut fields = vec![
-        ("content", one.url.clone()),
+        ("url", one.url.clone()),
         ("size", bytes(one.bytes)),
         (
-            "asked for",
-            format!("{} times, last {}", one.times, when(one.at)),
+            "requests",
+            format!("{}, last at {}", one.times, when(one.at)),
         ),
-        ("fetched", fetched(&one.from)),
+        ("downloaded", fetched(&one.from)),
         ("shared", shared),
     ];
     if !one.segments.is_empty() {
@@ -117,7 +116,7 @@ fn fields(one: &Fetched) -> Vec<(&'static str, String)> {
             false => String::new(),
         };
         let mut lines = vec![format!(
-            "{held} of {blocks} blocks{of} are in this host's cache"
+            "{held} of {blocks} blocks{of} are in the local cache"
         )];
         let shown = one.segments.iter().take(limits::NAMED_MAX);
         lines.extend(shown.map(|segment| segment.id.clone()));
@@ -171,15 +170,15 @@ mod tests {
     fn says_why() {
         let mut one = content("http://hq/a.iso");
         insta::assert_snapshot!(output::block(fields(&one)), @r"
-        content    http://hq/a.iso
-        size       3 MiB
-        asked for  2 times, last 2026-11-18T12:00:00Z
-        fetched    2 MiB from peers
-                   1 MiB from the server
-        shared     yes; 1 MiB came from the server, as nobody of the branch had it in time
-        segments   40 of 48 blocks of the first 1 segment are in this host's cache
-                   0a1b
-                   and 11 more
+        url         http://hq/a.iso
+        size        3 MiB
+        requests    2, last at 2026-11-18T12:00:00Z
+        downloaded  2 MiB from peers
+                    1 MiB from the server
+        shared      yes; 1 MiB came from the server because no cache in the branch supplied it in time
+        segments    40 of 48 blocks of the first 1 segment are in the local cache
+                    0a1b
+                    and 11 more
         ");
         one.not_shared = Some("the server gives no hashes".to_owned());
         let told = output::block(fields(&one));

@@ -15,13 +15,13 @@ use crate::output::{self, Format};
 
 #[derive(Args, Debug)]
 pub(crate) struct Firewall {
-    /// Shows the rules that are missing, asks, and adds them
+    /// Add the missing rules, after confirmation
     #[arg(long)]
     open: bool,
-    /// Adds them without asking
+    /// Do not ask for confirmation
     #[arg(long, requires = "open")]
     yes: bool,
-    /// Network or interface that the branch comes by; repeat for several (default: all)
+    /// Network or interface that clients and peers connect from; repeatable (default: all)
     #[arg(long = "network", value_name = "NETWORK", value_parser = network)]
     networks: Vec<Network>,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Firewall {
 fn network(text: &str) -> Result<Network, String> {
     format!("storage={text}")
         .parse()
-        .map_err(|_| "a network such as 10.1.0.0/16, or an interface".to_owned())
+        .map_err(|_| "expected a network such as 10.1.0.0/16, or an interface name".to_owned())
 }
 
 impl Firewall {
@@ -37,7 +37,7 @@ impl Firewall {
         let status = context.client.branch().await?;
         let wishes = self.wishes(&status.listening);
         if wishes.doors().is_empty() {
-            let nothing = "this host listens for nobody else yet: see sanctum branch status";
+            let nothing = "no firewall rules are needed: the branch cache accepts no connections from other hosts (see `sanctum branch status`)";
             return context.output.done(&(), nothing);
         }
         let output = context.output;
@@ -101,8 +101,11 @@ fn outcome(report: &Report) -> Result<(), Failure> {
     if !report.fails() {
         return Ok(());
     }
-    let problem = Problem::new(Code::Refused, "the firewall keeps the branch out")
-        .next("add the rules that are named, or: sanctum branch firewall --open");
+    let problem = Problem::new(
+        Code::Refused,
+        "this host's firewall blocks branch cache traffic",
+    )
+    .next("add the listed rules, or run `sanctum branch firewall --open`");
     Err(Failure {
         problem,
         exit: Exit::Failed,

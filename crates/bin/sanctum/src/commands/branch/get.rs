@@ -19,10 +19,10 @@ use crate::{limits, output, progress, size};
 
 #[derive(Args, Debug)]
 pub(crate) struct Get {
-    /// The content: http://… or https://…
+    /// URL of the file (http:// or https://)
     #[arg(value_parser = typed_url)]
     url: String,
-    /// The file; named as the content unless given, and - is the standard output
+    /// Output file, or `-` for standard output (default: the file name in the URL)
     #[arg(short, short_alias = 'o', long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -74,14 +74,14 @@ impl Get {
         };
         let sources = sources(&got.from);
         let sentence = format!(
-            "{} has {} ({sources})",
+            "downloaded {}: {} ({sources})",
             got.file.display(),
             size::show(got.bytes)
         );
         context.output.done(&got, &sentence)?;
         if !shared && output::color() {
             eprintln!(
-                "No branch cache runs on this host, so nobody shares this: sanctum setup --role branch"
+                "This download is not shared: no branch cache service runs on this host. Set one up with `sanctum setup --role branch`."
             );
         }
         Ok(())
@@ -147,7 +147,7 @@ impl Get {
                 }
                 Err(Fault::Visit(error)) if error.may_pass() && tries < limits::GET_TRIES => {
                     tries += 1;
-                    bar.set_message(format!("{error}; trying again"));
+                    bar.set_message(format!("{error}; retrying"));
                     sleep(limits::GET_PAUSE * tries).await;
                 }
                 Err(Fault::Visit(error)) => break Err(of_visit(&error)),
@@ -275,8 +275,11 @@ impl Target {
         };
         if taken {
             return Err(Failure::usage(
-                format!("another program is getting {}", target.file.display()),
-                "wait for it, or name another file: --file FILE",
+                format!(
+                    "another process is downloading to {}",
+                    target.file.display()
+                ),
+                "wait for it to finish, or choose another file with --file",
             ));
         }
         target.inherit(0o600)?;
@@ -403,10 +406,10 @@ fn own(path: &Path) -> Result<File, Failure> {
     }
     Err(Failure::usage(
         format!(
-            "{} is there already, and is no file of yours alone",
+            "cannot use the temporary file {}: it exists and is a link, a special file or owned by another user",
             path.display()
         ),
-        "remove it, or name another file: --file FILE",
+        "remove it, or choose another file with --file",
     ))
 }
 
@@ -417,9 +420,9 @@ fn named(url: &str) -> Result<PathBuf, Failure> {
     let name = path.rsplit_once('/').map_or("", |(_, name)| name);
     let name = percent_encoding::percent_decode_str(name).decode_utf8_lossy();
     if name.is_empty() || name.contains(['/', '\0']) || matches!(&*name, "." | "..") {
-        let next = "name it: --file FILE";
+        let next = "name the output file with --file";
         return Err(Failure::usage(
-            "the address does not tell what the file is to be called",
+            "the URL does not end in a usable file name",
             next,
         ));
     }
@@ -442,7 +445,7 @@ fn sum(one: &Figures, other: &Figures) -> Figures {
 /// Where bytes came from, in words.
 fn sources(from: &Figures) -> String {
     let parts = [
-        (from.from_cache, "this host"),
+        (from.from_cache, "the local cache"),
         (from.from_peers, "peers"),
         (from.from_hosted_cache, "the hosted cache"),
         (from.from_server + from.not_shared, "the server"),
@@ -452,7 +455,7 @@ fn sources(from: &Figures) -> String {
         .map(|(bytes, from)| format!("{} from {from}", size::show(*bytes)))
         .collect();
     match parts.is_empty() {
-        true => "nothing was missing".to_owned(),
+        true => "no data transferred".to_owned(),
         false => parts.join(", "),
     }
 }

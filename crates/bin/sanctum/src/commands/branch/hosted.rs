@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use api::branch::{BranchChange, HOSTED_PORT, HOSTED_TLS_PORT, Hosted};
-use clap::Args;
+use clap::{Args, Subcommand};
 use ipnet::IpNet;
 
 use super::content::{everywhere, listens, listens_tls};
@@ -12,24 +12,54 @@ use crate::cli::Context;
 use crate::commands::listed;
 use crate::failure::Failure;
 
-#[derive(Args, Debug)]
-pub(crate) struct Cache {
-    /// ADDRESS, PORT or ADDRESS:PORT that clients reach it at; repeat for several (default: as set before, else
-    /// port 80 of all addresses)
-    #[arg(long = "at", value_name = "ADDRESS", value_parser = listens)]
-    at: Vec<SocketAddr>,
-    /// The same for offers over TLS, as Windows 7 makes them (default: as set before, else port 443)
-    #[arg(long = "tls-at", value_name = "ADDRESS", value_parser = listens_tls)]
-    tls_at: Vec<SocketAddr>,
-    /// Network of the branch, such as 10.1.0.0/16; repeat for several (default: as set before, else all)
-    #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
-    networks: Vec<IpNet>,
-    /// It is no hosted cache any more
-    #[arg(long, conflicts_with_all = ["at", "tls_at", "networks"])]
-    off: bool,
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Make this host a hosted cache, or change its addresses and client networks
+    ///
+    /// Without --listen and --listen-tls, a new hosted cache listens on ports 80 and 443 on all addresses. Options that
+    /// you omit keep their values.
+    #[command(after_help = "Examples:\n  \
+        sanctum branch hosted-cache enable --network 10.1.0.0/16\n  \
+        sanctum branch hosted-cache enable --listen 8080 --listen-tls 8443")]
+    Enable(Enable),
+    /// Stop serving as a hosted cache; cached data is kept
+    #[command(after_help = "Examples:\n  sanctum branch hosted-cache disable")]
+    Disable,
 }
 
-impl Cache {
+#[derive(Args, Debug)]
+pub(crate) struct Enable {
+    /// Listen for HTTP on ADDRESS (port 80), PORT or ADDRESS:PORT; repeatable
+    #[arg(long, alias = "at", value_name = "ADDRESS", value_parser = listens)]
+    listen: Vec<SocketAddr>,
+    /// Listen for version 1 (Windows 7) offers over TLS on ADDRESS (port 443), PORT or ADDRESS:PORT; repeatable
+    #[arg(long, alias = "tls-at", value_name = "ADDRESS", value_parser = listens_tls)]
+    listen_tls: Vec<SocketAddr>,
+    /// Allow clients only from this network, such as 10.1.0.0/16; repeatable (default: the current networks, or all)
+    #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
+    networks: Vec<IpNet>,
+}
+
+pub(super) async fn disable(context: &Context) -> Result<(), Failure> {
+    let changed = edit(context, |now| {
+        Ok(BranchChange {
+            hosted: Some(disabled(&now.hosted)),
+            ..BranchChange::default()
+        })
+    });
+    let applied = changed.await?;
+    context.output.done(&applied, "disabled the hosted cache")
+}
+
+fn disabled(now: &Hosted) -> Hosted {
+    Hosted {
+        listen: Vec::new(),
+        listen_tls: Vec::new(),
+        ..now.clone()
+    }
+}
+
+impl Enable {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let changed = edit(context, |now| {
             Ok(BranchChange {
@@ -38,18 +68,13 @@ impl Cache {
             })
         });
         let applied = changed.await?;
-        if self.off {
-            return context
-                .output
-                .done(&applied, "this host is no hosted cache any more");
-        }
         let hosted = context.client.branch_settings().await?.settings.hosted;
         let words = |list: &[SocketAddr]| {
             let words: Vec<String> = list.iter().map(ToString::to_string).collect();
-            listed(&words, "nowhere")
+            listed(&words, "none")
         };
         let sentence = format!(
-            "this host is a hosted cache at {}, over TLS at {}",
+            "enabled the hosted cache (HTTP: {}; TLS: {})",
             words(&hosted.listen),
             words(&hosted.listen_tls)
         );
@@ -58,19 +83,14 @@ impl Cache {
 
     fn wanted(&self, now: &Hosted) -> Hosted {
         let mut hosted = now.clone();
-        if self.off {
-            hosted.listen.clear();
-            hosted.listen_tls.clear();
-            return hosted;
-        }
         let begins = now.listen.is_empty() && now.listen_tls.is_empty();
-        if begins && self.at.is_empty() && self.tls_at.is_empty() {
+        if begins && self.listen.is_empty() && self.listen_tls.is_empty() {
             hosted.listen = vec![everywhere(HOSTED_PORT)];
             hosted.listen_tls = vec![everywhere(HOSTED_TLS_PORT)];
         }
         for (place, wanted) in [
-            (&mut hosted.listen, &self.at),
-            (&mut hosted.listen_tls, &self.tls_at),
+            (&mut hosted.listen, &self.listen),
+            (&mut hosted.listen_tls, &self.listen_tls),
         ] {
             if !wanted.is_empty() {
                 place.clone_from(wanted);
@@ -92,7 +112,7 @@ mod tests {
     #[derive(Parser)]
     struct Only {
         #[command(flatten)]
-        cache: Cache,
+        cache: Enable,
     }
 
     fn wanted(line: &str, now: &Hosted) -> Hosted {
@@ -105,11 +125,11 @@ mod tests {
         let first = wanted("", &Hosted::default());
         assert_eq!(first.listen, [everywhere(80)]);
         assert_eq!(first.listen_tls, [everywhere(443)]);
-        let moved = wanted("--at 8080 --network 10.1.0.0/16", &first);
+        let moved = wanted("--listen 8080 --network 10.1.0.0/16", &first);
         assert_eq!(moved.listen, [everywhere(8080)]);
         assert_eq!(moved.listen_tls, [everywhere(443)]);
         assert_eq!(moved.networks.len(), 1);
-        let off = wanted("--off", &moved);
+        let off = disabled(&moved);
         assert!(off.listen.is_empty() && off.listen_tls.is_empty());
         assert_eq!(off.networks, moved.networks);
         assert!(wanted("--at 80", &off).listen_tls.is_empty());

@@ -16,20 +16,29 @@ use crate::{limits, prompt};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Makes one of chance
-    Random,
-    /// Makes one of a passphrase: every server that is given it has the same
+    /// Replace the key with a random key
+    ///
+    /// After any change of the key, branches download all content again once.
+    #[command(after_help = "Examples:\n  sanctum branch key generate")]
+    #[command(alias = "random")]
+    Generate,
+    /// Derive the key from a passphrase; servers with the same passphrase get the same key
+    #[command(after_help = "Examples:\n  \
+        sanctum branch key set\n  \
+        sanctum branch key set --passphrase-file /root/passphrase")]
     Set(Passphrase),
-    /// Writes it to a file for other servers, under a passphrase
+    /// Export the key to a passphrase-protected file, for other content servers
+    #[command(after_help = "Examples:\n  sanctum branch key export /root/branch.key")]
     Export {
-        /// The file; it must not exist
+        /// File to create; it must not exist
         file: PathBuf,
         #[command(flatten)]
         under: Passphrase,
     },
-    /// Takes that of another server
+    /// Replace the key with the exported key of another content server
+    #[command(after_help = "Examples:\n  sanctum branch key import /root/branch.key")]
     Import {
-        /// What it exported
+        /// File written by `sanctum branch key export`
         file: PathBuf,
         #[command(flatten)]
         under: Passphrase,
@@ -39,7 +48,7 @@ pub(crate) enum Command {
 /// Where a passphrase comes from.
 #[derive(Args, Debug)]
 pub(crate) struct Passphrase {
-    /// Reads the passphrase from the first line of a file; `-` is standard input (default: asks)
+    /// Read the passphrase from the first line of FILE, or `-` for standard input (default: prompt)
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
@@ -65,7 +74,7 @@ impl Command {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let key = match self {
             Self::Export { file, under } => return export(context, &file, &under).await,
-            Self::Random => KeyChange::Random,
+            Self::Generate => KeyChange::Random,
             Self::Set(passphrase) => KeyChange::Passphrase {
                 passphrase: passphrase.chosen()?,
             },
@@ -89,7 +98,7 @@ impl Command {
         }
         context.output.done(
             &(),
-            "the content server has another key: branches fetch everything again, once",
+            "set the content server's key; if the key is new, branches download all content again once",
         )
     }
 }
@@ -99,11 +108,17 @@ async fn export(context: &Context, file: &Path, under: &Passphrase) -> Result<()
     let under = UnderPassphrase { passphrase };
     let exported = context.client.export_branch_key(&under).await?;
     let bytes = STANDARD.decode(&exported.key).map_err(|error| {
-        Problem::new(Code::Internal, "the service sent no key")
-            .detail(error.to_string())
-            .next("check that client and service are of the same version")
+        Problem::new(
+            Code::Internal,
+            "cannot export the key: the service returned invalid data",
+        )
+        .detail(error.to_string())
+        .next("check that `sanctum` and `sanctumd` are the same version")
     })?;
     write_private(file, &bytes)?;
-    let sentence = format!("the key is in {}, under its passphrase", file.display());
+    let sentence = format!(
+        "exported the key to {}, protected by the passphrase",
+        file.display()
+    );
     context.output.done(&(), &sentence)
 }

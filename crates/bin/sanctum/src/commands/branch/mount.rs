@@ -11,9 +11,9 @@ use crate::failure::Failure;
 
 #[derive(Args, Debug)]
 pub(crate) struct Mount {
-    /// A directory of a content server: http://… or https://…
+    /// URL of a directory on a content server (http:// or https://)
     url: String,
-    /// An empty directory of this host
+    /// Mount point: an empty directory on this host
     directory: PathBuf,
     #[command(flatten)]
     through: Through,
@@ -36,7 +36,7 @@ impl Mount {
                 failure
             }
             FolderError::Left => {
-                let next = format!("unmount it: umount {}", self.directory.display());
+                let next = format!("unmount it with `umount {}`", self.directory.display());
                 Failure::usage(error.to_string(), next)
             }
             FolderError::Mount(cause) => Failure::local(error.to_string(), cause),
@@ -44,11 +44,15 @@ impl Mount {
         let on = self.directory.display().to_string();
         context.output.done(
             &serde_json::json!({ "url": self.url, "directory": on }),
-            &format!("{on} shows {}; ctrl-C or umount ends it", self.url),
+            &format!(
+                "mounted {} on {on}; press Ctrl-C or run `umount {on}` to unmount it",
+                self.url
+            ),
         )?;
         let ended = folder.ended();
-        let mut asked = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
-            .map_err(|error| Failure::local("cannot wait for signals", &error))?;
+        let mut asked =
+            tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+                .map_err(|error| Failure::local("cannot install the signal handler", &error))?;
         tokio::select! {
             () = ended => {}
             _ = tokio::signal::ctrl_c() => {}
@@ -57,7 +61,7 @@ impl Mount {
         let gone = tokio::task::spawn_blocking(move || folder.unmount()).await;
         way.end().await;
         match gone {
-            Ok(Err(error)) => Err(Failure::local(format!("{on} is still in use"), &error)),
+            Ok(Err(error)) => Err(Failure::local(format!("cannot unmount {on}"), &error)),
             _ => Ok(()),
         }
     }

@@ -11,17 +11,21 @@ use crate::progress;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Writes blocks of what is published into a file, to be carried to a branch
+    /// On a content server, write published files to a package
+    #[command(
+        after_help = "Examples:\n  sanctum branch package export /srv/images.package --path /images"
+    )]
     Export {
-        /// The file, in a directory that the service's user may write to; it must not exist
+        /// Package file to create, in a directory that the service's user can write to; it must not exist
         file: PathBuf,
-        /// Of what lies under this path alone
+        /// Export only the files under this URL path (default: all)
         #[arg(long, value_name = "PATH")]
         path: Option<String>,
     },
-    /// Takes the blocks of such a file into the cache
+    /// On a hosted cache or a client, load a package into the cache
+    #[command(after_help = "Examples:\n  sanctum branch package import /srv/images.package")]
     Import {
-        /// The file, which the service's user may read
+        /// Package file; the service's user must be able to read it
         file: PathBuf,
     },
 }
@@ -32,13 +36,16 @@ impl Command {
         let (task, sentence) = match self {
             Self::Export { file, path } => {
                 let file = whole(&file)?;
-                let sentence = format!("{} is ready for a branch", file.display());
+                let sentence = format!(
+                    "exported the package to {}; load it in the branch with `sanctum branch package import`",
+                    file.display()
+                );
                 let to = PackageExport { file, path };
                 (client.export_branch_package(&to).await?, sentence)
             }
             Self::Import { file } => {
                 let file = whole(&file)?;
-                let sentence = format!("the cache has what {} holds", file.display());
+                let sentence = format!("imported {} into the cache", file.display());
                 let from = PackageImport { file };
                 (client.import_branch_package(&from).await?, sentence)
             }
@@ -50,6 +57,10 @@ impl Command {
 
 /// The service works in another directory.
 fn whole(file: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(file)
-        .map_err(|error| Failure::local(format!("cannot find {}", file.display()), &error))
+    std::path::absolute(file).map_err(|error| {
+        Failure::local(
+            format!("cannot resolve the path {}", file.display()),
+            &error,
+        )
+    })
 }

@@ -4,6 +4,7 @@ use api::branch::{
     Brought, CacheStatus, Content, Figures, HostedCacheStatus, Mode, Purpose, Status,
 };
 
+use super::content::source;
 use crate::cli::Context;
 use crate::commands::count;
 use crate::failure::Failure;
@@ -25,47 +26,54 @@ fn fields(status: &Status, contents: &[Content]) -> Vec<(&'static str, String)> 
     let mut fields = vec![("mode", mode(status))];
     if !contents.is_empty() {
         let lines: Vec<String> = contents.iter().map(published).collect();
-        fields.push(("publishes", lines.join("\n")));
+        fields.push(("content", lines.join("\n")));
     }
     let listening = status.listening.iter();
     let listening: Vec<String> = listening
         .map(|one| format!("{} {}", one.address, purpose(one.what)))
         .collect();
     if !listening.is_empty() {
-        fields.push(("listens at", listening.join("\n")));
+        fields.push(("listening", listening.join("\n")));
     }
     fields.push(("cache", cache(&status.cache, "segment")));
     if !status.brought.is_empty() {
-        fields.push(("filled by", filled(&status.brought, status.cache.bytes)));
+        fields.push(("cached from", filled(&status.brought, status.cache.bytes)));
     }
     if !contents.is_empty() {
-        fields.push(("hashes", cache(&status.hashes, "file")));
+        fields.push(("hash cache", cache(&status.hashes, "file")));
     }
     let all = &status.figures;
-    fields.push(("fetched", fetched(all)));
+    fields.push(("downloaded", fetched(all)));
     if all.given > 0 {
-        fields.push(("given", format!("{} to the branch", bytes(all.given))));
+        fields.push((
+            "uploaded",
+            format!("{} to other hosts in the branch", bytes(all.given)),
+        ));
     }
     if all.published > 0 || all.spared > 0 {
-        let sent = format!("{}, and {} spared", bytes(all.published), bytes(all.spared));
-        fields.push(("sent", sent));
+        let sent = format!(
+            "{} (bandwidth saved: {})",
+            bytes(all.published),
+            bytes(all.spared)
+        );
+        fields.push(("served", sent));
     }
     if status.peers > 0 {
         let machines = usize::try_from(status.peers).unwrap_or(usize::MAX);
-        fields.push(("peers", count(machines, "machine")));
+        fields.push(("peers", count(machines, "host")));
     }
     let attention = attention(status, contents);
     if !attention.is_empty() {
-        fields.push(("attention", attention.join("\n")));
+        fields.push(("warnings", attention.join("\n")));
     }
     fields
 }
 
 fn mode(status: &Status) -> String {
     let mode = match status.mode {
-        Mode::Disabled => "disabled: content is fetched without the branch",
-        Mode::Local => "local: this host's own cache",
-        Mode::Distributed => "distributed: the machines of this network",
+        Mode::Disabled => "disabled: downloads bypass the cache",
+        Mode::Local => "local: downloads use only this host's cache",
+        Mode::Distributed => "distributed: content is shared with peers on the same subnet",
         Mode::Hosted => return hosted(&status.hosted_caches),
     };
     mode.to_owned()
@@ -76,33 +84,29 @@ fn hosted(caches: &[HostedCacheStatus]) -> String {
         return format!("hosted: {}", used.address);
     }
     let each = caches.iter().map(|cache| match &cache.trouble {
-        Some(trouble) => format!("hosted: {} is not used: {trouble}", cache.address),
-        None => format!("hosted: {} was not asked yet", cache.address),
+        Some(trouble) => format!("hosted: {} is unavailable: {trouble}", cache.address),
+        None => format!("hosted: {} has not been contacted yet", cache.address),
     });
     match caches.is_empty() {
-        true => "hosted: no hosted cache was found yet".to_owned(),
+        true => "hosted: no hosted cache discovered yet".to_owned(),
         false => each.collect::<Vec<_>>().join("\n"),
     }
 }
 
 fn published(content: &Content) -> String {
-    let source = match (&content.directory, &content.origin) {
-        (Some(directory), _) => directory.display().to_string(),
-        (None, origin) => origin.clone().unwrap_or_default(),
-    };
-    format!("{} {source}", content.path)
+    format!("{} {}", content.path, source(content))
 }
 
 const fn purpose(what: Purpose) -> &'static str {
     match what {
-        Purpose::Proxy => "for programs of this host",
-        Purpose::Origin => "in the place of a server",
-        Purpose::Peer => "for machines of the branch",
-        Purpose::Discovery => "(UDP) hears who looks for content",
-        Purpose::Content => "publishes",
-        Purpose::ContentTls => "publishes over TLS",
-        Purpose::HostedCache => "hosted cache",
-        Purpose::HostedCacheTls => "hosted cache, for offers over TLS",
+        Purpose::Proxy => "HTTP proxy",
+        Purpose::Origin => "reverse proxy for one server",
+        Purpose::Peer => "peer retrieval",
+        Purpose::Discovery => "peer discovery (UDP)",
+        Purpose::Content => "content server (HTTP)",
+        Purpose::ContentTls => "content server (HTTPS)",
+        Purpose::HostedCache => "hosted cache (HTTP)",
+        Purpose::HostedCacheTls => "hosted cache (TLS)",
     }
 }
 
@@ -122,7 +126,7 @@ fn filled(brought: &[Brought], all: u64) -> String {
     let shown = brought.iter().take(limits::NAMED_MAX).map(|one| {
         let client = one.client.as_deref().unwrap_or("this host");
         let percent = one.bytes.saturating_mul(100) / all.max(1);
-        format!("{client}: {} ({percent} %)", bytes(one.bytes))
+        format!("{client}: {} ({percent}%)", bytes(one.bytes))
     });
     let mut lines: Vec<String> = shown.collect();
     if brought.len() > lines.len() {
@@ -134,12 +138,12 @@ fn filled(brought: &[Brought], all: u64) -> String {
 /// Sources that gave something, the branch's first.
 pub(super) fn fetched(from: &Figures) -> String {
     let sources = [
-        (from.from_cache, "from this host's cache"),
+        (from.from_cache, "from the local cache"),
         (from.from_peers, "from peers"),
         (from.from_hosted_cache, "from the hosted cache"),
         (from.from_server, "from the server"),
         (from.not_shared, "from servers, not shared"),
-        (from.hashes, "hashes"),
+        (from.hashes, "of content information"),
     ];
     let gave = sources.into_iter().filter(|(count, _)| *count > 0);
     let lines: Vec<String> = gave
@@ -162,8 +166,10 @@ fn attention(status: &Status, contents: &[Content]) -> Vec<String> {
         .any(|one| matches!(one.what, Purpose::HostedCache | Purpose::HostedCacheTls));
     if status.mode == Mode::Disabled && contents.is_empty() && !has_cache {
         lines.push(
-            "nothing is set up: sanctum branch mode (a client), serve (a server at headquarters), cache (a hosted \
-             cache)"
+            "not configured; run one of these commands:\n\
+             `sanctum branch set --mode distributed` (client)\n\
+             `sanctum branch content add DIRECTORY` (content server)\n\
+             `sanctum branch hosted-cache enable` (hosted cache)"
                 .to_owned(),
         );
     }
@@ -192,10 +198,13 @@ mod tests {
             ..Status::default()
         };
         insta::assert_snapshot!(output::block(fields(&status, &[])), @r"
-        mode       disabled: content is fetched without the branch
-        cache      0 B of 1 GiB, 0 segments in /d
-        fetched    nothing yet
-        attention  nothing is set up: sanctum branch mode (a client), serve (a server at headquarters), cache (a hosted cache)
+        mode        disabled: downloads bypass the cache
+        cache       0 B of 1 GiB, 0 segments in /d
+        downloaded  nothing yet
+        warnings    not configured; run one of these commands:
+                    `sanctum branch set --mode distributed` (client)
+                    `sanctum branch content add DIRECTORY` (content server)
+                    `sanctum branch hosted-cache enable` (hosted cache)
         ");
     }
 
@@ -206,11 +215,11 @@ mod tests {
             in_use: false,
             trouble: trouble.map(str::to_owned),
         };
-        assert!(hosted(&[]).contains("no hosted cache was found"));
+        assert!(hosted(&[]).contains("no hosted cache discovered"));
         let mut caches = vec![cache("a:80", Some("it does not answer")), cache("b", None)];
         insta::assert_snapshot!(hosted(&caches), @r"
-        hosted: a:80 is not used: it does not answer
-        hosted: b was not asked yet
+        hosted: a:80 is unavailable: it does not answer
+        hosted: b has not been contacted yet
         ");
         caches[1].in_use = true;
         assert_eq!(hosted(&caches), "hosted: b");
@@ -224,8 +233,8 @@ mod tests {
         };
         let mut brought = vec![one(Some("10.1.0.5"), 3 << 30), one(None, 1 << 30)];
         insta::assert_snapshot!(filled(&brought, 4 << 30), @r"
-        10.1.0.5: 3 GiB (75 %)
-        this host: 1 GiB (25 %)
+        10.1.0.5: 3 GiB (75%)
+        this host: 1 GiB (25%)
         ");
         brought.resize(limits::NAMED_MAX + 2, one(Some("10.1.0.6"), 1));
         assert!(filled(&brought, 4 << 30).ends_with("and 2 more"));
@@ -255,7 +264,7 @@ mod tests {
             },
             peers: 12,
             problems: vec![Trouble {
-                what: "cannot listen at 0.0.0.0:80".to_owned(),
+                what: "cannot listen on 0.0.0.0:80".to_owned(),
                 cause: "another program does".to_owned(),
                 next_step: "choose another port".to_owned(),
             }],
@@ -272,18 +281,18 @@ mod tests {
             accounts: Vec::new(),
         };
         insta::assert_snapshot!(output::block(fields(&status, &[content])), @r"
-        mode        distributed: the machines of this network
-        publishes   /images /srv/images
-        listens at  127.0.0.1:7281 for programs of this host
-                    0.0.0.0:3702 (UDP) hears who looks for content
+        mode        distributed: content is shared with peers on the same subnet
+        content     /images /srv/images
+        listening   127.0.0.1:7281 HTTP proxy
+                    0.0.0.0:3702 peer discovery (UDP)
         cache       0 B of 1 GiB, 0 segments in /c
-        hashes      0 B of 1 GiB, 0 files in /h
-        fetched     3 MiB from peers
+        hash cache  0 B of 1 GiB, 0 files in /h
+        downloaded  3 MiB from peers
                     1 MiB from the server
-        given       5 MiB to the branch
-        sent        1 MiB, and 9 MiB spared
-        peers       12 machines
-        attention   cannot listen at 0.0.0.0:80: another program does; choose another port
+        uploaded    5 MiB to other hosts in the branch
+        served      1 MiB (bandwidth saved: 9 MiB)
+        peers       12 hosts
+        warnings    cannot listen on 0.0.0.0:80: another program does; choose another port
         ");
     }
 }

@@ -14,13 +14,13 @@ use crate::prompt;
 /// Through what, and as whom.
 #[derive(Args, Debug)]
 pub(super) struct Through {
-    /// The proxy of a branch cache; that of this host unless given
+    /// Address of the branch cache proxy (default: 127.0.0.1:7281)
     #[arg(long, value_name = "ADDRESS", value_parser = |text: &str| user_text::address::socket(text, branch::limits::PROXY_PORT))]
     proxy: Option<SocketAddr>,
-    /// Signs in to the server under this name
+    /// User name for the content server (HTTP Basic authentication)
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// File with the password, in its first line; asked for unless given
+    /// Read the password from the first line of FILE, or `-` for standard input (default: prompt)
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
 }
@@ -54,8 +54,8 @@ impl Through {
             (Err(_), None) => own().await?,
             (Err(error), Some(proxy)) => {
                 let mut failure = failed(
-                    format!("no branch cache has its proxy at {proxy}"),
-                    "see where it is: sanctum branch status",
+                    format!("cannot reach a branch cache proxy at {proxy}"),
+                    "look up the proxy's address with `sanctum branch status`",
                     Exit::Unreachable,
                 );
                 failure.problem = failure.problem.detail(error.to_string()).causes(&error);
@@ -63,7 +63,7 @@ impl Through {
             }
         };
         if let Some(user) = &self.user {
-            let of = format!("password of {user}");
+            let of = format!("password for {user}");
             let password = prompt::secret(&of, self.password_file.as_deref(), "--password-file")?;
             let signed = way.visitor.sign_in(user, password.expose());
             signed.map_err(|error| of_visit(&error))?;
@@ -94,9 +94,9 @@ async fn own() -> Result<Way, Failure> {
     };
     let listening = service.status().listening;
     let Some(proxy) = listening.first() else {
-        let next = "see what is wrong: ip address show lo";
+        let next = "check the loopback interface with `ip address show lo`";
         return Err(failed(
-            "this host lets nobody listen on loopback",
+            "cannot start a private cache: cannot listen on 127.0.0.1",
             next,
             Exit::Failed,
         ));
@@ -108,8 +108,9 @@ async fn own() -> Result<Way, Failure> {
 }
 
 async fn temporary() -> Result<(Service, Option<tempfile::TempDir>), Failure> {
-    let directory = tempfile::tempdir()
-        .map_err(|error| Failure::local("there is no place for a temporary directory", &error))?;
+    let directory = tempfile::tempdir().map_err(|error| {
+        Failure::local("cannot create a temporary directory for the cache", &error)
+    })?;
     let service = start(directory.path().to_owned())
         .await
         .map_err(|refused| failed(refused.to_string(), &refused.next_step, Exit::Failed))?;
@@ -133,19 +134,25 @@ async fn start(directory: PathBuf) -> Result<Service, branch::Refused> {
     Service::start(options, &config, &|_| None, notices).await
 }
 
+/// How the proxy refuses a server on this host: in this version, and in the first release, which may still be running.
+const LOCAL_SERVER: [&str; 2] = [
+    "the proxy refuses to connect to",
+    "the proxy does not go to",
+];
+
 /// A content that does not come, with what to do.
 pub(super) fn of_visit(error: &VisitError) -> Failure {
     let next = match error {
-        VisitError::Address(_) => "give its whole address, such as https://files.example/big.iso",
-        VisitError::Refused(_, reason) if reason.contains("the proxy does not go to") => {
+        VisitError::Address(_) => "give a full URL, such as https://files.example/big.iso",
+        VisitError::Refused(_, reason) if LOCAL_SERVER.iter().any(|text| reason.contains(text)) => {
             "use curl or wget for a server on this host"
         }
         VisitError::Refused(status, _) if matches!(status.as_u16(), 401 | 403) => {
-            "sign in with --user, or ask who runs the server for access"
+            "sign in with --user, or ask the server's administrator for access"
         }
-        VisitError::Refused(status, _) if status.as_u16() == 404 => "check the address",
-        VisitError::Changed => "try again: the new state is fetched then",
-        _ => "try again; what has come already is not fetched twice",
+        VisitError::Refused(status, _) if status.as_u16() == 404 => "check the URL",
+        VisitError::Changed => "try again to download the new version",
+        _ => "try again; an interrupted download resumes where it stopped",
     };
     let mut failure = failed(error.to_string(), next, Exit::Failed);
     failure.problem = failure.problem.causes(error);

@@ -140,12 +140,20 @@ async fn damaged_packages_say_so_and_what_was_read_stays() {
         .rposition(|name| name == b"complete")
         .unwrap();
     for (what, bytes, blocks) in [
-        ("the block v2/", &flipped[..], true),
-        ("it ends too early", &whole[..ends], true),
-        ("it cannot be read", &whole[..700_000], true),
-        ("it is no package", &whole[1..], false),
-        ("it is no package", b"", false),
-        ("it is no package", &[0; 4096], false),
+        ("block v2/", &flipped[..], true),
+        ("the package is truncated", &whole[..ends], true),
+        ("cannot read the file", &whole[..700_000], true),
+        (
+            "the file is not a Sanctum branch cache package",
+            &whole[1..],
+            false,
+        ),
+        ("the file is not a Sanctum branch cache package", b"", false),
+        (
+            "the file is not a Sanctum branch cache package",
+            &[0; 4096],
+            false,
+        ),
     ] {
         fs::write(&package, bytes).unwrap();
         let store = store(&site);

@@ -231,7 +231,9 @@ async fn missing_blocks_are_proven_before_they_leave() {
     site.server.publish(None, &|_| true).await.unwrap();
     let wrong = site.server.verify(None, &|_| true).await.unwrap_err();
     assert!(
-        wrong.what.starts_with("1 of the files had changed"),
+        wrong
+            .what
+            .starts_with("stale hashes were found and regenerated for 1 of the files"),
         "{wrong:?}"
     );
     site.server.verify(None, &|_| true).await.unwrap();

@@ -486,7 +486,7 @@ async fn servers_that_lead_back_here_or_nowhere_are_told_of() {
     let reply = site.get("/file", &ASKING).await;
     assert_eq!(reply.status, StatusCode::BAD_GATEWAY);
     let said = String::from_utf8_lossy(reply.bytes()).into_owned();
-    assert!(said.contains("127.0.0.1 does not answer"), "{said}");
+    assert!(said.contains("no response from 127.0.0.1"), "{said}");
 }
 
 /// Answers one request on each connection, says nothing of its end, and hangs up at the next one.

@@ -16,9 +16,9 @@ use super::{Host, Trouble, WRITTEN_STEP, tell_partitions};
 /// Name of the note of the device.
 const NOTE: &str = "ublk";
 
-const STEP: &str =
-    "the service must run as root on a host with the ublk driver (modprobe ublk_drv)";
-const AGAIN: &str = "unmount it, then take the disk offline and online";
+const STEP: &str = "run the service as root and load the ublk driver (`modprobe ublk_drv`)";
+const AGAIN: &str =
+    "unmount the disk, then run `sanctum disk offline DISK` and `sanctum disk online DISK`";
 
 /// A ublk device.
 pub(in crate::process) struct UblkHost {
@@ -49,7 +49,10 @@ pub(in crate::process) async fn raise(directory: &Path, lun: &Lun) -> Result<Hos
             if let Err(error) = note(directory, device.state()) {
                 // Nobody would find it again.
                 let _ = device.cut().await;
-                return Err(Trouble::new(&error, "see the attachment's directory"));
+                return Err(Trouble::new(
+                    &error,
+                    "check that the attachment's directory is writable and has free space",
+                ));
             }
             device
         }
@@ -83,7 +86,10 @@ impl UblkHost {
         lowered.map_err(|error| match error {
             DeviceError::Busy(..) => Trouble {
                 in_use: true,
-                ..Trouble::new(&error, "unmount it, and end what has it open, then repeat")
+                ..Trouble::new(
+                    &error,
+                    "unmount the disk and stop the programs that have it open, then try again",
+                )
             },
             error => Trouble::new(&error, WRITTEN_STEP),
         })?;
