@@ -30,18 +30,16 @@ pub struct Report {
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
     /// The bound on locked memory stays: locking all of it would make allocations fail.
-    #[error(
-        "memory is not locked: the bound on it cannot be lifted (run as root, or set LimitMEMLOCK=infinity)"
-    )]
+    #[error("cannot raise the locked-memory limit (run as root, or set LimitMEMLOCK=infinity)")]
     Bound(#[source] io::Error),
     /// The kernel refuses to lock.
-    #[error("memory is not locked")]
+    #[error("cannot lock the process memory")]
     Lock(#[source] io::Error),
     /// The kernel refuses the flag.
-    #[error("the I/O flusher flag is not set (it needs CAP_SYS_RESOURCE and Linux 5.6)")]
+    #[error("cannot set the I/O flusher flag (requires CAP_SYS_RESOURCE and Linux 5.6)")]
     Flusher(#[source] io::Error),
     /// The kernel may end the process when memory runs out.
-    #[error("the process may be killed when memory runs out (sparing it needs CAP_SYS_RESOURCE)")]
+    #[error("cannot protect the process from the OOM killer (requires CAP_SYS_RESOURCE)")]
     Spared(#[source] io::Error),
 }
 
@@ -61,8 +59,8 @@ impl fmt::Display for Report {
         words.extend(self.spared.as_ref().err().map(ToString::to_string));
         if let Some(seconds) = self.request_timeout.filter(|seconds| *seconds > 0) {
             let text = format!(
-                "the kernel cuts a mount whose disk is silent for {seconds} s \
-                 (sysctl fs.fuse.default_request_timeout=0 mends it)"
+                "the kernel aborts a FUSE mount if its disk does not respond for {seconds} s (disable this with \
+                 `sysctl fs.fuse.default_request_timeout=0`)"
             );
             words.push(text);
         }

@@ -50,33 +50,34 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum LoopError {
     /// No loop driver, or no right to it.
-    #[error(
-        "cannot open /dev/loop-control: is the module there (modprobe loop), and is this root?"
-    )]
+    #[error("cannot open /dev/loop-control (run `modprobe loop`; root is required)")]
     Control(#[source] io::Error),
     /// The file.
     #[error("cannot open {0}")]
     File(PathBuf, #[source] io::Error),
     /// The driver has no free device.
-    #[error("the kernel gives no free loop device")]
+    #[error("cannot allocate a loop device")]
     Free(#[source] io::Error),
     /// Others were faster again and again.
-    #[error("no free loop device within {} tries", limits::LOOP_TRIES_MAX)]
+    #[error(
+        "cannot allocate a loop device: other processes took the free device in all {} attempts",
+        limits::LOOP_TRIES_MAX
+    )]
     Tries,
     /// The device node.
-    #[error("cannot open {0}: is devtmpfs mounted on /dev?")]
+    #[error("cannot open {0} (check that devtmpfs is mounted on /dev)")]
     Device(PathBuf, #[source] io::Error),
     /// The driver refuses the file.
-    #[error("cannot bind {0} to {1} (a block of {2} bytes)")]
+    #[error("cannot bind {0} to {1} with a block size of {2} bytes")]
     Configure(PathBuf, PathBuf, u32, #[source] io::Error),
     /// The driver does not say what it is bound to.
-    #[error("cannot ask about {0}")]
+    #[error("cannot read the status of {0}")]
     Status(PathBuf, #[source] io::Error),
     /// The device is bound to something else by now.
-    #[error("{0} is not bound to this file any more")]
+    #[error("{0} is no longer bound to the expected file")]
     Other(PathBuf),
     /// The size.
-    #[error("{0} does not take its new size")]
+    #[error("cannot resize {0}")]
     Capacity(PathBuf, #[source] io::Error),
     /// Unbinding.
     #[error("cannot detach {0}")]
@@ -91,7 +92,7 @@ pub enum LoopError {
 
 fn list(users: &[User]) -> String {
     if users.is_empty() {
-        return "nobody that can be seen from here".to_owned();
+        return "the process that uses it cannot be identified".to_owned();
     }
     let words: Vec<String> = users.iter().map(User::to_string).collect();
     words.join(", ")
@@ -176,7 +177,7 @@ fn set_rotational(device: &Path, rotational: bool) {
         .join(name)
         .join("queue/rotational");
     if let Err(error) = std::fs::write(&path, if rotational { "1" } else { "0" }) {
-        tracing::debug!(path = %path.display(), %error, "not set");
+        tracing::debug!(path = %path.display(), %error, "cannot set the rotational flag");
     }
 }
 

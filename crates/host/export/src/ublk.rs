@@ -114,9 +114,9 @@ impl Features {
     fn lacking(self) -> String {
         let words: Vec<&str> = [
             (wire::ability::RECOVERY, "recovery"),
-            (wire::ability::REISSUE, "the reissue of requests"),
-            (wire::ability::ENCODED, "encoded commands"),
-            (wire::ability::USER_COPY, "copies by the server"),
+            (wire::ability::REISSUE, "request reissue"),
+            (wire::ability::ENCODED, "ioctl-encoded commands"),
+            (wire::ability::USER_COPY, "user copy"),
         ]
         .into_iter()
         .filter(|(bit, _)| self.0 & bit == 0)
@@ -131,25 +131,25 @@ impl Features {
 #[non_exhaustive]
 pub enum Missing {
     /// No driver.
-    #[error("there is no /dev/ublk-control: is the module there (modprobe ublk_drv)?")]
+    #[error("/dev/ublk-control does not exist (run `modprobe ublk_drv`)")]
     Driver(#[source] io::Error),
     /// No right to it.
-    #[error("the ublk driver refuses: this needs root (CAP_SYS_ADMIN)")]
+    #[error("the ublk driver requires root (CAP_SYS_ADMIN)")]
     Permission(#[source] io::Error),
     /// The control device fails.
-    #[error("/dev/ublk-control cannot be used")]
+    #[error("cannot use /dev/ublk-control")]
     Control(#[source] io::Error),
     /// No io_uring.
-    #[error("io_uring cannot be had: is it forbidden (sysctl kernel.io_uring_disabled)?")]
+    #[error("io_uring is not available (check `sysctl kernel.io_uring_disabled`)")]
     Ring(#[source] io::Error),
     /// The driver tells nothing of itself.
-    #[error("the ublk driver is too old (Linux 6.5 will do)")]
+    #[error("the ublk driver is too old (Linux 6.5 or later is required)")]
     TooOld(#[source] io::Error),
     /// The driver cannot do something.
-    #[error("the ublk driver lacks {0}: use a newer kernel")]
+    #[error("the ublk driver does not support {0}; use a newer kernel")]
     Lacks(String),
     /// The driver does not answer.
-    #[error("the ublk driver does not answer")]
+    #[error("the ublk driver is not responding")]
     Late,
 }
 
@@ -162,64 +162,69 @@ pub enum DeviceError {
     Missing(#[from] Missing),
     /// The disk does not fit.
     #[error(
-        "this disk cannot be that ublk device: blocks are 512 to 4096 bytes, and a resumed device \
-         keeps its blocks and never shrinks ({0:?})"
+        "cannot attach the disk with ublk: the block size must be 512 to 4096 bytes, and a resumed device cannot \
+         shrink or change its block size ({0:?})"
     )]
     Shape(Shape),
     /// The driver makes none.
-    #[error("the ublk driver makes no device")]
+    #[error("cannot create the ublk device")]
     Add(#[source] io::Error),
     /// The driver does not take the parameters.
-    #[error("the ublk driver does not take the disk's parameters")]
+    #[error("the ublk driver rejected the disk parameters")]
     Parameters(#[source] io::Error),
     /// The server's side of the device.
     #[error("cannot open {0}")]
     Open(PathBuf, #[source] io::Error),
     /// A queue cannot be served.
-    #[error("a queue of the ublk device cannot be served")]
+    #[error("cannot serve a queue of the ublk device")]
     Queue(#[source] io::Error),
     /// The device does not start.
-    #[error("the ublk device does not start")]
+    #[error("cannot start the ublk device")]
     Start(#[source] io::Error),
     /// A bound passed.
-    #[error("{0} takes longer than its bound")]
+    #[error("timed out {0}")]
     Late(&'static str),
     /// There is no such device any more.
-    #[error("there is no ublk device {0}, or it is not ours: make one anew")]
+    #[error(
+        "ublk device {0} no longer exists or belongs to another program; attach the disk again"
+    )]
     Gone(u32),
     /// A living process serves it.
-    #[error("process {0} still serves the ublk device, or has not quite ended: end it first")]
+    #[error(
+        "process {0} is still serving the ublk device; stop the process or wait for it to exit"
+    )]
     Served(i32),
     /// It cannot be taken over.
-    #[error("the ublk device cannot be taken over")]
+    #[error("cannot recover the ublk device")]
     Recover(#[source] io::Error),
     /// The kernel changes no sizes.
-    #[error("{0} keeps its size on this kernel (Linux 6.16 can change it): make the device anew")]
+    #[error(
+        "cannot resize {0} online (Linux 6.16 or later is required); take the disk offline and bring it online again"
+    )]
     SizeFixed(PathBuf),
     /// The size does not change.
-    #[error("the ublk device does not change its size")]
+    #[error("cannot resize the ublk device")]
     Size(#[source] io::Error),
     /// Users cannot be looked for.
-    #[error("cannot look for users of the ublk device")]
+    #[error("cannot check whether the ublk device is in use")]
     Users(#[source] io::Error),
     /// Somebody uses it.
-    #[error("{0} is in use ({list}): unmount it first", list = listed(.1))]
+    #[error("{0} is in use ({list}); unmount it first", list = listed(.1))]
     Busy(PathBuf, Vec<User>),
     /// Dirty pages cannot be written.
-    #[error("what is dirty cannot be written to the ublk device: it stays")]
+    #[error("the ublk device was not detached: cannot flush cached writes")]
     Sync(#[source] io::Error),
     /// It does not stop.
-    #[error("the ublk device does not stop")]
+    #[error("cannot stop the ublk device")]
     Stop(#[source] io::Error),
     /// It is not deleted.
-    #[error("the ublk device is not deleted")]
+    #[error("cannot delete the ublk device")]
     Delete(#[source] io::Error),
 }
 
 fn listed(users: &[User]) -> impl fmt::Display {
     if users.is_empty() {
-        return "an unmount that has not ended, or somebody who cannot be seen from here"
-            .to_owned();
+        return "by an unfinished unmount or an unidentified process".to_owned();
     }
     let words: Vec<String> = users.iter().map(User::to_string).collect();
     words.join(", ")
@@ -243,7 +248,7 @@ mod tests {
         let error = Missing::Lacks(old.lacking());
         let text = error.to_string();
         assert!(
-            text.contains("reissue") && text.contains("copies"),
+            text.contains("reissue") && text.contains("user copy"),
             "{text}"
         );
         assert!(!old.grows());

@@ -100,7 +100,7 @@ pub fn standard(writes: bool, time: Duration, size: Option<u64>) -> Vec<Load> {
 #[derive(Debug, Error)]
 pub enum MeasureError {
     /// The host's name gives no address.
-    #[error("the host name {host} gives no address")]
+    #[error("cannot resolve host name {host}")]
     Name {
         /// The name.
         host: String,
@@ -109,7 +109,7 @@ pub enum MeasureError {
         source: io::Error,
     },
     /// Nobody answers at any of its addresses.
-    #[error("no connection to {address}")]
+    #[error("cannot connect to {address}")]
     Connect {
         /// The last address tried.
         address: SocketAddr,
@@ -118,28 +118,30 @@ pub enum MeasureError {
         source: io::Error,
     },
     /// A user without a secret, or a secret without a user.
-    #[error("CHAP needs a user and a secret; there is only the {what}")]
+    #[error("CHAP requires both a user and a secret, but only the {what} was given")]
     Chap {
         /// What there is.
         what: &'static str,
     },
     /// It would overwrite, and nobody said that it may.
-    #[error("this load writes at places all over the LUN: what is there would be lost")]
+    #[error("this benchmark writes across the whole LUN and would destroy its data")]
     NotAllowed,
     /// There is something on it that nobody gave up by its name.
-    #[error("there is {what} on the LUN, and it would be lost")]
+    #[error("the LUN contains data that the benchmark would destroy: {what}")]
     Contents {
         /// What there is, with commas.
         what: String,
     },
     /// Hosts are registered for persistent reservations.
-    #[error("hosts are registered for persistent reservations there ({keys}): a cluster uses it")]
+    #[error(
+        "the LUN has persistent reservation keys registered ({keys}), so a cluster may be using it"
+    )]
     Registered {
         /// How many keys.
         keys: usize,
     },
     /// Not a disk.
-    #[error("this LUN is no disk (peripheral device type {kind:02x}h): only reads are possible")]
+    #[error("cannot write to the LUN: it is not a disk (peripheral device type {kind:02x}h)")]
     NoDisk {
         /// Its type.
         kind: u8,
@@ -272,7 +274,7 @@ fn reachable(host: &str, port: u16) -> Result<SocketAddr, MeasureError> {
             Err(source) => last = Some(MeasureError::Connect { address, source }),
         }
     }
-    let nothing = || unknown(io::Error::new(io::ErrorKind::NotFound, "no address"));
+    let nothing = || unknown(io::Error::new(io::ErrorKind::NotFound, "no address found"));
     Err(last.unwrap_or_else(nothing))
 }
 
@@ -306,7 +308,7 @@ mod tests {
         assert!(ask(&seen(&[], 0), &given(&[])).is_ok());
         let both = seen(&["GPT", "XFS"], 0);
         let error = ask(&both, &given(&["GPT"])).unwrap_err();
-        assert!(error.to_string().contains("there is XFS on"), "{error}");
+        assert!(error.to_string().contains("would destroy: XFS"), "{error}");
         assert!(ask(&both, &given(&["GPT", "XFS"])).is_ok());
         let error = ask(&seen(&[], 2), &given(&["GPT"]));
         assert!(matches!(error, Err(MeasureError::Registered { keys: 2 })));

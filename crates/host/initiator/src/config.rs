@@ -46,7 +46,7 @@ impl fmt::Display for Isid {
 
 /// Why a text is no ISID.
 #[derive(Clone, Copy, Debug, Error, Eq, PartialEq)]
-#[error("an ISID is twelve hexadecimal digits")]
+#[error("invalid ISID: expected 12 hexadecimal digits")]
 pub struct BadIsid;
 
 impl FromStr for Isid {

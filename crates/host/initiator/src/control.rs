@@ -134,7 +134,7 @@ impl Session {
                     redirect,
                 } => {
                     let refused = match (status, redirect) {
-                        (_, Some(to)) => format!("it has moved to {to}; ask there"),
+                        (_, Some(to)) => format!("the target redirects to {to}; use that portal"),
                         (Some(LoginStatus::AuthenticationFailure), _) => {
                             "authentication failed; check the CHAP account and secret".to_owned()
                         }
@@ -206,9 +206,9 @@ impl Session {
                         None
                     }
                     Event::Done(completion) => Some(Ok(completion)),
-                    Event::Rejected { reason, .. } => {
-                        Some(Err(Trouble::Protocol(format!("rejected: {reason:?}"))))
-                    }
+                    Event::Rejected { reason, .. } => Some(Err(Trouble::Protocol(format!(
+                        "the target rejected a PDU: {reason:?}"
+                    )))),
                     _ => None,
                 })
                 .await?;
@@ -217,7 +217,9 @@ impl Session {
                 return Ok((completion, data));
             }
         }
-        Err(Trouble::Protocol("unit attentions without end".to_owned()))
+        Err(Trouble::Protocol(
+            "too many consecutive unit attentions".to_owned(),
+        ))
     }
 
     /// An answer to PERSISTENT RESERVE IN; none where the unit does not know the question.
@@ -254,7 +256,7 @@ fn with_chap(mut settings: Settings, chap: Option<&Chap>) -> Result<Settings, Tr
         Ok(32) => {}
         _ => {
             return Err(Trouble::Protocol(
-                "the system gives no randomness".to_owned(),
+                "cannot get random bytes from the kernel".to_owned(),
             ));
         }
     }
@@ -367,7 +369,7 @@ async fn reserved(session: &mut Session, lun: u64) -> Result<Vec<Registrant>, Tr
 
 /// A session with the first portal that lets us in.
 async fn reach(login: &Login) -> Result<(SocketAddr, Session), AttachError> {
-    let mut last = AttachError::Invalid("a target has at least one portal");
+    let mut last = AttachError::Invalid("at least one portal is required");
     for portal in login.portals.iter().take(limits::PORTALS_MAX) {
         let isid = login.isid.of_path(PATH);
         let mut settings = Settings::new(&login.initiator_name, &login.target_name, isid.0);
@@ -396,7 +398,7 @@ async fn within<T>(
         Ok(Ok(done)) => Ok(done),
         Ok(Err(Trouble::Refused(reason))) => Err(AttachError::Refused { reason }),
         Ok(Err(trouble)) => Err(late(trouble.text())),
-        Err(_) => Err(late("no answer in time".to_owned())),
+        Err(_) => Err(late("timed out waiting for a response".to_owned())),
     }
 }
 

@@ -14,36 +14,36 @@ pub enum OpError {
     Fenced(Fence),
     /// No path answered within the patience that was set. What was to be changed may be changed or
     /// not, and nothing else is changed until that is settled.
-    #[error("no path to the disk answered in time ({last})")]
+    #[error("I/O failed: no path to the disk within the timeout ({last})")]
     Unreachable {
         /// The last trouble of a path.
         last: String,
     },
     /// The command was sent once, its session is dead now, and its outcome was not told. It has
     /// happened or not, and it will not happen later.
-    #[error("the session was lost, and whether the command was carried out is not known")]
+    #[error("the session was lost; the outcome of the command is unknown")]
     Unknown,
     /// A range outside the disk, or longer than a transfer may be. Nothing was done.
-    #[error("the range is outside the disk, or longer than one transfer")]
+    #[error("the I/O range is outside the disk or exceeds the maximum transfer length")]
     Range,
     /// Another host's reservation forbids it. Only of commands on reservations; anything else is
     /// fenced by that.
-    #[error("another host's reservation forbids it")]
+    #[error("reservation conflict: another host has reserved the disk")]
     Conflict,
     /// The blocks are not what COMPARE AND WRITE expected. Nothing was written.
-    #[error("the blocks are not what they were expected to be")]
+    #[error("COMPARE AND WRITE miscompare: the blocks do not contain the expected data")]
     Miscompare,
     /// The unit may not be written.
     #[error("the disk is write-protected")]
     ReadOnly,
     /// A thin unit has no space left.
-    #[error("the disk has no space left behind it")]
+    #[error("the thin-provisioned disk is out of space; free space on the SAN")]
     NoSpace,
     /// There is no medium.
-    #[error("there is no medium")]
+    #[error("no medium is present in the drive")]
     NoMedium,
     /// The medium failed.
-    #[error("the medium failed (sense {key:x}/{code:04x})")]
+    #[error("medium error on the disk (sense {key:x}/{code:04x})")]
     Medium {
         /// Sense key.
         key: u8,
@@ -51,13 +51,15 @@ pub enum OpError {
         code: u16,
     },
     /// Writes that were acknowledged earlier are lost; told once.
-    #[error("the disk lost writes that it had acknowledged (deferred error, sense {code:04x})")]
+    #[error(
+        "the disk lost acknowledged writes (deferred error, sense {code:04x}); check its file systems"
+    )]
     Deferred {
         /// Additional sense code and qualifier.
         code: u16,
     },
     /// The unit does not do this.
-    #[error("the disk refuses the command (sense {key:x}/{code:04x})")]
+    #[error("the disk rejected the command (sense {key:x}/{code:04x})")]
     Refused {
         /// Sense key.
         key: u8,
@@ -65,13 +67,13 @@ pub enum OpError {
         code: u16,
     },
     /// A status that means failure, more often than it is tried again.
-    #[error("the command failed with status {status:#04x} again and again")]
+    #[error("the command failed repeatedly with SCSI status {status:#04x}")]
     Status {
         /// SCSI status.
         status: u8,
     },
     /// The target broke the protocol again and again.
-    #[error("the target's answers make no sense: {0}")]
+    #[error("protocol error from the target: {0}")]
     Protocol(String),
     /// The handle was detached, or its service stopped.
     #[error("the disk was detached")]
@@ -87,30 +89,32 @@ pub enum AttachError {
     Invalid(&'static str),
     /// As many attachments as there may be.
     #[error(
-        "there are {} attachments already; detach one first",
+        "the limit of {} attachments is reached; disconnect a LUN first",
         limits::ATTACHMENTS_MAX
     )]
     TooMany,
     /// Two attachments with one initiator port would end each other's sessions for ever.
     #[error(
-        "this initiator name and ISID are logged in to that target already; give each LUN of a target \
-         an ISID of its own"
+        "a session with this initiator name and ISID is already logged in to the target; use a different ISID for \
+         each LUN of a target"
     )]
     InUse,
     /// The target refused on every path, for a reason that waiting does not mend.
-    #[error("the target refused: {reason}")]
+    #[error("the target refused the connection: {reason}")]
     Refused {
         /// What it said last.
         reason: String,
     },
     /// No path was ready in time.
-    #[error("no path was ready in time: {last}")]
+    #[error("timed out waiting for a path to the target: {last}")]
     Timeout {
         /// The last trouble of a path.
         last: String,
     },
     /// The unit is another one than the one that was expected.
-    #[error("the LUN is {found}, and {expected} was expected; correct the LUN or the identity")]
+    #[error(
+        "the LUN identifies as {found}, expected {expected}; correct the LUN number or the expected identifier"
+    )]
     OtherUnit {
         /// What it says it is.
         found: String,
@@ -130,7 +134,7 @@ pub enum AttachError {
 #[non_exhaustive]
 pub enum DiscoverError {
     /// There is nobody.
-    #[error("cannot connect to {portal}: {why}; check address, port, network and firewall")]
+    #[error("cannot connect to {portal}: {why}; check the address, port, network and firewall")]
     Connect {
         /// Where.
         portal: std::net::SocketAddr,
@@ -146,13 +150,13 @@ pub enum DiscoverError {
         why: String,
     },
     /// It did not answer in time.
-    #[error("{portal} did not answer in time; check that an iSCSI target listens there")]
+    #[error("discovery on {portal} timed out; check that an iSCSI target listens on that address")]
     Timeout {
         /// Where.
         portal: std::net::SocketAddr,
     },
     /// It broke the protocol.
-    #[error("{portal} does not speak iSCSI as it should: {why}")]
+    #[error("iSCSI protocol error from {portal}: {why}")]
     Protocol {
         /// Where.
         portal: std::net::SocketAddr,
@@ -172,7 +176,7 @@ pub enum StartError {
     #[error("{0}")]
     Invalid(&'static str),
     /// A shard's reactor could not be made.
-    #[error("shard {shard}: no reactor")]
+    #[error("cannot start the I/O driver of initiator shard {shard}")]
     Reactor {
         /// Which.
         shard: usize,
@@ -180,7 +184,7 @@ pub enum StartError {
         source: ring::RingError,
     },
     /// A shard's thread could not be started.
-    #[error("shard {shard}: no thread")]
+    #[error("cannot start the thread of initiator shard {shard}")]
     Thread {
         /// Which.
         shard: usize,

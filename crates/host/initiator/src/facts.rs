@@ -63,19 +63,19 @@ impl Facts {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum Fence {
     /// A command met RESERVATION CONFLICT.
-    #[error("another host has reserved it (reservation conflict)")]
+    #[error("another host has reserved the disk (reservation conflict)")]
     Conflict,
     /// Another host has removed our registration.
-    #[error("another host has removed our registration (registrations preempted)")]
+    #[error("another host removed this host's registration (registrations preempted)")]
     RegistrationPreempted,
     /// Another host has taken our reservation.
-    #[error("another host has taken the reservation over (reservations preempted)")]
+    #[error("another host took over the reservation (reservations preempted)")]
     ReservationPreempted,
     /// Our registration is not there any more.
-    #[error("our registration is not there any more")]
+    #[error("this host's reservation key is no longer registered")]
     KeyMissing,
     /// Its own user has ended it, at once and whatever was in flight.
-    #[error("this host has given it up")]
+    #[error("this host gave up access to the disk")]
     GivenUp,
 }
 

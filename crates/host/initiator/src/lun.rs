@@ -420,7 +420,7 @@ impl Lun {
             }
         };
         let late = |_| {
-            let last = "the unit could not be reset".to_owned();
+            let last = "the LUN reset failed".to_owned();
             Err(OpError::Unreachable { last })
         };
         timeout(limits::ABORT_TIMEOUT, asks)
@@ -480,6 +480,8 @@ pub(crate) fn shared(bytes: &[u8]) -> SharedBuffer {
 pub(crate) fn data(answer: Answer) -> Result<Buffer, OpError> {
     match answer {
         Answer::Data(buffer) => Ok(buffer),
-        _ => Err(OpError::Protocol("no data came".to_owned())),
+        _ => Err(OpError::Protocol(
+            "the response contains no data".to_owned(),
+        )),
     }
 }

@@ -56,7 +56,9 @@ impl<'a> Reservations<'a> {
         };
         match self.0.command(command).await? {
             Answer::Data(buffer) => Ok(buffer),
-            _ => Err(OpError::Protocol("no data came".to_owned())),
+            _ => Err(OpError::Protocol(
+                "the response contains no data".to_owned(),
+            )),
         }
     }
 
@@ -240,7 +242,7 @@ impl<'a> Reservations<'a> {
             let any = Command::report(client::test_unit_ready(), 0);
             self.0.command(any).await?;
         }
-        let last = "no path stays ready".to_owned();
+        let last = "no path stays ready long enough to send the command".to_owned();
         Err(OpError::Unreachable { last })
     }
 

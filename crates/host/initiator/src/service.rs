@@ -44,7 +44,7 @@ struct AbortGuard(bool);
 impl Drop for AbortGuard {
     fn drop(&mut self) {
         if self.0 {
-            tracing::error!("a shard of the initiator has ended: the process is aborted");
+            tracing::error!("an initiator shard failed; aborting the process");
             std::process::abort();
         }
     }
@@ -91,7 +91,7 @@ impl Initiator {
     /// [`StartError`].
     pub fn start(options: &Options) -> Result<Self, StartError> {
         if !(1..=64).contains(&options.shards) {
-            return Err(StartError::Invalid("there are 1 to 64 shards"));
+            return Err(StartError::Invalid("the number of shards must be 1 to 64"));
         }
         let mut threads = Vec::new();
         let mut driver = None;
@@ -133,7 +133,11 @@ impl Initiator {
                     });
                 }
                 Ok(Err(source)) => return Err(StartError::Reactor { shard, source }),
-                Err(_) => return Err(StartError::Invalid("a shard ended while it was started")),
+                Err(_) => {
+                    return Err(StartError::Invalid(
+                        "an initiator shard exited during startup",
+                    ));
+                }
             }
         }
         Ok(Self(Arc::new(Inner {
@@ -160,7 +164,7 @@ impl Initiator {
         let paths = paths.min(limits::PATHS_MAX);
         let (lun, mut events) = self.begin(wish)?;
         let mut refused = vec![false; paths];
-        let mut last = "no answer".to_owned();
+        let mut last = "no response from the target".to_owned();
         let mut other = None;
         let outcome = tokio::time::timeout(first_wait, async {
             loop {
@@ -243,22 +247,22 @@ fn check(wish: &Attach) -> Result<(), AttachError> {
     let login = &wish.login;
     let invalid = |why| Err(AttachError::Invalid(why));
     if login.portals.is_empty() || login.portals.len() > limits::PORTALS_MAX {
-        return invalid("an attachment has 1 to 16 portals");
+        return invalid("an attachment requires 1 to 16 portals");
     }
     if !(1..=limits::DEPTH_MAX).contains(&wish.depth) {
-        return invalid("the depth is 1 to 512");
+        return invalid("the queue depth must be 1 to 512");
     }
     if wish.lun > 0x3fff {
-        return invalid("a LUN's number is 0 to 16383");
+        return invalid("the LUN number must be 0 to 16383");
     }
     if iscsi::name::normalize(&login.initiator_name).is_err() {
-        return invalid("the initiator's name is no iSCSI name (iqn., eui. or naa.)");
+        return invalid("the initiator name is not a valid iSCSI name (iqn., eui. or naa.)");
     }
     if iscsi::name::normalize(&login.target_name).is_err() {
-        return invalid("the target's name is no iSCSI name (iqn., eui. or naa.)");
+        return invalid("the target name is not a valid iSCSI name (iqn., eui. or naa.)");
     }
     if login.chap.as_ref().is_some_and(|chap| chap.user.is_empty()) {
-        return invalid("a CHAP account has a name");
+        return invalid("the CHAP user name must not be empty");
     }
     Ok(())
 }

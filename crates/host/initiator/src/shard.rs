@@ -234,7 +234,7 @@ impl Shard {
                 Duration::ZERO
             };
             if let Err(error) = self.reactor.turn(Some(wait), &mut events) {
-                tracing::error!(%error, "an initiator shard cannot wait any more and ends");
+                tracing::error!(%error, "an initiator shard is exiting: cannot wait for I/O");
                 return false;
             }
             for event in events.drain(..) {
@@ -577,7 +577,7 @@ fn entropy() -> Result<[u8; 32], String> {
     let mut bytes = [0; 32];
     match getrandom(&mut bytes, GetRandomFlags::empty()) {
         Ok(count) if count == bytes.len() => Ok(bytes),
-        Ok(_) => Err("the system gives no randomness".to_owned()),
-        Err(errno) => Err(format!("the system gives no randomness: {errno}")),
+        Ok(_) => Err("cannot get random bytes from the kernel".to_owned()),
+        Err(errno) => Err(format!("cannot get random bytes from the kernel: {errno}")),
     }
 }

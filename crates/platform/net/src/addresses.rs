@@ -162,7 +162,8 @@ impl Net {
         if !lease.is_good() {
             return Err(NetError::Late(net.addr()));
         }
-        self.asked(format!("to set {net}"), request.execute()).await
+        self.asked(format!("add address {net}"), request.execute())
+            .await
     }
 
     /// Takes held addresses away.
@@ -171,7 +172,7 @@ impl Net {
         all.retain(|message| is_held(message) && which(message));
         for message in all {
             let removed = self.handle.address().del(message).execute();
-            match self.asked("to take an address away", removed).await {
+            match self.asked("remove an address", removed).await {
                 // It has ended by itself meanwhile.
                 Err(NetError::Kernel { source, .. })
                     if source.kind() == io::ErrorKind::AddrNotAvailable => {}

@@ -11,10 +11,10 @@ use ipnet::IpNet;
 #[non_exhaustive]
 pub enum NetError {
     /// No socket to the kernel.
-    #[error("the kernel's networks cannot be asked for: {0}")]
+    #[error("cannot open a netlink socket: {0}")]
     Open(#[source] io::Error),
     /// The kernel refused.
-    #[error("the kernel refused {what}: {source}{}", hint(source))]
+    #[error("cannot {what}: {source}{}", hint(source))]
     Kernel {
         /// What it was asked for.
         what: String,
@@ -22,7 +22,7 @@ pub enum NetError {
         source: io::Error,
     },
     /// The kernel did not answer.
-    #[error("the kernel, asked {what}, did not answer within {} s", bound.as_secs())]
+    #[error("cannot {what}: the kernel did not respond within {} s", bound.as_secs())]
     Silent {
         /// What it was asked for.
         what: String,
@@ -31,8 +31,8 @@ pub enum NetError {
     },
     /// No interface is in its network.
     #[error(
-        "no interface of this host is up in a network with {address}; there are: {there}. Choose an \
-         address of one of these networks, or mend the interface"
+        "no active interface of this host is in the network of {address} (available networks: {there}). Choose an \
+         address in one of these networks, or bring the interface up"
     )]
     NoNetwork {
         /// The address.
@@ -42,13 +42,12 @@ pub enum NetError {
     },
     /// The interface is off, or its cable leads nowhere.
     #[error(
-        "{0} is not connected: look at its cable and at the switch, and whether it is switched on"
+        "interface {0} has no link; check that it is up, and check the cable and the switch port"
     )]
     NoCarrier(String),
     /// The prefix is not that of the network.
     #[error(
-        "{address} has not the prefix of its network, which is {network} on {interface}: write \
-         /{}",
+        "the prefix length of {address} does not match network {network} on {interface}; use /{}",
         network.prefix_len()
     )]
     Prefix {
@@ -61,8 +60,8 @@ pub enum NetError {
     },
     /// Somebody else has set the address on this host.
     #[error(
-        "{address} is set on {interface} already, and not by this program: take it away (`ip address \
-         del {address} dev {interface}`, and where it is configured), or choose another address"
+        "{address} is already configured on {interface} outside Sanctum. Remove it with `ip address del {address} \
+         dev {interface}` and from the network configuration, or choose another address"
     )]
     Foreign {
         /// The address.
@@ -72,21 +71,20 @@ pub enum NetError {
     },
     /// The moment until which the address might be set is past.
     #[error(
-        "{0} was not set: the permission was too old when it got its turn; the host is overloaded or \
-         was asleep"
+        "cannot add address {0}: its lease expired before the request ran; check whether the host is overloaded or \
+         was suspended"
     )]
     Late(IpAddr),
     /// A lifetime that cannot be.
-    #[error("an address cannot live for {0:?}: from a second to an hour")]
+    #[error("invalid address lifetime {0:?}: must be 1 second to 1 hour")]
     Life(Duration),
     /// The address is not held here.
     #[error(
-        "{0} is not held on this host any more: it was not renewed in time, or somebody has taken it \
-         away"
+        "address {0} is no longer configured on this host: its lease expired or it was removed"
     )]
     NotHeld(IpAddr),
     /// The interface has no addresses of the kind that is asked for.
-    #[error("{interface} is no Ethernet: nobody can be asked for {address} there")]
+    #[error("cannot probe or announce {address} on {interface}: not an Ethernet interface")]
     NoEthernet {
         /// The interface.
         interface: String,
@@ -95,7 +93,7 @@ pub enum NetError {
     },
     /// A packet could not be sent or received.
     #[error(
-        "cannot ask on {interface} who has an address, or tell it: {source}{}",
+        "cannot probe or announce an address on {interface}: {source}{}",
         hint(source)
     )]
     Packet {
@@ -108,7 +106,7 @@ pub enum NetError {
 
 fn hint(source: &io::Error) -> &'static str {
     match source.kind() {
-        io::ErrorKind::PermissionDenied => "; this needs root (CAP_NET_ADMIN and CAP_NET_RAW)",
+        io::ErrorKind::PermissionDenied => "; root (CAP_NET_ADMIN and CAP_NET_RAW) is required",
         _ => "",
     }
 }

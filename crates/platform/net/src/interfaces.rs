@@ -67,7 +67,7 @@ impl fmt::Display for Mac {
 
 /// A text that is no hardware address.
 #[derive(Debug, thiserror::Error)]
-#[error("`{0}` is no hardware address: six bytes such as 52:54:00:12:34:56")]
+#[error("invalid MAC address `{0}`: expected six bytes, such as 52:54:00:12:34:56")]
 pub struct MacError(String);
 
 impl FromStr for Mac {
@@ -140,7 +140,7 @@ impl Net {
     pub async fn interfaces(&self) -> Result<Vec<Interface>, NetError> {
         let listing = self.turns.list.lock().await;
         let links = self.handle.link().get().execute().try_collect();
-        let links: Vec<LinkMessage> = self.asked("to list interfaces", links).await?;
+        let links: Vec<LinkMessage> = self.asked("list network interfaces", links).await?;
         drop(listing);
         let joined: BTreeSet<u32> = links.iter().filter_map(master).collect();
         let mut found: BTreeMap<u32, Interface> = BTreeMap::new();
@@ -166,7 +166,7 @@ impl Net {
     pub(crate) async fn listed(&self) -> Result<Vec<AddressMessage>, NetError> {
         let _listing = self.turns.list.lock().await;
         let addresses = self.handle.address().get().execute().try_collect();
-        self.asked("to list addresses", addresses).await
+        self.asked("list addresses", addresses).await
     }
 }
 

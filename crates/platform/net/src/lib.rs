@@ -123,7 +123,7 @@ async fn sweep(handle: Handle, turns: Weak<Turns>) {
         let Some(turns) = turns.upgrade() else { return };
         let handle = handle.clone();
         if let Err(error) = (Net { handle, turns }).sweep().await {
-            debug!(%error, "addresses whose time is over may still be there");
+            debug!(%error, "cannot remove expired addresses");
         }
     }
 }

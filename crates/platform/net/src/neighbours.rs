@@ -80,7 +80,7 @@ impl Net {
                     Err(error) => Err(error),
                 };
                 if let Err(error) = again {
-                    debug!(%address, %error, "an address is not announced again");
+                    debug!(%address, %error, "cannot repeat an address announcement");
                     return;
                 }
             }
@@ -242,7 +242,8 @@ fn arp_socket(interface: &str) -> io::Result<Socket> {
             .filter(|_| one.interface_name == interface)
     };
     let link = getifaddrs()?.find_map(link);
-    let link = link.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it is gone"))?;
+    let link = link
+        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the interface no longer exists"))?;
     bind(socket.as_raw_fd(), &link)?;
     Ok(socket)
 }
@@ -256,7 +257,12 @@ async fn icmp_socket(interface: &Interface) -> io::Result<Socket> {
         IpAddr::V6(address) => Some(address).filter(Ipv6Addr::is_unicast_link_local),
         IpAddr::V4(_) => None,
     });
-    let none = || io::Error::new(io::ErrorKind::NotFound, "it has no link-local IPv6 address");
+    let none = || {
+        io::Error::new(
+            io::ErrorKind::NotFound,
+            "the interface has no link-local IPv6 address",
+        )
+    };
     let own = SockAddr::from(SocketAddrV6::new(
         own.ok_or_else(none)?,
         0,

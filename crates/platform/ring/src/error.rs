@@ -7,15 +7,15 @@ use std::io;
 pub enum RingError {
     /// `SANCTUM_RING` holds a word that names no driver.
     #[error(
-        "SANCTUM_RING is \"{word}\", which names no I/O driver: set it to \"uring\" or \
-         \"epoll\", or unset it to have one chosen"
+        "unknown I/O driver \"{word}\" in SANCTUM_RING: set it to \"uring\" or \"epoll\", or unset it to select a \
+         driver automatically"
     )]
     UnknownDriver {
         /// What it holds.
         word: String,
     },
     /// An option is outside its limits.
-    #[error("ring option `{option}` is {value}, outside {min} to {max}")]
+    #[error("ring option `{option}` is {value}; it must be {min} to {max}")]
     OutOfLimits {
         /// Name of the field of [`crate::Options`].
         option: &'static str,
@@ -28,15 +28,15 @@ pub enum RingError {
     },
     /// io_uring was asked for and cannot be used here.
     #[error(
-        "io_uring was asked for and cannot be used here: {cause}. Choose the epoll driver \
-         (SANCTUM_RING=epoll) or remove the cause"
+        "io_uring was requested but is not available: {cause}. Fix the cause, or use the epoll driver \
+         (SANCTUM_RING=epoll)"
     )]
     UringUnavailable {
         /// The likely cause, as [`crate::probe()`] words it.
         cause: String,
     },
     /// A descriptor the driver itself needs could not be made.
-    #[error("cannot create {what} for an I/O driver: check the limit of open files (ulimit -n)")]
+    #[error("cannot create {what} for the I/O driver (check the open file limit with `ulimit -n`)")]
     Create {
         /// An eventfd, an epoll set, a ring.
         what: &'static str,

@@ -105,17 +105,17 @@ fn ask_kernel() -> Result<(), Failure> {
         error: io::Error::from_raw_os_error(libc::EINVAL),
     };
     if !ring.params().is_feature_ext_arg() || !ring.params().is_feature_nodrop() {
-        return Err(old("asking for timed waits"));
+        return Err(old("checking support for timed waits"));
     }
     let mut probe = io_uring::register::Probe::new();
     ring.submitter()
         .register_probe(&mut probe)
-        .step("asking for the operations")?;
+        .step("listing the supported operations")?;
     let needed = [
-        (opcode::Accept::CODE, "asking for accept"),
-        (opcode::Connect::CODE, "asking for connect"),
-        (opcode::PollAdd::CODE, "asking for poll"),
-        (opcode::AsyncCancel::CODE, "asking for cancel"),
+        (opcode::Accept::CODE, "checking support for accept"),
+        (opcode::Connect::CODE, "checking support for connect"),
+        (opcode::PollAdd::CODE, "checking support for poll"),
+        (opcode::AsyncCancel::CODE, "checking support for cancel"),
     ];
     match needed.iter().find(|(code, _)| !probe.is_supported(*code)) {
         Some((_, what)) => Err(old(what)),
@@ -164,7 +164,10 @@ fn try_file(ring: &mut Uring) -> Result<(), Failure> {
             buffer,
             result: Ok(4096),
         } if buffer.iter().all(|&b| b == 0x5a) => Ok(()),
-        _ => Err(io::Error::other("the bytes written did not come back")).step("read"),
+        _ => Err(io::Error::other(
+            "the data read differs from the data written",
+        ))
+        .step("read"),
     }
 }
 
@@ -196,7 +199,10 @@ fn try_sockets(ring: &mut Uring) -> Result<(), Failure> {
             buffer,
             result: Ok(5),
         } if buffer.starts_with(b"probe") => Ok(()),
-        _ => Err(io::Error::other("the bytes sent did not come")).step("recv"),
+        _ => Err(io::Error::other(
+            "the data received differs from the data sent",
+        ))
+        .step("recv"),
     }
 }
 
@@ -272,49 +278,47 @@ fn likely_cause(step: &str, error: &io::Error, around: &Surroundings) -> String 
     let filtered = around.seccomp.as_deref() == Some("2");
     let cause = match (error.raw_os_error(), around.disabled.as_deref()) {
         (Some(libc::EPERM | libc::EACCES), Some("2")) => {
-            "the sysctl kernel.io_uring_disabled is 2, which turns io_uring off for everyone; set \
-             it to 0"
+            "the sysctl kernel.io_uring_disabled is 2, which disables io_uring for all processes; set it to 0"
                 .to_owned()
         }
         (Some(libc::EPERM | libc::EACCES), Some("1")) => {
-            "the sysctl kernel.io_uring_disabled is 1, which leaves io_uring to the group in \
-             kernel.io_uring_group and to CAP_SYS_ADMIN; set it to 0, or add the service's group"
+            "the sysctl kernel.io_uring_disabled is 1, which restricts io_uring to CAP_SYS_ADMIN and the group in \
+             kernel.io_uring_group; set it to 0, or add the service user to that group"
                 .to_owned()
         }
         (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if filtered => {
-            "this process runs under a seccomp filter, which seems to forbid io_uring; allow \
-             io_uring_setup, io_uring_enter and io_uring_register in the container's profile or \
-             the unit's SystemCallFilter"
+            "a seccomp filter probably blocks io_uring; allow io_uring_setup, io_uring_enter and io_uring_register \
+             in the container's profile or the unit's SystemCallFilter"
                 .to_owned()
         }
         (Some(libc::EPERM | libc::EACCES), _) => {
-            "a security module seems to forbid io_uring; look for denials in the audit log"
+            "a security module probably blocks io_uring; check the audit log for denials"
                 .to_owned()
         }
         (Some(libc::ENOSYS), _) => {
             format!(
-                "the kernel ({}) is built without io_uring, or older than 5.1",
+                "the kernel ({}) was built without io_uring or is older than 5.1",
                 around.kernel
             )
         }
         (Some(libc::EINVAL | libc::EOPNOTSUPP), _) => {
             format!(
-                "the kernel ({}) is too old for it: 5.11 is needed",
+                "the kernel ({}) is too old; Linux 5.11 or later is required",
                 around.kernel
             )
         }
         (Some(libc::ENOMEM | libc::EAGAIN), _) => match around.memlock {
             Some(bytes) => format!(
-                "memory for the ring was refused; the limit of locked memory (RLIMIT_MEMLOCK) is \
-                 {bytes} bytes: raise it (LimitMEMLOCK= of the unit)"
+                "cannot allocate the ring within the locked-memory limit (RLIMIT_MEMLOCK) of {bytes} bytes; raise \
+                 LimitMEMLOCK= in the systemd unit"
             ),
-            None => "the kernel is short of memory".to_owned(),
+            None => "the kernel is low on memory".to_owned(),
         },
         (Some(libc::EMFILE | libc::ENFILE), _) => {
-            "no descriptor is left; raise the limit of open files (LimitNOFILE= of the unit)"
+            "too many open files; raise LimitNOFILE= in the systemd unit"
                 .to_owned()
         }
-        _ => "the cause is not known".to_owned(),
+        _ => "unknown cause".to_owned(),
     };
     format!("{step} failed ({error}): {cause}")
 }

@@ -20,7 +20,7 @@ pub fn ip(text: &str) -> Result<IpAddr, String> {
         let reason = if text.contains('/') {
             "expected an IP address without a prefix length"
         } else if text.contains('.') && text.split('.').any(padded) {
-            "an IPv4 address has no leading zeros"
+            "an IPv4 address must not have leading zeros"
         } else {
             "expected an IP address such as 10.0.0.1 or fd77::1"
         };
@@ -101,7 +101,7 @@ pub fn network(text: &str) -> Result<IpNet, String> {
     let address = ip(text).map_err(|_| reason.to_owned())?;
     match address.is_unspecified() {
         true => Err(format!(
-            "no host has this address; for every address write {address}/0"
+            "{address} is not a host address; to match every address, write {address}/0"
         )),
         false => Ok(address.into()),
     }

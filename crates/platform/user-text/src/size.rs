@@ -17,7 +17,7 @@ pub fn parse(text: &str) -> Result<u64, String> {
     let text = crate::trim(text);
     if text.contains(',') {
         return Err(
-            "a size has no comma; write a decimal point, as in 1.5G, and no thousands separator"
+            "a size must not contain a comma; use a decimal point, as in 1.5G, and no thousands separator"
                 .to_owned(),
         );
     }

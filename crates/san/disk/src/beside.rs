@@ -52,7 +52,7 @@ const VERSION: u32 = 1;
 #[non_exhaustive]
 pub enum BesideError {
     /// It cannot be read.
-    #[error("cannot read {path}, which holds the device's identity and reservations")]
+    #[error("cannot read the sidecar file {path} (device identity and reservations)")]
     Read {
         /// The document.
         path: PathBuf,
@@ -61,8 +61,8 @@ pub enum BesideError {
     },
     /// It is damaged. It stays as it is.
     #[error(
-        "{path} is damaged ({reason}). It holds the device's identity and reservations and is left \
-         as it is: restore it from a backup, or move it away to give the device a new identity"
+        "the sidecar file {path} (device identity and reservations) is damaged: {reason}. Restore it from a \
+         backup, or move it away to give the device a new identity"
     )]
     Damaged {
         /// The document.
@@ -72,7 +72,8 @@ pub enum BesideError {
     },
     /// Another release wrote it. It stays as it is.
     #[error(
-        "{path} has version {found}, and this release knows {known}; use the release that wrote it"
+        "the sidecar file {path} has format version {found}, but this release supports version {known}; use the \
+         release that wrote it"
     )]
     Version {
         /// The document.
@@ -84,7 +85,7 @@ pub enum BesideError {
     },
     /// A step of saving failed; the old document is in place (or the new one, where the last step
     /// failed).
-    #[error("cannot save {path}: {step} failed")]
+    #[error("cannot save the sidecar file {path}: {step} failed")]
     Save {
         /// The document.
         path: PathBuf,
@@ -94,7 +95,7 @@ pub enum BesideError {
         source: io::Error,
     },
     /// It would be larger than what is read back.
-    #[error("{path} would have {len} bytes, more than is ever read back")]
+    #[error("cannot save the sidecar file {path}: {len} bytes exceeds the size limit")]
     TooLarge {
         /// The document.
         path: PathBuf,
@@ -102,7 +103,7 @@ pub enum BesideError {
         len: u64,
     },
     /// No random bytes, or no boot identity, could be had.
-    #[error("cannot learn {what} from the system")]
+    #[error("cannot get {what} from the kernel")]
     System {
         /// What was asked.
         what: &'static str,
@@ -178,7 +179,7 @@ impl Beside {
         };
         if bytes.len() as u64 > BESIDE_BYTES_MAX {
             return Err(damaged(format!(
-                "it has more than {BESIDE_BYTES_MAX} bytes"
+                "it is larger than {BESIDE_BYTES_MAX} bytes"
             )));
         }
         // The version first: another release may have another shape.
@@ -487,7 +488,7 @@ impl BesideStore {
             source,
         };
         let made = self.storage.make_directory(self.directory());
-        made.map_err(|source| failed("making its directory", source))?;
+        made.map_err(|source| failed("creating the directory", source))?;
         let replaced = self.storage.replace(&self.path, &bytes);
         Ok(replaced.map_err(|error| failed(describe(error.step), error.source))?)
     }
@@ -502,7 +503,7 @@ impl BesideStore {
     fn encode(&self, beside: &Beside) -> Result<Vec<u8>, BesideError> {
         let failed = |error: serde_json::Error| BesideError::Save {
             path: self.path.clone(),
-            step: "writing it as JSON",
+            step: "encoding as JSON",
             source: error.into(),
         };
         let raw = serde_json::value::to_raw_value(beside).map_err(failed)?;
@@ -540,11 +541,11 @@ impl BesideStore {
 const fn describe(step: Step) -> &'static str {
     match step {
         Step::RemoveStale => "removing an old temporary file",
-        Step::Create => "making a temporary file",
+        Step::Create => "creating a temporary file",
         Step::Write => "writing the temporary file",
-        Step::Sync => "making the temporary file stable",
-        Step::Rename => "renaming the new over the old",
-        Step::SyncDirectory => "making its directory stable",
+        Step::Sync => "syncing the temporary file",
+        Step::Rename => "renaming the temporary file",
+        Step::SyncDirectory => "syncing the directory",
     }
 }
 

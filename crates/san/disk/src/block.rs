@@ -98,7 +98,7 @@ fn own_block_sizes(file: &OwnedFd, path: &Path) -> Result<(u32, u32), DeviceErro
     let logical = rustix::fs::ioctl_blksszget(file).map_err(ask("the logical block size"))?;
     let physical = rustix::fs::ioctl_blkpbszget(file).map_err(ask("the physical block size"))?;
     if logical > BLOCK_SIZE_MAX {
-        let reason = "the disk's own blocks are larger than 4096 bytes";
+        let reason = "the disk's native block size is larger than 4096 bytes";
         return Err(DeviceError::BlockSize {
             block_size: logical,
             reason,

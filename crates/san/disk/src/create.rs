@@ -70,7 +70,7 @@ pub fn create_image(
     let pending = Pending::start(path)?;
     let file = pending.file.as_fd();
     rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(failed(path, "taking the lock"))?;
+        .map_err(failed(path, "locking the file"))?;
     rustix::fs::ftruncate(file, size)
         .map_err(|errno| fullness(path, "setting the size", size, errno))?;
     if provisioning == Provisioning::Preallocated {
@@ -81,8 +81,7 @@ pub fn create_image(
             return Err(DeviceError::Cancelled { path: path.into() });
         }
     }
-    rustix::fs::fsync(file)
-        .map_err(|errno| fullness(path, "making the file stable", size, errno))?;
+    rustix::fs::fsync(file).map_err(|errno| fullness(path, "syncing the file", size, errno))?;
     pending.finish()
 }
 
@@ -230,7 +229,7 @@ fn fullness(path: &Path, step: &'static str, need: u64, errno: Errno) -> DeviceE
 
 /// Refuses at once what cannot fit, in place of filling the disk first.
 fn enough_space(file: BorrowedFd<'_>, path: &Path, need: u64) -> Result<(), DeviceError> {
-    let system = rustix::fs::fstatvfs(file).map_err(failed(path, "asking for free space"))?;
+    let system = rustix::fs::fstatvfs(file).map_err(failed(path, "checking free space"))?;
     if system.f_bavail.saturating_mul(system.f_frsize) < need && system.f_blocks > 0 {
         return Err(DeviceError::NoSpace {
             path: path.into(),
@@ -298,7 +297,7 @@ impl<'a> Pending<'a> {
         let parent = directory_of(path);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let directory = rustix::fs::open(parent, flags, Mode::empty())
-            .map_err(failed(path, "opening its directory"))?;
+            .map_err(failed(path, "opening the directory"))?;
         let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::TMPFILE;
         match rustix::fs::open(parent, flags, IMAGE_MODE) {
             Ok(file) => Ok(Self {
@@ -310,7 +309,7 @@ impl<'a> Pending<'a> {
             Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::NOENT | Errno::INVAL) => {
                 Self::start_named(path, directory)
             }
-            Err(errno) => Err(failed(path, "making a file in its directory")(errno)),
+            Err(errno) => Err(failed(path, "creating a temporary file")(errno)),
         }
     }
 
@@ -324,7 +323,7 @@ impl<'a> Pending<'a> {
                 named: true,
             }),
             Err(Errno::EXIST) => Err(DeviceError::Exists { path: path.into() }),
-            Err(errno) => Err(failed(path, "making the file")(errno)),
+            Err(errno) => Err(failed(path, "creating the file")(errno)),
         }
     }
 
@@ -335,10 +334,12 @@ impl<'a> Pending<'a> {
             match rustix::fs::linkat(CWD, unnamed, CWD, path, AtFlags::SYMLINK_FOLLOW) {
                 Ok(()) => self.named = true,
                 Err(Errno::EXIST) => return Err(DeviceError::Exists { path: path.into() }),
-                Err(errno) => return Err(failed(path, "giving the file its name")(errno)),
+                Err(errno) => {
+                    return Err(failed(path, "linking the file into the directory")(errno));
+                }
             }
         }
-        rustix::fs::fsync(&self.directory).map_err(failed(path, "making its directory stable"))?;
+        rustix::fs::fsync(&self.directory).map_err(failed(path, "syncing the directory"))?;
         let id = id_of(&self.file, path)?;
         self.named = false;
         Ok(id)

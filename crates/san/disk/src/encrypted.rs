@@ -74,7 +74,8 @@ pub fn verify_key(
     let Some(key) = key else {
         return match beside.key_check {
             Some(_) => refused(
-                "its data are encrypted, and the settings name no key for it; name the secret that holds it",
+                "the device is encrypted, but the settings name no key; set `encryption` to the name of the secret \
+                 that holds the key",
             ),
             None => Ok(false),
         };
@@ -83,14 +84,14 @@ pub fn verify_key(
         Some(check) if check == key.check() || beside.awaits_key() => false,
         Some(_) => {
             return refused(
-                "the key that the settings name is not the one that its data are encrypted with; put the right one back",
+                "the configured encryption key does not match the key that encrypted the device; restore the correct key",
             );
         }
         None if disk.is_blank()? => true,
         None => {
             return refused(
-                "it holds data that are not encrypted, and encryption begins with an empty device; make a new one with \
-                 it and copy them there",
+                "cannot encrypt a device that already holds unencrypted data; create a new encrypted device and \
+                 copy the data to it",
             );
         }
     };

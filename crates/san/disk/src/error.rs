@@ -18,7 +18,7 @@ pub enum DeviceError {
         path: PathBuf,
     },
     /// The path names something of another kind.
-    #[error("{path} is {found}, not {wanted}; correct the path or the kind of the device")]
+    #[error("{path} is {found}, not {wanted}; correct the path or the device type")]
     WrongKind {
         /// The path given.
         path: PathBuf,
@@ -28,7 +28,7 @@ pub enum DeviceError {
         wanted: &'static str,
     },
     /// What was opened is a file that may not be served. Nothing of it was read or changed.
-    #[error("{path} is not served: {reason}")]
+    #[error("cannot serve {path}: {reason}")]
     Refused {
         /// The path given.
         path: PathBuf,
@@ -51,9 +51,9 @@ pub enum DeviceError {
     },
     /// The path of a block device leads to another disk than before.
     #[error(
-        "{path} is now another disk ({found}) than the one that was served ({expected}). Connect the \
-         right disk or correct the path in the settings, then load the device. To serve the new disk, \
-         delete the device and create it again (an image with --existing; --naa and --serial keep an identity)"
+        "{path} now refers to a different disk ({found}, expected {expected}). Connect the correct disk or correct \
+         the path in the settings, then load the device. To serve the new disk, delete the device and create it \
+         again (use --existing for an image; --naa and --serial keep the identity)"
     )]
     OtherDisk {
         /// The device node.
@@ -64,7 +64,7 @@ pub enum DeviceError {
         found: String,
     },
     /// The system refused to open it.
-    #[error("cannot open {path}; check that the service's user may use it")]
+    #[error("cannot open {path} (check that the service user has access to it)")]
     Open {
         /// The path given.
         path: PathBuf,
@@ -75,15 +75,15 @@ pub enum DeviceError {
     /// a shard that was given up, left a request to the kernel that has not ended. The kernel does
     /// not say which.
     #[error(
-        "{path} is in use by another device or program, or I/O of an earlier run of the service has \
-         not ended on it; stop that, or wait for the disk, then load the device"
+        "{path} is in use by another device or program, or still has I/O pending from before a service restart; \
+         stop the other program or wait for the I/O to finish, then load the device"
     )]
     Locked {
         /// The path given.
         path: PathBuf,
     },
     /// A question about an open file or device was not answered.
-    #[error("cannot learn {what} of {path}")]
+    #[error("cannot check {what} of {path}")]
     Inspect {
         /// The path given.
         path: PathBuf,
@@ -94,8 +94,8 @@ pub enum DeviceError {
     },
     /// The image file is shorter than the settings say; it is never grown silently.
     #[error(
-        "{path} holds {have} bytes but the settings say {want}; restore the file (a shorter one means that \
-         data is missing). If it is a backup from before the device grew: truncate --size {want} {path}"
+        "{path} has {have} bytes, but the configured size is {want}, so data may be missing; restore the file. If \
+         it is a backup from before the device was resized, run `truncate --size {want} {path}`"
     )]
     TooShort {
         /// The file.
@@ -107,8 +107,8 @@ pub enum DeviceError {
     },
     /// The image file is longer than the settings say, by a part of a block.
     #[error(
-        "{path} holds {have} bytes but the settings say {want}, and the difference is no multiple \
-         of the block size; this is probably not the file that was meant"
+        "{path} has {have} bytes, but the configured size is {want} and the difference is not a multiple of the \
+         block size; check that this is the correct file"
     )]
     TooLong {
         /// The file.
@@ -119,7 +119,7 @@ pub enum DeviceError {
         want: u64,
     },
     /// The block size cannot be used.
-    #[error("block size {block_size} cannot be used: {reason}")]
+    #[error("invalid block size {block_size}: {reason}")]
     BlockSize {
         /// The block size in bytes.
         block_size: u32,
@@ -127,7 +127,7 @@ pub enum DeviceError {
         reason: &'static str,
     },
     /// The size cannot be used.
-    #[error("size {size} cannot be used: {reason}")]
+    #[error("invalid size {size}: {reason}")]
     Size {
         /// The size in bytes.
         size: u64,
@@ -135,7 +135,7 @@ pub enum DeviceError {
         reason: &'static str,
     },
     /// A file of that name is there already; nothing was changed.
-    #[error("{path} already exists and is left as it is; choose another path, or use that file")]
+    #[error("{path} already exists and was not overwritten")]
     Exists {
         /// The path given.
         path: PathBuf,
@@ -143,8 +143,8 @@ pub enum DeviceError {
     /// The document of an image that is no more lies where the new image's would; nothing was
     /// changed. Made beside it, a new image would have the old one's identity and reservations.
     #[error(
-        "{document} is left over from an earlier image {path}, whose identity and reservations it \
-         holds; remove {document} to make a new image, or put the earlier image back and use that"
+        "cannot create {path}: the sidecar file {document} still holds the identity and reservations of an earlier \
+         image with this path"
     )]
     Leftover {
         /// The image that was to be made.
@@ -154,15 +154,15 @@ pub enum DeviceError {
     },
     /// What the path leads to now is another file than the one to be removed; nothing was removed.
     #[error(
-        "the file at {path} is not the one that the device uses, so it is left as it is; look at \
-         what came to be there, and remove the device's own file by hand"
+        "{path} was not deleted because it is not the file that the device uses; check what replaced it, and \
+         delete the device's image file manually"
     )]
     Replaced {
         /// The path given.
         path: PathBuf,
     },
     /// An image or its document could not be removed; a repeated removal goes on from there.
-    #[error("cannot remove {path}; it is there still")]
+    #[error("cannot delete {path}")]
     Remove {
         /// The file.
         path: PathBuf,
@@ -172,8 +172,8 @@ pub enum DeviceError {
     /// It was removed, but its directory could not be made stable. What was to go after it is there
     /// still; a repeated removal goes on with that.
     #[error(
-        "{path} is removed, but that may not outlive a power failure, for its directory could not \
-         be made stable; look at the disk under it"
+        "{path} was deleted but may reappear after a power failure (check the underlying disk): syncing the \
+         directory failed"
     )]
     RemovedUnstable {
         /// The file.
@@ -182,9 +182,7 @@ pub enum DeviceError {
         source: io::Error,
     },
     /// There is not enough space; nothing was left behind.
-    #[error(
-        "no space for {path}: {need} bytes are needed; free some space or choose a smaller size"
-    )]
+    #[error("not enough free space for {path}: {need} bytes are required")]
     NoSpace {
         /// The file.
         path: PathBuf,
@@ -192,7 +190,7 @@ pub enum DeviceError {
         need: u64,
     },
     /// The caller cancelled; nothing was left behind.
-    #[error("creating {path} was cancelled; nothing was left behind")]
+    #[error("creation of {path} was canceled; no file was left behind")]
     Cancelled {
         /// The file.
         path: PathBuf,
@@ -208,7 +206,7 @@ pub enum DeviceError {
         source: io::Error,
     },
     /// The device would become smaller.
-    #[error("{what} has {have} bytes and cannot shrink to {want}")]
+    #[error("cannot shrink {what} from {have} to {want} bytes")]
     Shrink {
         /// The device.
         what: String,
@@ -218,7 +216,7 @@ pub enum DeviceError {
         want: u64,
     },
     /// A block device has not got the size asked for.
-    #[error("{path} has {have} bytes, not {want}; enlarge the disk or volume first")]
+    #[error("{path} has {have} bytes, not {want}; enlarge the underlying disk or volume first")]
     NotGrown {
         /// The device node.
         path: PathBuf,
@@ -228,7 +226,7 @@ pub enum DeviceError {
         want: u64,
     },
     /// Growing failed; the size is as before.
-    #[error("cannot grow {path}; its size is as before")]
+    #[error("cannot resize {path} (its size is unchanged)")]
     Grow {
         /// The file.
         path: PathBuf,
@@ -244,7 +242,7 @@ pub enum DeviceError {
         verb: &'static str,
     },
     /// The cache mode cannot be promised here.
-    #[error("{path} cannot work in cache mode {mode}: {reason}")]
+    #[error("cannot use cache mode {mode} for {path}: {reason}")]
     Mode {
         /// The file or device.
         path: PathBuf,
@@ -256,8 +254,8 @@ pub enum DeviceError {
     /// Operations of the old cache mode, or making them stable, did not end within the bound. The
     /// old mode stays in force, and so does its promise.
     #[error(
-        "{path}: the cache mode is as before, because operations under way were not stable within \
-         {seconds} s; the disk is very busy or stuck. Repeat the change when it is less so"
+        "cannot change the cache mode of {path}: pending writes were not flushed within {seconds} s. Try again \
+         when the disk is less busy"
     )]
     Stuck {
         /// The file or device.
@@ -266,15 +264,14 @@ pub enum DeviceError {
         seconds: u64,
     },
     /// Whoever asked for another cache mode had given up before it could take effect.
-    #[error("the cache mode of {what} is as before: the change was given up before it took effect")]
+    #[error("the cache mode of {what} is unchanged: the change was canceled before it took effect")]
     GivenUp {
         /// The device.
         what: String,
     },
     /// Data could not be made stable. What was written since the last good flush may be lost.
     #[error(
-        "{path}: making data stable failed; treat what was written since the last successful flush \
-         as lost, then open the device again"
+        "flush of {path} failed (treat writes since the last successful flush as lost, then load the device)"
     )]
     Sync {
         /// The file or device.
@@ -283,15 +280,17 @@ pub enum DeviceError {
         source: io::Error,
     },
     /// The file is no optical image.
-    #[error("{path} is no ISO 9660 or UDF image: no volume descriptor was found from sector 16 on")]
+    #[error(
+        "{path} is not an ISO 9660 or UDF image (no volume descriptor at or after sector 16); choose another file"
+    )]
     NotOptical {
         /// The file.
         path: PathBuf,
     },
     /// The journal of atomic writes cannot be used. What an atomic write has left half way could not be taken back.
     #[error(
-        "{path}, by which an atomic write that was cut off is taken back, cannot be used: {step} failed. Mend that; \
-         or, if nothing was cut off or an atomic write may stay there in part, remove the file"
+        "cannot use the atomic-write journal {path} (fix the cause, or delete the journal if a partly completed \
+         atomic write is acceptable): {step} failed"
     )]
     Journal {
         /// The file.
@@ -302,15 +301,15 @@ pub enum DeviceError {
         source: io::Error,
     },
     /// Memory for the device's tables could not be had.
-    #[error("not enough memory for the tables of {what}")]
+    #[error("not enough memory for the allocation tables of {what}")]
     Memory {
         /// The device.
         what: String,
     },
     /// A block device has no identity of its own, so what lies beside it has no key.
     #[error(
-        "{path} tells neither a world-wide name nor a serial number and has no name under \
-         /dev/disk/by-id; give the virtual disk a serial number, or use a volume that has one"
+        "cannot identify {path}: it has no WWN, no serial number and no link in /dev/disk/by-id. Give the virtual \
+         disk a serial number, or use a volume that has one"
     )]
     NoIdentity {
         /// The device node.
@@ -330,8 +329,8 @@ pub enum DeviceError {
 impl DeviceError {
     /// The error for `EFBIG`.
     pub(crate) const fn too_large(size: u64) -> Self {
-        let reason = "the file system does not allow a file this large (the limit of ext4 is 16 TiB). Put the \
-                      image on XFS or ZFS, or serve a logical volume";
+        let reason = "the file system does not support a file this large (the ext4 limit is 16 TiB). Put the image on XFS or \
+         ZFS, or use a logical volume";
         Self::Size { size, reason }
     }
 }

@@ -89,7 +89,7 @@ struct State {
 
 /// There is no room for another rule.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("at most {FAULT_RULES_MAX} fault rules are held; clear some first")]
+#[error("the limit of {FAULT_RULES_MAX} fault rules is reached; clear some first")]
 pub struct TooManyRules;
 
 /// A disk that fails by rule.

@@ -112,10 +112,10 @@ fn shortfalls(spec: &Spec<'_>, full: bool, punches: bool) -> Vec<String> {
     let path = spec.path.display();
     match spec.provisioning {
         Provisioning::Preallocated if !full => vec![format!(
-            "{path} is declared preallocated but is sparse: writes into its holes can find no space"
+            "{path} is configured as thick-provisioned but is sparse; writes can fail if the file system fills up"
         )],
         Provisioning::Thin if !spec.read_only && !punches => vec![format!(
-            "{path}: its file system cannot give space back, so unmapped blocks keep theirs"
+            "{path}: the file system does not support hole punching, so UNMAP does not free space"
         )],
         Provisioning::Thin | Provisioning::Preallocated => Vec::new(),
     }
@@ -142,7 +142,7 @@ fn check_length(spec: &Spec<'_>, have: u64) -> Result<Option<String>, DeviceErro
     }
     Ok((have > want).then(|| {
         format!(
-            "{} holds {have} bytes; {want} of them are served",
+            "{} has {have} bytes; only the configured {want} bytes are served",
             path.display()
         )
     }))
@@ -203,14 +203,14 @@ pub(crate) fn name_of(file_type: FileType) -> &'static str {
         FileType::CharacterDevice => "a character device",
         FileType::Fifo => "a pipe",
         FileType::Socket => "a socket",
-        _ => "something else",
+        _ => "an unknown file type",
     }
 }
 
 pub(crate) fn inspect(file: &OwnedFd, path: &Path) -> Result<Stat, DeviceError> {
     rustix::fs::fstat(file).map_err(|errno| DeviceError::Inspect {
         path: path.into(),
-        what: "size and kind",
+        what: "the size and type",
         source: errno.into(),
     })
 }
@@ -219,7 +219,7 @@ pub(crate) fn inspect(file: &OwnedFd, path: &Path) -> Result<Stat, DeviceError> 
 pub(crate) fn id_of(file: &OwnedFd, path: &Path) -> Result<FileId, DeviceError> {
     FileId::of(file).map_err(|source| DeviceError::Inspect {
         path: path.into(),
-        what: "which file it is",
+        what: "the file identity",
         source,
     })
 }

@@ -19,19 +19,19 @@ pub const BLOCK_SIZE_MAX: u32 = 4096;
 /// Logical block of an optical medium in bytes.
 pub const OPTICAL_BLOCK_SIZE: u32 = 2048;
 
-/// Largest device in bytes (8 EiB less a little): offsets must fit a signed 64-bit file offset.
+/// Largest device (just under 8 EiB), because offsets must fit a signed 64-bit file offset.
 pub const DEVICE_BYTES_MAX: u64 = (1 << 63) - (1 << 20);
 
 /// Largest RAM disk in bytes.
 pub const RAM_BYTES_MAX: u64 = 4 << 40;
 
-/// Bytes of one chunk of a RAM disk; the unit that unmap gives back.
+/// Bytes per RAM disk chunk, the unit in which UNMAP frees memory.
 pub const RAM_CHUNK: usize = 64 << 10;
 
-/// Chunks that share one table of a RAM disk; tables are made when first written into.
+/// Chunks per RAM disk table. A table is allocated on first write.
 pub const RAM_CHUNKS_PER_TABLE: usize = 1 << 14;
 
-/// Chunks a RAM disk looks at to answer one status request; longer runs are answered in parts.
+/// RAM disk chunks examined per allocation status request. Longer extents are reported in parts.
 pub const RAM_STATUS_CHUNKS_MAX: u64 = 1 << 16;
 
 /// Largest single read or write in bytes.
@@ -40,112 +40,108 @@ pub const TRANSFER_BYTES_MAX: usize = 16 << 20;
 /// Longest atomic write in bytes.
 pub const ATOMIC_BYTES_MAX: u32 = 1 << 20;
 
-/// Atomic writes of one device at a time; further ones wait for their turn. The journal beside a device has room for as
-/// many: about 8 MiB, taken when the first one comes.
+/// Concurrent atomic writes per device. Further ones wait. The journal file holds this many writes, about 8 MiB, and is
+/// allocated on first use.
 pub const ATOMIC_WRITES_MAX: u64 = 8;
 
-/// How long an atomic write that the system has no room for is tried again before it counts as one that failed.
+/// Time for which an atomic write is retried when system resources are exhausted, before it fails.
 pub const ATOMIC_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Extents in one unmap request.
 pub const UNMAP_EXTENTS_MAX: usize = 4096;
 
-/// Bytes of zeros written at once where the file system or device cannot zero by itself.
+/// Bytes of zeros per write when the file system or disk has no native zeroing.
 pub const ZERO_CHUNK: usize = 1 << 20;
 
-/// Bytes of an image reserved before the first write into them under write-back.
+/// Bytes of an image that are allocated together before their first write in write-back mode.
 pub const RESERVE_GRANULE: u64 = 256 << 10;
 
-/// Bytes preallocated between two calls of the progress function.
+/// Bytes allocated between progress reports when a thick image is created.
 pub const PREALLOCATE_CHUNK: u64 = 128 << 20;
 
-/// Seconds for which a change of the cache mode may hold operations. Initiators commonly give a
-/// command 30, and the target above gives the operations of an aborted one 10 before it calls the
-/// disk stuck.
+/// Time for which a cache mode change can pause I/O. Initiators usually time out after 30 s, and the target treats a
+/// disk as stalled 10 s after an abort.
 pub const MODE_DRAIN_SECONDS: u64 = 8;
 
-/// Syncs before a change of the cache mode; each leaves only what was written during the one
-/// before.
+/// Syncs before a cache mode change. Each leaves only the data written during the previous sync.
 pub const MODE_SYNCS_BEFORE: usize = 2;
 
-/// Seconds given to all of them together: the first may have all that the page cache holds to
-/// write.
+/// Total timeout for the syncs before a cache mode change. The first sync may have to write the whole page cache.
 pub const MODE_SYNC_SECONDS: u64 = 60;
 
-/// Within so many seconds the disk is to have made stable what waits, however much more the limit allows:
-/// initiators give a flush up after 30 or 60.
+/// Unflushed data is limited to what the disk can write in this many seconds, even if the cache limit is higher.
+/// Initiators time out a flush after 30 or 60 s.
 pub const STABLE_SECONDS: u64 = 4;
 
-/// Bytes of a piece, in which that is counted: a hard disk takes a write of a few sectors nearly as long as
-/// one of these.
+/// Bytes per unit in which unflushed data is counted. A hard disk takes almost as long to write a few sectors as to
+/// write one unit.
 pub const SYNC_PIECE: u64 = 64 << 10;
 
-/// Pieces that a disk is taken to make stable in that time before it has shown it: few, so that its first
-/// sync is short whatever it is. Each good one lets it have up to twice as many.
+/// Units of `SYNC_PIECE` allowed to be unflushed before the disk's write rate is measured. The value is low to keep the
+/// first sync short. Each fast sync can double it.
 pub const QUICK_PIECES: u64 = 256;
 
-/// How long a write waits for its turn and for room before the answer is "busy". Shorter than what a change
-/// of the cache mode waits for it ([`MODE_DRAIN_SECONDS`]), and the target above for an aborted one.
+/// Time that a write waits for cache space before it gets BUSY. It is shorter than the timeouts of a cache mode change
+/// ([`MODE_DRAIN_SECONDS`]) and of an abort.
 pub const LINE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Writes that are slowed wait no less than this, and those before pass: timers are no finer.
+/// Shortest delay of a throttled write. Shorter delays are below the timer resolution and are skipped.
 pub const PACE_WAIT_MIN: Duration = Duration::from_millis(2);
 
-/// Nor do they wait longer than this at once.
+/// Longest single delay of a throttled write.
 pub const PACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How often a change of the cache mode looks whether the kernel has let go of a descriptor.
+/// Interval at which a cache mode change checks whether the kernel has released a file descriptor.
 pub const MODE_DRAIN_POLL: Duration = Duration::from_millis(1);
 
-/// How long opening waits for a device in use, whose last request may be one that a process left to
-/// the kernel when it was killed. Longer would delay the refusal of what somebody else uses.
+/// Time that opening waits for a device that is in use, for example by the pending I/O of a killed process.
 pub const CLAIM_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// How often opening looks whether a device in use is free.
+/// Interval at which opening checks whether a device is still in use.
 pub const CLAIM_POLL: Duration = Duration::from_millis(10);
 
-/// Direct-I/O alignment in bytes assumed where the kernel does not tell; right for every disk in use.
+/// Direct I/O alignment in bytes that is assumed if the kernel does not report one.
 pub const DIRECT_ALIGNMENT_ASSUMED: u32 = 4096;
 
 /// Largest direct-I/O alignment in bytes that is emulated.
 pub const DIRECT_ALIGNMENT_MAX: u32 = 1 << 16;
 
-/// Rules one fault decorator holds.
+/// Fault injection rules per device (for tests).
 pub const FAULT_RULES_MAX: usize = 256;
 
-/// Bytes of encrypted writes under way for which there are buffers beside the callers' own, over all devices. Past it a write is
-/// encrypted in its caller's, and decrypted again, which takes twice the time.
+/// Buffer memory for encrypted writes in flight, across all devices. Above the limit, a write is encrypted in place and
+/// decrypted afterward, which takes twice as long.
 pub const SEALED_BYTES_MAX: usize = 256 << 20;
 
-/// Of that, bytes kept for reuse while idle.
+/// Buffer memory for encrypted writes that is kept for reuse while idle.
 pub const SEALED_BYTES_IDLE: usize = 16 << 20;
 
-/// Bytes that are looked at together to see whether a device holds data, at both ends first: there lie the tables and labels of
-/// everything that disks are formatted with.
+/// Bytes read per probe to check whether a device holds data. Both ends are probed first, because partition tables and
+/// labels are stored there.
 pub const BLANK_LOOK: usize = 1 << 20;
 
-/// How many such looks there are from a device's first data on. What lies behind them alone is not seen.
+/// Probes from the first allocated data of a device onward. Data that lies only beyond them is not detected.
 pub const BLANK_LOOKS: usize = 256;
 
-/// How often an operation on a simulated drive without power looks whether there is some again.
+/// Interval at which I/O on a simulated drive checks whether power is restored (for tests).
 pub const DARK_POLL: Duration = Duration::from_millis(1);
 
-/// Largest document beside a device in bytes.
+/// Largest sidecar file of a device.
 pub const BESIDE_BYTES_MAX: u64 = 4 << 20;
 
-/// Nexuses recorded as writers; past it the record says "everyone".
+/// I_T nexuses recorded as having unflushed writes. Above the limit, all initiators count as writers.
 pub const WRITERS_MAX: usize = 1024;
 
-/// Characters of one writer's name.
+/// Characters in the recorded name of a writer.
 pub const WRITER_NAME_MAX: usize = 512;
 
-/// Bytes read of one sysfs attribute.
+/// Data read from one sysfs attribute.
 pub const SYSFS_BYTES_MAX: u64 = 4096;
 
-/// Characters of a block device's identity that a document's file name shows; a hash follows.
+/// Characters of a block device's identity that appear in the name of its sidecar file. A hash follows them.
 pub const KEY_READABLE_MAX: usize = 80;
 
-/// Names looked at under /dev/disk/by-id.
+/// Entries examined in /dev/disk/by-id.
 pub const BY_ID_NAMES_MAX: usize = 65536;
 
 const _: () = {

@@ -88,16 +88,16 @@ pub(crate) fn check_block_size(block_size: u32) -> Result<(), DeviceError> {
     }
     Err(DeviceError::BlockSize {
         block_size,
-        reason: "a disk has blocks of 512 or 4096 bytes",
+        reason: "it must be 512 or 4096 bytes",
     })
 }
 
 /// Sizes are whole blocks, at least one, and fit a file offset.
 pub(crate) fn check_device_size(size: u64, block_size: u32) -> Result<(), DeviceError> {
     let reason = if size == 0 || !size.is_multiple_of(u64::from(block_size)) {
-        "it must be a multiple of the block size and not zero"
+        "it must be a nonzero multiple of the block size"
     } else if size > DEVICE_BYTES_MAX {
-        "it is larger than any file can be"
+        "it exceeds the maximum file size"
     } else {
         return Ok(());
     };

@@ -208,7 +208,7 @@ impl Drive {
         else {
             return Err(DeviceError::Unsupported {
                 what: backing.to_string(),
-                verb: "lie on a simulated drive: only images can",
+                verb: "use a simulated drive: only images can",
             });
         };
         let alignment = self.0.lock().nature.alignment;

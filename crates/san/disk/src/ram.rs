@@ -116,9 +116,9 @@ impl RamDisk {
 
 fn check_size(size: u64, block_size: u32) -> Result<(), DeviceError> {
     let reason = if size == 0 || !size.is_multiple_of(u64::from(block_size)) {
-        "it must be a multiple of the block size and not zero"
+        "it must be a nonzero multiple of the block size"
     } else if size > RAM_BYTES_MAX {
-        "a RAM disk holds at most 4 TiB"
+        "a RAM disk is limited to 4 TiB"
     } else {
         return Ok(());
     };

@@ -231,31 +231,31 @@ pub enum Reply {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum DiskError {
     /// Not inside the device, or not whole blocks.
-    #[error("outside the device, or not whole blocks")]
+    #[error("the I/O range is outside the device or not block-aligned")]
     OutOfRange,
     /// The device takes no writes.
     #[error("the device is read-only")]
     ReadOnly,
     /// No space for the blocks.
-    #[error("no space left below the device")]
+    #[error("the storage that backs the device is full")]
     NoSpace,
     /// The medium failed.
-    #[error("the medium failed in the operation at byte {offset}")]
+    #[error("medium error in the operation at byte offset {offset}")]
     Medium {
         /// First byte of the operation that failed.
         offset: u64,
     },
     /// The device vanished, or its file was truncated.
-    #[error("the device is gone, or its file was truncated")]
+    #[error("the disk has disappeared or the image file was truncated")]
     Gone,
     /// Try again.
     #[error("the device is busy")]
     Busy,
     /// It cannot do that.
-    #[error("the device cannot do that")]
+    #[error("the device does not support the operation")]
     Unsupported,
     /// Anything else.
-    #[error("the system answered error {errno}")]
+    #[error("I/O error (errno {errno})")]
     Io {
         /// The system's error number.
         errno: i32,

@@ -26,19 +26,21 @@ pub enum NameError {
     #[error("an iSCSI name must not be empty")]
     Empty,
     /// Longer than 223 bytes.
-    #[error("an iSCSI name has at most 223 bytes, this one has {len}")]
+    #[error("an iSCSI name is limited to 223 bytes, but this name has {len}")]
     Long {
         /// Its length.
         len: usize,
     },
     /// No known prefix, or the part after it is not of its form.
     #[error(
-        "an iSCSI name looks like iqn.2026-01.org.example:disk, eui. with 16 hexadecimal digits, \
-         or naa. with 16 or 32"
+        "expected an iSCSI name such as iqn.2026-01.org.example:disk, or eui. with 16 hexadecimal digits, or naa. \
+         with 16 or 32"
     )]
     Form,
     /// A character that no name may have.
-    #[error("an iSCSI name has only letters, digits, and . - : (found {found:?})")]
+    #[error(
+        "invalid character {found:?} in the iSCSI name: use letters, digits, \".\", \"-\" and \":\""
+    )]
     Character {
         /// The character.
         found: char,

@@ -108,7 +108,7 @@ impl Prepared {
             let (service, switched) = (self.service, self.switched);
             let undone = service.switch_back(switched).await;
             drop(self.held);
-            undone.map_err(|left| left.error("the change was given up".to_owned()))
+            undone.map_err(|left| left.error("the change was canceled".to_owned()))
         })
         .await
     }
@@ -309,7 +309,7 @@ impl Service {
             if let Err(error) = switched {
                 tracing::error!(
                     device = %unit.name, %error,
-                    "its cache mode, left behind by an earlier change, cannot be put right"
+                    "cannot restore the configured cache mode after an earlier failed change"
                 );
             }
         }
@@ -327,7 +327,7 @@ impl Service {
                 // What the disk does is told; that was all there was to wait for.
                 Err(_) if disk.cache_mode() == before.cache => {}
                 Err(error) => {
-                    tracing::error!(device = %unit.name, %error, "its cache mode cannot go back");
+                    tracing::error!(device = %unit.name, %error, "cannot restore the previous cache mode");
                     left.devices.push(unit.name.clone());
                     left.reason = error.to_string();
                 }
@@ -356,7 +356,7 @@ impl Service {
         let durable = control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| not_switched(&device.name))?;
         if reservations == Reservations::Respect {
-            unreserved(&unit.published(), device, "changing the cache mode")?;
+            unreserved(&unit.published(), device, "change the cache mode")?;
         }
         let held = if mode == CacheMode::WriteThrough {
             Some(durable)
@@ -512,7 +512,8 @@ fn bind_new(
                     })
                 {
                     let reason = format!(
-                        "the portal at {address} has this port. Disable that portal, repeat the change, then enable it if you still need it"
+                        "the portal at {address} uses this port. Disable that portal, repeat the change, then \
+                         enable it again if you still need it"
                     );
                     source = std::io::Error::new(source.kind(), reason);
                 }
@@ -608,8 +609,8 @@ fn fits_memory(before: &Config, config: &Config) -> Result<(), ServiceError> {
     Err(ServiceError::Device {
         device: device.name.clone(),
         reason: format!(
-            "all RAM disks would have {want} bytes together, and this host has {have} bytes of \
-             memory; make it smaller, or use an image"
+            "the RAM disks would total {want} bytes, but this host has {have} bytes of memory; choose a smaller \
+             size or use an image file"
         ),
         fault: Fault::Invalid,
     })
@@ -619,20 +620,20 @@ fn fits_memory(before: &Config, config: &Config) -> Result<(), ServiceError> {
 /// anything is opened. Reservations are looked at once more when the change is made.
 fn allowed(old: &Device, device: &Device, unit: &LogicalUnit) -> Result<(), ServiceError> {
     if !disk::same_storage(&old.backing, &device.backing) {
-        let reason = "what it is made of cannot change; remove the device and add it anew";
+        let reason = "the backing storage cannot be changed; delete the device and create it again";
         return Err(device_error(device, reason.to_owned()));
     }
     if old.encryption != device.encryption && unit.disk().is_some() {
-        let reason = "its encryption cannot change while it is served; make a new device and copy the data there";
+        let reason = "encryption cannot be changed while the device is open; create a new device and copy the data to it";
         return Err(device_error(device, reason.to_owned()));
     }
     if size_of(&device.backing) < size_of(&old.backing) {
-        unreserved(&unit.published(), device, "shrinking")?;
-        let reason = "a device cannot shrink: initiators would lose what lies at its end";
+        unreserved(&unit.published(), device, "reduce the size")?;
+        let reason = "a device cannot shrink, because the data at its end would be lost";
         return Err(device_error(device, reason.to_owned()));
     }
     if old.cache != device.cache {
-        unreserved(&unit.published(), device, "changing the cache mode")?;
+        unreserved(&unit.published(), device, "change the cache mode")?;
     }
     Ok(())
 }
@@ -665,7 +666,7 @@ mod tests {
         let mut reactor = ring::Reactor::new(&ring::Options::default()).unwrap();
         reactor.spawn(1, disk.execute(&reactor.io(), Request::Flush));
         let error = change(Duration::from_millis(20)).await.unwrap_err();
-        assert!(error.to_string().contains("no answer"), "{error}");
+        assert!(error.to_string().contains("no response"), "{error}");
         let mut events = Vec::new();
         while events.is_empty() {
             reactor.turn(Some(HANG), &mut events).unwrap();

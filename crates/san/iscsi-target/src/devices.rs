@@ -14,11 +14,13 @@ pub(crate) fn key_of(device: &Device, secrets: &Secrets) -> DeviceKey {
     };
     // What stands there may be the key itself by mistake: it is never repeated.
     let secret = secrets.get(name).ok_or(
-        "its key, the secret that its settings name, is not in the secrets store; put it back there",
+        "the encryption key named in the settings is missing from the secrets store; restore the key",
     )?;
     let key = Key::from_text(secret);
     key.map(Some).map_err(|error| {
-        format!("its key, the secret that its settings name, cannot be used ({error}); put the right one back")
+        format!(
+            "the encryption key named in the settings is invalid ({error}); restore the correct key"
+        )
     })
 }
 
@@ -50,7 +52,10 @@ mod tests {
         let key = Key::generate().unwrap().to_text();
         device.encryption = Some(key.to_string());
         let reason = key_of(&device, &Secrets::new()).unwrap_err();
-        assert!(reason.contains("not in the secrets store"), "no reason");
+        assert!(
+            reason.contains("missing from the secrets store"),
+            "no reason"
+        );
         assert!(!reason.contains(key.as_str()), "the key is told");
     }
 }

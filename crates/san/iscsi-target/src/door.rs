@@ -81,10 +81,10 @@ pub(crate) enum TurnedAway {
 impl TurnedAway {
     const fn reason(self) -> &'static str {
         match self {
-            Self::Logins => "too many connections from there have not logged in",
-            Self::Discoveries => "too many discovery sessions from there",
-            Self::Descriptors => "the process may not open more files (RLIMIT_NOFILE)",
-            Self::Shard => "there are too many connections",
+            Self::Logins => "too many pending logins from this address",
+            Self::Discoveries => "too many discovery sessions from this address",
+            Self::Descriptors => "the open file limit (RLIMIT_NOFILE) is reached",
+            Self::Shard => "the connection limit is reached",
         }
     }
 }

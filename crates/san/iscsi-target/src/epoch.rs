@@ -75,7 +75,7 @@ impl Service {
         if let Err(ServiceError::Gate { device, refusal }) = &done {
             self.shared().tell(Notice::OwnerRefused {
                 device: device.clone(),
-                reason: format!("a call for another owner was refused: {refusal}"),
+                reason: format!("a request to change the owner was refused: {refusal}"),
             });
         }
         done
@@ -84,17 +84,17 @@ impl Service {
     fn tell_owner(&self, unit: &LogicalUnit, signed: &Signed) {
         let writers: Vec<&str> = signed.call.writers.names().collect();
         let owner = match writers.join(", ") {
-            none if none.is_empty() => "nobody".to_owned(),
+            none if none.is_empty() => "no initiator".to_owned(),
             writers => writers,
         };
         let epoch = signed.call.epoch;
         let whose = match signed.call.machine {
-            Some(machine) => format!(" for the virtual machine {machine}"),
+            Some(machine) => format!(" for VM {machine}"),
             None => String::new(),
         };
         self.shared().tell(Notice::OwnerChanged {
             device: unit.name.clone(),
-            owner: format!("its cluster lets {owner} write{whose} (epoch {epoch})"),
+            owner: format!("the cluster granted write access{whose} to {owner} (epoch {epoch})"),
         });
     }
 
@@ -126,7 +126,7 @@ impl Service {
             // Whoever has the device may change its document.
             return Err(ServiceError::Device {
                 device: unit.name.clone(),
-                reason: "it is not open, and who may write it is noted beside it".to_owned(),
+                reason: "cannot change the cluster ownership while the device is not open; load the device first".to_owned(),
                 fault: Fault::Other,
             });
         }

@@ -93,9 +93,9 @@ impl EraseNews {
 
     pub(crate) const fn next_step(&self) -> Option<&'static str> {
         match self {
-            Self::Failed { .. } => Some(
-                "look at the disk under the device, then have the same done again from an initiator",
-            ),
+            Self::Failed { .. } => {
+                Some("check the underlying disk, then repeat the erase command from an initiator")
+            }
             Self::Begun { .. } | Self::Ended { .. } => None,
         }
     }
@@ -106,12 +106,12 @@ impl fmt::Display for EraseNews {
         match self {
             Self::Begun { how, initiator } => write!(
                 f,
-                "{initiator} has all data erased ({how}); its LUN is not ready until that has ended"
+                "{initiator} started erasing all data ({how}); the LUN is not ready until the erase finishes"
             ),
-            Self::Ended { how } => write!(f, "all data are erased ({how})"),
+            Self::Ended { how } => write!(f, "all data was erased ({how})"),
             Self::Failed { how, reason } => write!(
                 f,
-                "not all data could be erased ({how}), and nobody gets at what is left: {reason}"
+                "the erase failed ({how}) and the remaining data is inaccessible: {reason}"
             ),
         }
     }
@@ -314,7 +314,7 @@ impl Eraser {
         if found.chunks(block.len().max(1)).all(|it| it == block) {
             return Ok(());
         }
-        let reason = format!("what was written at byte {offset} was not read back");
+        let reason = format!("verification failed at byte offset {offset}");
         Err(Stop::Failed(reason))
     }
 
@@ -360,7 +360,9 @@ impl Eraser {
                 Err(NotRenewed::Later) => return Err(Stop::Later),
                 Err(NotRenewed::Refused(reason)) if is_old => return Err(Stop::Failed(reason)),
                 Ok(()) if is_old => {
-                    return Err(Stop::Failed("the key has not changed".to_owned()));
+                    return Err(Stop::Failed(
+                        "the encryption key was not replaced".to_owned(),
+                    ));
                 }
                 _ => {}
             }
@@ -409,7 +411,7 @@ impl Eraser {
         let durable = save(durable, beside).await.map_err(|error| {
             if !matches!(error, StoreError::Closed) {
                 let error = lun::chain(&error);
-                tracing::warn!(device = %self.unit.name, %error, "cannot write beside the device");
+                tracing::warn!(device = %self.unit.name, %error, "cannot save the sidecar file");
             }
             Stop::Later
         })?;

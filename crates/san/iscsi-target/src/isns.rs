@@ -45,7 +45,7 @@ struct Told {
 /// Why a server was not told.
 #[derive(Debug, thiserror::Error)]
 enum TellError {
-    #[error("no answer within {} s", limits::ISNS_TIME_MAX.as_secs())]
+    #[error("no response within {} s", limits::ISNS_TIME_MAX.as_secs())]
     Silent,
     #[error(transparent)]
     Io(#[from] std::io::Error),
@@ -236,7 +236,7 @@ async fn forget(told: &Told) {
     };
     let asked = timeout(limits::ISNS_TIME_MAX, asked).await;
     if let Err(error) = asked.unwrap_or(Err(TellError::Silent)) {
-        tracing::info!(server = %told.server, %error, "the iSNS server still lists this host");
+        tracing::info!(server = %told.server, %error, "cannot deregister this host from the iSNS server");
     }
 }
 

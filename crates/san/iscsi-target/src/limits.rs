@@ -5,132 +5,126 @@ use std::time::Duration;
 pub use lun::limits::*;
 pub use san_config::limits::*;
 
-/// Connections one shard keeps at once, logins in progress included.
+/// Connections per shard, including logins in progress.
 pub const CONNECTIONS_PER_SHARD_MAX: usize = 4096;
-/// Connections of one shard that have not finished their login; one more is closed at once.
+/// Pending logins per shard. A further connection is closed immediately.
 pub const LOGINS_PER_SHARD_MAX: usize = 512;
-/// Connections from one network (an IPv4 address, an IPv6 /64) that have not finished their login;
-/// for one more, one of the address that has most of them is closed, or the newcomer if that is its
-/// own.
+/// Pending logins from one network (an IPv4 address or an IPv6 /64). At the limit, a connection from the address with
+/// the most pending logins is closed, which can be the new connection.
 pub const LOGINS_PER_PEER_MAX: usize = 256;
-/// Discovery sessions from one network; for one more, one ends or it is refused, as before login.
+/// Discovery sessions from one network. At the limit, a session is closed or refused by the same rule as for pending
+/// logins.
 pub const DISCOVERIES_PER_PEER_MAX: usize = 64;
-/// Descriptors kept for the service's own files (devices, settings, the API), or a quarter of all
-/// where the process may have only few.
+/// File descriptors reserved for devices, settings and the API. With a low open file limit, a quarter of that limit is
+/// reserved.
 pub const DESCRIPTORS_RESERVED: u64 = 8192;
-/// How often the admin floor is told of connections that were turned away.
+/// Interval between events about refused connections.
 pub const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);
-/// Bytes of a CHAP challenge.
+/// Length of the target's CHAP challenge.
 pub const CHALLENGE_BYTES: usize = 32;
-/// Time from accept to the end of login.
+/// Login timeout, measured from accepting the connection.
 pub const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
-/// Bytes of one connection's receive buffer, at first: commands without data need no more, however many
-/// come at once.
+/// Initial size of a connection's receive buffer, which is enough for commands without data.
 pub const RECEIVE_BYTES_FIRST: usize = 8 * 1024;
-/// Bytes of it once it was full, until the connection has rested.
+/// Size that a receive buffer grows to when it fills up. It shrinks again when the connection is idle.
 pub const RECEIVE_BYTES: usize = 64 * 1024;
-/// A connection on which nothing came for so long has rested, and gives back the memory by which it had grown. Pings end a
-/// rest, those of an initiator or our own.
+/// Idle time after which a connection releases its enlarged buffers. A NOP from either side counts as activity.
 pub const REST_TIME: Duration = Duration::from_secs(3);
-/// Bytes waiting to be sent on a connection; past it, its input rests until some have left.
+/// Unsent data per connection. Above the limit, the target stops reading from the connection.
 pub const SEND_BACKLOG_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How long a shard looks at the input of one connection in one go; the rest waits until the others had their turn.
+/// Time that a shard spends on the input of one connection before it serves other connections.
 pub const TURN_TIME: Duration = Duration::from_millis(1);
-/// Commands a session may have open: the command window offered.
+/// Outstanding commands per session (the command window).
 pub const COMMAND_WINDOW: u32 = 128;
-/// Data-out of one command in bytes; a longer one is refused with ILLEGAL REQUEST.
+/// Data-Out per command. A longer command is refused with ILLEGAL REQUEST.
 pub const DATA_OUT_BYTES_MAX: u32 = 16 * 1024 * 1024;
-/// Buffer memory of a shard unless told otherwise.
+/// Default buffer memory per shard.
 pub const POOL_BYTES_PER_SHARD: usize = 512 * 1024 * 1024;
-/// Of that, bytes kept for reuse while idle.
+/// Buffer memory that an idle shard keeps for reuse.
 pub const POOL_IDLE_BYTES: usize = 32 * 1024 * 1024;
-/// Share of a shard's buffer memory that one initiator may hold over all its sessions, as a divisor:
-/// past it its commands get TASK SET FULL while other initiators go on. Buffers count until what they
-/// carry has been taken by the socket.
+/// One initiator can hold a shard's buffer memory divided by this number, across all its sessions. Above that, only
+/// this initiator's commands get TASK SET FULL. A buffer counts until its data is written to the socket.
 pub const INITIATOR_SHARE: usize = 4;
-/// Longest wait for the next data of a write, whose buffer is held meanwhile; then the connection
-/// ends. An initiator's own patience with a command is shorter.
+/// Timeout for the next data of a write, after which the connection is closed. It is longer than an initiator's usual
+/// command timeout.
 pub const DATA_OUT_TIME_MAX: Duration = Duration::from_secs(60);
-/// Sessions that one initiator has with one target; one more is refused.
+/// Sessions per initiator and target. A further login is refused.
 pub const SESSIONS_PER_INITIATOR_MAX: usize = 32;
-/// How long the tasks of a lost connection wait for another one, in seconds, after the time that an initiator has to wait
-/// itself (DefaultTime2Wait, 2 s unless it wants more). At error recovery level 2 only; then they end.
+/// Time that the tasks of a lost connection are kept for reassignment at error recovery level 2. It starts after
+/// DefaultTime2Wait (2 s unless the initiator requests more).
 pub const RETAIN_SECONDS: u16 = 20;
-/// Lost connections whose tasks wait, that one session may have beyond its MaxConnections; a login that would join it then
-/// is refused.
+/// Lost connections awaiting recovery that a session can have beyond MaxConnections. At the limit, a login that joins
+/// the session is refused.
 pub const LOST_CONNECTIONS_MAX: usize = 16;
-/// Bytes of data that one session may have to be sent again, at error recovery level 1 and up. They count in its
-/// initiator's share of the buffers ([`INITIATOR_SHARE`]); past it the oldest is let go, and cannot be had again.
+/// Data kept per session for retransmission at error recovery level 1 or 2. It counts toward the initiator's buffer
+/// share ([`INITIATOR_SHARE`]). Above the limit, the oldest data is discarded and cannot be resent.
 pub const KEPT_BYTES_MAX: usize = iscsi::limits::KEPT_BYTES;
-/// Messages from the control plane that wait at a shard; senders wait for room.
+/// Queued messages from the control plane to a shard. When the queue is full, senders wait.
 pub const SHARD_INBOX: usize = 1024;
-/// Requests from shards on their way to the control plane, which takes them at once; a command that
-/// finds it full gets BUSY.
+/// Queued requests from shards to the control plane. When the queue is full, a command gets BUSY.
 pub const CONTROL_INBOX: usize = 4096;
-/// Logins that the control plane decides about at once; one more is refused.
+/// Logins that the control plane processes concurrently. A further login is refused.
 pub const ADMISSIONS_MAX: usize = 1024;
-/// How long a change waits for commands that it must outlive (PREEMPT, resets, reinstatement);
-/// after it the answer is a failure and the LUN goes NOT READY until it drains.
+/// Time that PREEMPT, a reset or session reinstatement waits for running commands. After that, the request fails and
+/// the LUN is NOT READY until the commands finish.
 pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long opening a device may take; then it counts as one that cannot be opened. The thread goes on
-/// waiting, and so what lies at one path is opened by one thread at a time.
+/// Timeout for opening a device. After a timeout, the same path is not tried again until the blocked attempt returns.
 pub const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
-/// How long a step of a change waits for a disk: growing it, or going over to another cache mode.
+/// Timeout for resizing a device or changing its cache mode.
 pub const DISK_TIME_MAX: Duration = Duration::from_secs(70);
-/// How long somebody waits until a device is stable that is not used any more: it is removed, its medium is
-/// taken out, or the service stops. The flush goes on in the kernel when it takes longer.
+/// Timeout for the final flush when a device is deleted or ejected, or the service stops. A slower flush continues in
+/// the kernel.
 pub const FLUSH_TIME_MAX: Duration = Duration::from_secs(45);
-/// Bytes that are written or compared at once where a medium is erased: so long others wait for the disk because of it.
+/// Data written or verified per step of an erase. Other I/O waits for at most one step.
 pub const ERASE_BYTES: u64 = 1 << 20;
-/// Bytes made zeros at once there, mostly without being written.
+/// Data zeroed per step of an erase, usually without writing it.
 pub const ZERO_BYTES: u64 = 64 << 20;
-/// How often it is written down how far that is; a restart goes on from there.
+/// Interval at which the progress of an erase is saved. After a restart, the erase resumes from the saved position.
 pub const ERASE_NOTED: Duration = Duration::from_secs(30);
-/// How often a shard looks at the clocks of its connections.
+/// Interval at which a shard checks connection timeouts.
 pub const TICK: Duration = Duration::from_secs(1);
-/// After so long a command that has not ended is written to the log, with where it is. Initiators
-/// commonly abort after 30 s.
+/// Age at which an unfinished command is logged with its state. Initiators usually abort a command after 30 s.
 pub const SLOW_COMMAND: Duration = Duration::from_secs(15);
-/// After so long a copy by a token ends with the piece that is under way, and tells how far it came: Windows gives
-/// the command four seconds.
+/// Time after which a token copy (ODX) finishes its current step and reports partial progress. Windows allows the
+/// command four seconds.
 pub const TOKEN_COPY_TIME: Duration = Duration::from_secs(2);
-/// Quiet time of a connection before the target sends a NOP-In.
+/// Idle time after which the target sends a NOP-In.
 pub const NOP_INTERVAL: Duration = Duration::from_secs(10);
-/// Time for the answer to that NOP-In; then the connection is dropped.
+/// Timeout for the reply to a NOP-In, after which the connection is dropped.
 pub const NOP_TIME_MAX: Duration = Duration::from_secs(20);
-/// Time in which an initiator has to take something of what is sent to it; then TCP drops it.
+/// Time that an initiator can accept no data before TCP drops the connection.
 pub const SEND_TIME_MAX: Duration = Duration::from_secs(60);
-/// An initiator that is asked to log out because its target is elsewhere now has so long; then its session is dropped.
-/// Until then all goes on.
+/// Time that an initiator has to log out after its target is redirected. I/O continues until then; afterward the
+/// session is dropped.
 pub const LOGOUT_TIME: Duration = Duration::from_secs(10);
-/// Time to log out where its target, its portal or its right to use them is gone, when all its commands have ended already; and
-/// when the service stops.
+/// Time that an initiator has to log out when its target, portal or access is removed, or when the service stops. It
+/// starts after the initiator's commands have finished.
 pub const LOGOUT_TIME_SHORT: Duration = Duration::from_secs(1);
-/// How long a stop waits for initiators that were asked to log out, and for the iSNS server to take note of it.
+/// Time that a service stop waits for initiators to log out and for iSNS deregistration.
 pub const FAREWELL_TIME_MAX: Duration = Duration::from_secs(2);
-/// Time for an iSNS server to take note of a change; then it counts as one that does not answer.
+/// Timeout for an update of the iSNS registration.
 pub const ISNS_TIME_MAX: Duration = Duration::from_secs(10);
-/// How soon one that does not answer, or refuses, is told again.
+/// Retry interval after an iSNS server times out or refuses a registration.
 pub const ISNS_RETRY: Duration = Duration::from_secs(10);
-/// How long one that knows all is left alone at most; less where it forgets sooner.
+/// Longest interval between refreshes of the iSNS registration. It is shorter if the server's registration period
+/// requires that.
 pub const ISNS_AGAIN_MAX: Duration = Duration::from_secs(300);
-/// How long a start waits for a port that is taken.
+/// Time that the service waits at startup for a port that is in use.
 pub const PORTAL_PATIENCE: Duration = Duration::from_secs(3);
-/// How often it looks.
+/// Interval at which the service retries a port that is in use at startup.
 pub const PORTAL_LOOK: Duration = Duration::from_millis(10);
-/// How often a portal that does not listen is tried again.
+/// Retry interval for a portal that cannot listen.
 pub const PORTAL_RETRY: Duration = Duration::from_secs(2);
-/// How often a device that was in use or missing at the start, or did not answer, is tried again.
+/// Retry interval for a device that was in use, missing or unresponsive at startup.
 pub const OPEN_RETRY: Duration = Duration::from_secs(2);
-/// How long such a try, which has the device open, waits for its turn among what operators ask; then
-/// it lets go of it. Shorter than [`disk::limits::CLAIM_TIME_MAX`], so that it stands in the way of
-/// none of them.
+/// Time that an automatic retry keeps a device open while it waits for administrative changes. It is shorter than
+/// [`disk::limits::CLAIM_TIME_MAX`], so that a retry cannot make such a change fail.
 pub const OPERATORS_PATIENCE: Duration = Duration::from_secs(1);
-/// How often the file systems beneath thin images are asked how much space they have.
+/// Interval at which the free space for thin images is checked.
 pub const SPACE_LOOK: Duration = Duration::from_secs(10);
-/// Connections of one portal that the kernel keeps until they are accepted.
+/// TCP listen backlog per portal.
 pub const LISTEN_BACKLOG: i32 = 1024;
-/// Notices waiting for the admin floor; further ones are counted and dropped.
+/// Events of the iSCSI service that are queued for the event log. Further events are counted and dropped.
 pub const NOTICES: usize = 1024;
 const _: () = assert!(DATA_OUT_BYTES_MAX as usize <= POOL_BYTES_PER_SHARD / INITIATOR_SHARE);
 const _: () = assert!(OPERATORS_PATIENCE.as_millis() < disk::limits::CLAIM_TIME_MAX.as_millis());

@@ -182,7 +182,7 @@ impl Service {
     fn not_loaded(&self, unit: &LogicalUnit, error: ServiceError, was_open: bool) -> ServiceError {
         let reason = match &error {
             ServiceError::Device { reason, .. } => reason.clone(),
-            _ if was_open => "an earlier change of it does not end".to_owned(),
+            _ if was_open => "an earlier change to the device has not finished".to_owned(),
             _ => return error,
         };
         unit.set_trouble(Some(reason.clone()));
@@ -259,7 +259,7 @@ impl Service {
         if has_lost {
             durable = self.note_lost(unit, durable).await?;
         }
-        unit.set_trouble(Some("it is being opened anew".to_owned()));
+        unit.set_trouble(Some("the device is being reopened".to_owned()));
         let mut next = Unit::clone(&unit.published());
         next.medium = Medium::Stuck;
         unit.publish(next);
@@ -271,7 +271,7 @@ impl Service {
             control.luns.declare_stuck(unit, &durable);
             return Err(ServiceError::LoadFailed {
                 device: unit.name.clone(),
-                reason: "commands on the disk do not end".to_owned(),
+                reason: "I/O on the underlying disk is not completing".to_owned(),
             });
         }
         if !has_lost && unit.has_lost_writes() {
@@ -369,7 +369,7 @@ impl Service {
         let replaced = self.open_alone(device, move |_| provision::is_replaced(&backing, file));
         if replaced.await.map_err(|reason| reason.of(device))? {
             let reason = format!(
-                "its file was replaced, moved or deleted: {}",
+                "the image file was replaced, moved or deleted: {}",
                 provision::REPLACED_ADVICE
             );
             return Err(device_error(device, reason));
@@ -437,7 +437,7 @@ impl Service {
             let alone = service.inner.operators.lock().await;
             let unit = service.unit(&name)?;
             if !unit.published().removable {
-                let reason = "its medium cannot be taken out; the device is not removable";
+                let reason = "cannot eject the medium: the device is not removable";
                 return Err(ServiceError::Device {
                     device: name,
                     reason: reason.to_owned(),
@@ -528,8 +528,8 @@ fn fits(known: &Unit, found: Geometry, device: &Device) -> Result<(), ServiceErr
     }
     if known.block_size != found.block_size {
         let reason = format!(
-            "it has blocks of {} bytes, and had blocks of {}: it is another disk; put the right one \
-             back, or remove the device and add it anew",
+            "the block size is now {} bytes instead of {}, so this is a different disk; restore the original disk, \
+             or delete the device and create it again",
             found.block_size, known.block_size
         );
         return Err(device_error(device, reason));
@@ -548,8 +548,7 @@ fn fits(known: &Unit, found: Geometry, device: &Device) -> Result<(), ServiceErr
 /// all that is there stays in reach. Taking the smaller size would cut file systems short.
 fn shrunk(had: u64, has: u64) -> String {
     format!(
-        "it has {has} bytes now and had {had}: initiators are not shown a smaller disk, and what lay \
-         past its end cannot be read or written; give it its size back, or remove the device and \
-         add it anew"
+        "the disk shrank to {has} bytes from {had}. Initiators still see the old size, and I/O beyond the new end \
+         fails; restore the size, or delete the device and create it again"
     )
 }

@@ -165,20 +165,20 @@ impl Refusal {
     /// To a person, of a login.
     pub(crate) const fn reason(self) -> &'static str {
         match self {
-            Self::Forbidden => "no access rule allows it",
-            Self::Unproven => "what has to be proven was changed while it logged in",
-            Self::NotFound => "there is no such target",
+            Self::Forbidden => "no access rule allows this initiator",
+            Self::Unproven => "the authentication settings changed during the login",
+            Self::NotFound => "the target does not exist",
             Self::Taken => {
-                "another initiator uses the target, and it does not allow several at once"
+                "another initiator is logged in, and the target allows only one initiator at a time"
             }
-            Self::Stuck => "commands of its old session do not end",
-            Self::Moved => "its portal was drained, or the target moved, while it logged in",
-            Self::Enough => "the initiator has as many sessions with the target as it may have",
-            Self::Exhausted => "there is no room for another session",
-            Self::NoSession => "it names a session that does not exist",
-            Self::Full => "its session has as many connections as it may have",
+            Self::Stuck => "commands of the initiator's previous session have not finished",
+            Self::Moved => "the portal was drained or the target was redirected during the login",
+            Self::Enough => "the initiator has reached its limit of sessions with this target",
+            Self::Exhausted => "the service cannot accept more sessions",
+            Self::NoSession => "the connection tried to join a session that does not exist",
+            Self::Full => "the session has reached its connection limit",
             Self::Other => {
-                "its session came in by another way, over which the rules allow something else"
+                "the access rules grant this connection different access than the session that it tried to join"
             }
         }
     }
@@ -187,10 +187,10 @@ impl Refusal {
     pub(crate) const fn ended(self) -> &'static str {
         match self {
             Self::Unproven => {
-                "its CHAP account or what has to be proven was changed; it may log in anew"
+                "the CHAP account or the authentication settings changed; the initiator can log in again"
             }
-            Self::NotFound => "the target is not served any more",
-            Self::Moved => "its portal is drained, or the target is elsewhere now",
+            Self::NotFound => "the target is no longer served",
+            Self::Moved => "the portal was drained or the target was redirected",
             Self::Forbidden
             | Self::Taken
             | Self::Stuck
@@ -198,7 +198,7 @@ impl Refusal {
             | Self::Exhausted
             | Self::NoSession
             | Self::Full
-            | Self::Other => "the access rules do not allow it any more",
+            | Self::Other => "the access rules no longer allow this initiator",
         }
     }
 }

@@ -269,32 +269,34 @@ impl Notice {
             Self::LoginRefused { .. } => Some(
                 "check the initiator's name, address and CHAP secret against the target's access rules and accounts",
             ),
-            Self::DeviceFailed { .. } => Some("put the device right, then load it"),
+            Self::DeviceFailed { .. } => Some("fix the cause, then load the device"),
             Self::NoSpace { .. } | Self::SpaceShort { .. } => {
                 Some("free space on the file system that holds the image")
             }
             Self::DiskError { .. } => Some(
-                "look at the disk under the device and at the system log; if it is gone, or a flush failed, load it once it is right",
+                "check the underlying disk and the system log; if the disk disappeared or a flush failed, fix the \
+                 cause and load the device",
             ),
-            Self::DeviceStuck { .. } => {
-                Some("look at the disk under the device and at the system log")
-            }
+            Self::DeviceStuck { .. } => Some("check the underlying disk and the system log"),
             Self::WritesInDoubt { .. } => {
                 Some("check the file systems on this LUN: unflushed writes may be missing")
             }
             Self::ConnectionsRefused { .. } => Some(
-                "look at what opens connections there and leaves them; keep strangers off the portals' network",
+                "find the program that opens these connections, and restrict the portal network to your initiators",
             ),
             Self::ShardFailed { .. } => Some(
-                "restart the service when it suits: it goes on with fewer cores, and LUNs that had commands on the disk stay not ready",
+                "restart the service at a convenient time; until then it uses fewer cores, and LUNs that had I/O \
+                 in flight on this shard stay not ready",
             ),
             Self::OwnerRefused { .. } => Some(
-                "a node that was late goes back by itself; if no node says so, see who else reaches this host's machine address",
+                "no action is needed if a cluster node reports the same refusal; otherwise check which other hosts \
+                 can reach this host's listen addresses",
             ),
             Self::Erase { news, .. } => news.next_step(),
             Self::PortalFailed { .. } => Some("check that the address exists and the port is free"),
             Self::IsnsFailed { .. } => Some(
-                "initiators that are given the targets' addresses are not concerned; check the server's address, and whether it lets this host register",
+                "check the address of the iSNS server and that it allows this host to register; initiators that do \
+                 not use iSNS are not affected",
             ),
             Self::SessionOpened { .. }
             | Self::SessionClosed { .. }
@@ -309,8 +311,8 @@ impl Notice {
     }
 }
 
-const REFUSED: &str = "no space left for a write; it was refused";
-const SHORT: &str = "MiB are left on its file system for what initiators write";
+const REFUSED: &str = "a write failed because the backing storage is full";
+const SHORT: &str = "MiB free on the file system that holds the image";
 
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -323,7 +325,7 @@ impl fmt::Display for Notice {
             Self::SessionClosed {
                 initiator, reason, ..
             } => {
-                write!(f, "the session of {initiator} ended: {reason}")
+                write!(f, "session of {initiator} ended: {reason}")
             }
             Self::LoginRefused {
                 initiator,
@@ -340,28 +342,28 @@ impl fmt::Display for Notice {
                 reason,
             } => write!(
                 f,
-                "{count} connections were turned away, the last one from {peer}: {reason}"
+                "connections refused: {count}, most recently from {peer}: {reason}"
             ),
             Self::ShardFailed { shard, reason } => {
-                write!(f, "shard {shard} of the data path has ended: {reason}")
+                write!(f, "iSCSI worker thread (shard) {shard} failed: {reason}")
             }
             Self::DeviceFailed { device, reason } => {
                 write!(f, "device {device} is not ready: {reason}")
             }
             Self::DeviceReady { device } => write!(f, "device {device} is ready"),
             Self::DeviceGrown { device, bytes } => {
-                write!(f, "device {device} has grown to {bytes} bytes")
+                write!(f, "device {device} grew to {bytes} bytes")
             }
             Self::NoSpace { device } => write!(f, "device {device}: {REFUSED}"),
             Self::SpaceShort { device, available } => {
-                write!(f, "device {device}: {} {SHORT}", available >> 20)
+                write!(f, "device {device}: only {} {SHORT}", available >> 20)
             }
             Self::DiskError { device, error } => write!(f, "device {device}: {error}"),
             Self::OwnerChanged { device, owner } => write!(f, "device {device}: {owner}"),
             Self::OwnerRefused { device, reason } => write!(f, "device {device}: {reason}"),
             Self::ReservationPreempted { device, initiator } => write!(
                 f,
-                "{initiator} ended reservations or registrations of device {device}"
+                "{initiator} preempted or cleared persistent reservations on device {device}"
             ),
             Self::LunReset { device, initiator } => {
                 write!(f, "{initiator} reset device {device}")
@@ -369,17 +371,19 @@ impl fmt::Display for Notice {
             Self::Erase { device, news } => write!(f, "device {device}: {news}"),
             Self::DeviceStuck { device } => write!(
                 f,
-                "device {device}: commands do not end; its LUN is not ready until they do"
+                "device {device}: I/O is not completing; the LUN is not ready until it completes"
             ),
             Self::WritesInDoubt { device, writers } => write!(
                 f,
-                "device {device}: what was in its cache was not made stable; {writers} initiator ports will be told that writes may be missing"
+                "device {device}: cached writes may have been lost; the affected initiator ports ({writers}) will be notified"
             ),
-            Self::IsnsRegistered { server } => write!(f, "iSNS server {server} knows this host"),
-            Self::IsnsFailed { server, reason } => write!(f, "iSNS server {server}: {reason}"),
-            Self::PortalListens { portal } => write!(f, "portal {portal} listens"),
+            Self::IsnsRegistered { server } => write!(f, "registered with iSNS server {server}"),
+            Self::IsnsFailed { server, reason } => {
+                write!(f, "cannot register with iSNS server {server}: {reason}")
+            }
+            Self::PortalListens { portal } => write!(f, "portal {portal} is listening"),
             Self::PortalFailed { portal, reason } => {
-                write!(f, "portal {portal} does not listen: {reason}")
+                write!(f, "portal {portal} cannot listen: {reason}")
             }
         }
     }

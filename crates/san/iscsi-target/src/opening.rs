@@ -57,11 +57,13 @@ impl Opens {
 pub(crate) enum NotOpened {
     #[error("{}", unanswered(*.0))]
     Unanswered(Duration),
-    #[error("an earlier try to open it has not ended; look at the disk or file system under it")]
+    #[error(
+        "an earlier attempt to open the device has not finished; check the underlying disk or file system"
+    )]
     Earlier,
     #[error("{}", lun::chain(.0))]
     Refused(DeviceError),
-    #[error("opening it was broken off: {0}")]
+    #[error("opening the device was interrupted: {0}")]
     Broken(#[from] tokio::task::JoinError),
 }
 
@@ -320,7 +322,7 @@ impl Service {
             let opened = patience.open(&options.opener, &backed, &options.data_dir);
             let fault = opened.as_ref().err().map(devices::fault);
             let opened = if given_up.load(Ordering::Acquire) {
-                Err("nobody waits for it any more".to_owned())
+                Err("opening the device timed out".to_owned())
             } else {
                 let opened = opened.map_err(|error| lun::chain(&error));
                 lun::assemble(&backed, opened, key, &exposure, &options.data_dir)
@@ -402,7 +404,7 @@ pub(crate) async fn within<T: Send + 'static>(
 
 pub(crate) fn unanswered(bound: Duration) -> String {
     let seconds = bound.as_secs_f32();
-    format!("no answer for {seconds} seconds; look at the disk or file system under it")
+    format!("no response for {seconds} seconds; check the underlying disk or file system")
 }
 
 /// Refuses a device that has the identity of another one: it is the same disk under another path,
@@ -428,13 +430,13 @@ fn alone<'a>(
     }
     let copy = own.map_or_else(String::new, |path| format!(" {}", path.display()));
     Err(format!(
-        "it has the serial number of the device {other}, as a copy has whose document was copied \
-         with it: remove the copy's document{copy}, and it gets an identity of its own"
+        "the serial number is the same as that of device {other}, probably because an image was copied with its \
+         sidecar file. To give the copy its own identity, delete its sidecar file{copy}"
     ))
 }
 
 fn same_disk(other: &str) -> String {
-    format!("it is the same disk as that of the device {other}; remove one of the two")
+    format!("device {other} already uses the same disk; delete one of the two devices")
 }
 
 /// Where the document beside a device lies; unknown while it is being written.

@@ -42,13 +42,13 @@ pub enum ProvisionError {
         source: io::Error,
     },
     /// The path names something else than a file.
-    #[error("{} is no file; a disk or partition is a device of kind block", path.display())]
+    #[error("{} is not a regular file; for a disk or partition, create a device of type block", path.display())]
     NoFile {
         /// The path given.
         path: PathBuf,
     },
     /// It is there still.
-    #[error("cannot remove {}; remove it by hand", path.display())]
+    #[error("cannot delete {} (delete it manually)", path.display())]
     Remove {
         /// The file.
         path: PathBuf,
@@ -57,8 +57,8 @@ pub enum ProvisionError {
     },
     /// It is encrypted, and nobody here can read it.
     #[error(
-        "its data are encrypted, and their key is not in the secrets store; put it back there. Where nobody needs the data, \
-         remove {}, and it begins anew",
+        "the device is encrypted, but its key is missing from the secrets store; restore the key. If the data is \
+         no longer needed, delete {} to start again with a new key",
         document.display()
     )]
     KeyLost {
@@ -315,7 +315,7 @@ mod tests {
         let refused = || {
             for answer in [is_image(&path, made), remove_image(&path, made)] {
                 let text = answer.unwrap_err().to_string();
-                assert!(text.contains("not the one that the device uses"), "{text}");
+                assert!(text.contains("not the file that the device uses"), "{text}");
             }
         };
         std::os::unix::fs::symlink(&precious, &path).unwrap();

@@ -41,7 +41,7 @@ impl Service {
         let mut held = self.inner.operators.lock().await;
         let published = self.publish(config, secrets, ready, &mut held).await;
         if let Err(error) = published {
-            tracing::error!(%error, "at the start");
+            tracing::error!(%error, "cannot apply the iSCSI settings at startup");
         }
         // Not before it is published: there was nothing to load.
         for device in pending {
@@ -147,7 +147,7 @@ impl Service {
             let (service, after) = (self.clone(), Arc::clone(after));
             following.spawn(async move {
                 let followed = service.follow(&after, &session).await;
-                let session = || format!("the session of {}", session.nexus.initiator);
+                let session = || format!("session of {}", session.nexus.initiator);
                 followed.map_err(|Overdue| stuck(session()))
             });
         }
@@ -328,7 +328,7 @@ impl Service {
     /// empty and says so.
     async fn note_contents_lost(&self, unit: &Arc<LogicalUnit>) {
         let Ok(durable) = self.inner.control.luns.locked(unit).await else {
-            tracing::warn!(device = %unit.name, "an earlier write beside the device does not end");
+            tracing::warn!(device = %unit.name, "an earlier save of the sidecar file has not finished");
             return;
         };
         let mut beside = durable.state.clone();
@@ -340,7 +340,7 @@ impl Service {
         }
         contents.process.push_str(" (ended)");
         if let Err(error) = self.save(durable, beside).await {
-            tracing::warn!(device = %unit.name, %error, "cannot write beside the device");
+            tracing::warn!(device = %unit.name, %error, "cannot save the sidecar file");
         }
     }
 }

@@ -74,7 +74,7 @@ impl Default for Renewal {
     /// There is nobody.
     fn default() -> Self {
         Self::new(|_| {
-            let reason = "nobody keeps keys here".to_owned();
+            let reason = "no key store is available".to_owned();
             Box::pin(std::future::ready(Err(NotRenewed::Refused(reason))))
         })
     }

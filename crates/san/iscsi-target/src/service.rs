@@ -152,8 +152,7 @@ fn judge(backing: &Backing, disk: &dyn Disk, may_serve: &MayServe) -> Result<(),
     if FileId::at(path).ok() == Some(file) {
         return Ok(());
     }
-    let reason = "another file came to its place while it was opened; look at who writes to its \
-                  folder, then load the device";
+    let reason = "the file was replaced while it was being opened; check who can write to its directory, then load the device";
     Err(refused(reason.to_owned()))
 }
 
@@ -190,9 +189,7 @@ pub enum ServiceError {
         fault: Fault,
     },
     /// A portal cannot listen.
-    #[error(
-        "portal {portal} cannot listen on {address}; choose another address or port, or stop what uses it"
-    )]
+    #[error("portal {portal} cannot listen on {address}")]
     Listen {
         /// The portal.
         portal: String,
@@ -203,8 +200,7 @@ pub enum ServiceError {
     },
     /// Not while persistent reservations exist.
     #[error(
-        "device {device}: {what} is refused while initiators hold persistent reservations \
-         ({holders}); have them released, or clear them"
+        "cannot {what} of device {device}: initiators hold persistent reservations ({holders})"
     )]
     Reserved {
         /// The device.
@@ -223,7 +219,7 @@ pub enum ServiceError {
         refusal: scsi::epoch::Refusal,
     },
     /// There is no such thing.
-    #[error("there is no {what} named {name}")]
+    #[error("{what} {name} does not exist")]
     NotFound {
         /// Kind of thing.
         what: &'static str,
@@ -232,17 +228,15 @@ pub enum ServiceError {
     },
     /// What the change has to wait for did not end in time: commands, or the document beside a
     /// device. The change holds, or comes to hold as soon as the disk answers.
-    #[error(
-        "{what}: what the change waits for did not end in time; look at the disk under the device"
-    )]
+    #[error("{what}: timed out waiting for I/O on the underlying disk to finish")]
     Stuck {
         /// The device or session.
         what: String,
     },
     /// A device was taken out, and what its cache held could not be made stable. The change holds.
     #[error(
-        "device {device} was taken out, but its last flush failed ({reason}); treat what was written \
-         since the last successful one as lost"
+        "device {device} was closed, but its final flush failed ({reason}); treat writes since the last successful \
+         flush as lost"
     )]
     Unflushed {
         /// The device.
@@ -252,18 +246,14 @@ pub enum ServiceError {
     },
     /// Commands, or an earlier change of the device, did not end in time, and so the change was
     /// given up.
-    #[error(
-        "{what}: running commands or an earlier change do not end, so nothing was changed; look at \
-         the disk under the device"
-    )]
+    #[error("cannot change {what}: running I/O or an earlier change has not finished")]
     NotSwitched {
         /// The device.
         what: String,
     },
     /// A change was given up, but not all that was done for it could be taken back.
     #[error(
-        "{cause}; the cache mode of {devices} was changed by then and could not be put back \
-         ({reason}): the next change of the settings puts it right"
+        "{cause}; the cache mode of {devices} had already been changed and could not be restored ({reason})"
     )]
     NotUndone {
         /// Why the change was given up.
@@ -275,10 +265,7 @@ pub enum ServiceError {
     },
     /// A device that was served, but gone or not flushed, was to be opened anew, and could not be: it
     /// is not served now.
-    #[error(
-        "device {device} was closed to be opened anew, and its LUN is not ready until that succeeds: \
-         {reason}"
-    )]
+    #[error("cannot reopen device {device}, so its LUN is not ready: {reason}")]
     LoadFailed {
         /// The device.
         device: String,
@@ -289,7 +276,7 @@ pub enum ServiceError {
     #[error(transparent)]
     Quiesce(#[from] QuiesceError),
     /// The shards could not be started.
-    #[error("the data path cannot start: {reason}")]
+    #[error("cannot start the iSCSI service: {reason}")]
     Start {
         /// Why, and what to do.
         reason: String,
@@ -362,7 +349,7 @@ impl Service {
             };
             if shard.links.send(links).is_err() {
                 return Err(ServiceError::Start {
-                    reason: "a shard ended at its start".to_owned(),
+                    reason: "a shard exited during startup".to_owned(),
                 });
             }
             threads.push(shard.thread);
@@ -492,7 +479,7 @@ impl Service {
                 name: tsih.to_string(),
             })?;
         let farewell = Farewell {
-            reason: "an administrator ended it",
+            reason: "an administrator disconnected the session",
             within: Duration::ZERO,
             whole: true,
         };
@@ -580,7 +567,7 @@ fn start_shards(options: &Options) -> Result<Vec<shard::Started>, ServiceError> 
     };
     if count > limits::SHARDS_MAX {
         let reason = format!(
-            "{count} shards; at most {} are possible",
+            "{count} shards were requested, but the limit is {}",
             limits::SHARDS_MAX
         );
         return Err(ServiceError::Start { reason });

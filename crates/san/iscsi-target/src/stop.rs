@@ -30,17 +30,20 @@ impl fmt::Display for Unfinished {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = Vec::new();
         if !self.stuck.is_empty() {
-            words.push(format!("commands do not end on {}", self.stuck.join(", ")));
+            words.push(format!(
+                "I/O is not completing on {}",
+                self.stuck.join(", ")
+            ));
         }
         for (device, reason) in &self.unflushed {
-            words.push(format!("{device} could not be made stable: {reason}"));
+            words.push(format!("cannot flush {device}: {reason}"));
         }
         if words.is_empty() {
-            words.push(format!("{} shards do not end", self.shards));
+            words.push(format!("shards still running: {}", self.shards));
         }
         write!(
             f,
-            "stopped, but not all of it came to its end: {}",
+            "the iSCSI service did not stop cleanly: {}",
             words.join("; ")
         )
     }
@@ -106,7 +109,7 @@ impl Service {
             let reason = match flushed {
                 Ok((_, Ok(()))) => continue,
                 Ok((name, Err(Unstable::Failed(reason)))) => (name, reason),
-                Ok((name, Err(Unstable::Overdue))) => (name, "the flush does not end".to_owned()),
+                Ok((name, Err(Unstable::Overdue))) => (name, "the flush timed out".to_owned()),
                 Err(error) => ("a device".to_owned(), error.to_string()),
             };
             left.unflushed.push(reason);
@@ -118,14 +121,14 @@ impl Service {
         if left == Unfinished::default() {
             return Ok(());
         }
-        tracing::error!(%left, "stopped");
+        tracing::error!(%left, "unclean shutdown");
         Err(left)
     }
 
     /// Asks all initiators to log out, and waits for those that do; has the iSNS server forget this host.
     async fn see_all_off(&self) {
         let farewell = Farewell {
-            reason: "the service stops",
+            reason: "the service is stopping",
             within: limits::LOGOUT_TIME_SHORT,
             whole: true,
         };
@@ -158,7 +161,7 @@ impl Service {
             }
         });
         if let Err(error) = joined.await {
-            tracing::error!(%error, "waiting for the shards");
+            tracing::error!(%error, "cannot wait for the shards to exit");
         }
     }
 
@@ -167,7 +170,7 @@ impl Service {
         let stable = timeout(self.inner.options.flush_time, flush(unit)).await;
         let stable = stable.unwrap_or(Err(Unstable::Overdue));
         if let Err(why) = &stable {
-            tracing::error!(device = %unit.name, ?why, "the last flush");
+            tracing::error!(device = %unit.name, ?why, "the final flush failed");
         }
         stable
     }
@@ -186,7 +189,7 @@ async fn flush(unit: &Arc<LogicalUnit>) -> Result<(), Unstable> {
     if let Some(reason) = failed {
         if let Err(error) = lun::persist::record_lost_cache(durable).await {
             let error = lun::chain(&error);
-            tracing::error!(device = %unit.name, %error, "cannot write beside the device");
+            tracing::error!(device = %unit.name, %error, "cannot save the sidecar file");
         }
         return Err(Unstable::Failed(reason));
     }
@@ -196,7 +199,7 @@ async fn flush(unit: &Arc<LogicalUnit>) -> Result<(), Unstable> {
     {
         let error = lun::chain(&error);
         // Initiators will be told of a doubt that is none, which does no harm.
-        tracing::warn!(device = %unit.name, %error, "cannot write beside the device");
+        tracing::warn!(device = %unit.name, %error, "cannot save the sidecar file");
     }
     Ok(())
 }

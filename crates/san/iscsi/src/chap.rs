@@ -148,7 +148,7 @@ fn equal(a: &[u8], b: &[u8]) -> bool {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ChapError {
     /// The other side's list has no hash that is allowed here.
-    #[error("no CHAP hash in common: offered {offered:?}")]
+    #[error("no common CHAP algorithm (offered: {offered:?})")]
     NoCommonAlgorithm {
         /// What was offered.
         offered: String,
@@ -160,7 +160,7 @@ pub enum ChapError {
         key: &'static str,
     },
     /// A key of the exchange came too early or twice.
-    #[error("{key} does not belong to this step")]
+    #[error("unexpected {key} at this step of the CHAP exchange")]
     Unexpected {
         /// The key.
         key: &'static str,
@@ -174,25 +174,25 @@ pub enum ChapError {
         error: ValueError,
     },
     /// Unknown user or wrong secret; which one is not told.
-    #[error("user unknown or secret wrong")]
+    #[error("unknown CHAP user or wrong secret")]
     Refused,
     /// Our own challenge is too short to protect anything, or too long to be sent.
-    #[error("our challenge has {len} bytes; it needs 16 to 1024 random ones")]
+    #[error("the local CHAP challenge has {len} bytes; 16 to 1024 random bytes are required")]
     Challenge {
         /// Its length.
         len: usize,
     },
     /// Our own challenge was sent back to us.
-    #[error("the other side sent our own challenge back (reflection attack)")]
+    #[error("the peer sent back the local CHAP challenge (reflection attack)")]
     Reflected,
     /// One secret is configured for both directions.
-    #[error("the same secret is configured for both directions; give each its own")]
+    #[error("the same CHAP secret is configured for both directions; use two different secrets")]
     SameSecret,
     /// The target's proof was asked for, but it has no account to prove.
-    #[error("the target's proof was asked for, and none is configured")]
+    #[error("the initiator requested mutual CHAP, but the target has no mutual CHAP account")]
     MutualNotConfigured,
     /// The target's proof has to be asked for, and was not.
-    #[error("mutual CHAP is required, and the initiator did not ask for the target's proof")]
+    #[error("the target requires mutual CHAP, but the initiator did not request it")]
     MutualRequired,
 }
 
@@ -203,7 +203,7 @@ pub enum ValueError {
     #[error("not hexadecimal (0x…) or base64 (0b…)")]
     Encoding,
     /// A character that the encoding does not have, an odd digit, or wrong padding.
-    #[error("damaged hexadecimal or base64 text")]
+    #[error("malformed hexadecimal or base64 text")]
     Damaged,
     /// Longer than may be.
     #[error("longer than {max} bytes")]
@@ -212,7 +212,7 @@ pub enum ValueError {
         max: usize,
     },
     /// A length that the hash does not have.
-    #[error("{len} bytes where {expected} are needed")]
+    #[error("{len} bytes, expected {expected}")]
     Length {
         /// Bytes that came.
         len: usize,
@@ -220,7 +220,7 @@ pub enum ValueError {
         expected: usize,
     },
     /// Nothing after the prefix.
-    #[error("empty")]
+    #[error("the value is empty")]
     Empty,
     /// An identifier that is no number from 0 to 255.
     #[error("not a number from 0 to 255")]

@@ -56,7 +56,7 @@ pub enum FrameError {
     #[error("header digest mismatch")]
     HeaderDigest,
     /// A data segment above what we declared to take.
-    #[error("data segment of {len} bytes, opcode {opcode:#04x}; we take {max}")]
+    #[error("data segment of {len} bytes (opcode {opcode:#04x}) exceeds the limit of {max}")]
     LongSegment {
         /// Opcode bits of the header.
         opcode: u8,
@@ -67,7 +67,7 @@ pub enum FrameError {
     },
     /// Additional header segments above what any PDU needs.
     #[error(
-        "additional header segments of {len} bytes, opcode {opcode:#04x}; we take {AHS_BYTES_MAX}"
+        "additional header segments of {len} bytes (opcode {opcode:#04x}) exceed the limit of {AHS_BYTES_MAX}"
     )]
     LongAhs {
         /// Opcode bits of the header.

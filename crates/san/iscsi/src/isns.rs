@@ -232,16 +232,16 @@ impl Body {
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum AnswerError {
     /// It belongs to nothing that was asked, or is of another protocol.
-    #[error("what came is no answer to what was asked")]
+    #[error("the response does not match the request")]
     Stray,
     /// It goes on and on.
-    #[error("the answer has more than {ISNS_ANSWER_BYTES_MAX} bytes")]
+    #[error("the response is longer than {ISNS_ANSWER_BYTES_MAX} bytes")]
     Long,
     /// Lengths in it do not fit its own.
-    #[error("the answer is out of form")]
+    #[error("malformed response")]
     Form,
     /// The server refuses.
-    #[error("the server refuses: {}", words(*.0))]
+    #[error("the server refused the request: {}", words(*.0))]
     Refused(u32),
 }
 
@@ -512,7 +512,7 @@ mod tests {
         let error = taken(&request, &refused).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the server refuses: invalid registration"
+            "the server refused the request: invalid registration"
         );
     }
 

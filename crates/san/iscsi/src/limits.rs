@@ -8,129 +8,127 @@
 
 use std::time::Duration;
 
-/// Longest data segment either side may send before login has ended (the standard's default).
+/// Longest data segment during login (the standard's default).
 pub const LOGIN_SEGMENT_BYTES_MAX: u32 = 8192;
 
-/// Text of one login request over all its continuation PDUs.
+/// Text of one login request, including its continuation PDUs.
 pub const LOGIN_TEXT_BYTES_MAX: usize = 16 * 1024;
 
-/// Requests in one login, unless a target is configured otherwise; who wants more goes round in
-/// circles.
+/// Default limit on the requests in one login.
 pub const LOGIN_REQUESTS_MAX: u32 = 64;
 
-/// Keys in one text: an answer to each is at most a key and a short word.
+/// Keys in one login or text request.
 pub const KEYS_MAX: usize = 128;
 
-/// Bytes of a key's name (the standard's own bound).
+/// Length of a key name (the standard's limit).
 pub const KEY_BYTES_MAX: usize = 63;
 
-/// Bytes of a key's value unless the key says otherwise (the standard's own bound).
+/// Length of a key value, unless the key defines another limit (the standard's limit).
 pub const VALUE_BYTES_MAX: usize = 255;
 
-/// Bytes of a large binary value (challenge, response) once decoded.
+/// Decoded length of a large binary value, such as a CHAP challenge or response.
 pub const BINARY_BYTES_MAX: usize = 1024;
 
-/// Fewest bytes of a CHAP challenge of ours: what a dictionary of answers cannot cover.
+/// Shortest CHAP challenge that Sanctum sends, to prevent dictionary attacks.
 pub const CHALLENGE_BYTES_MIN: usize = 16;
 
-/// Characters of a large binary value as text: two a byte and the prefix.
+/// Characters in an encoded large binary value: two per byte, plus the prefix.
 pub const BINARY_TEXT_MAX: usize = 2 * BINARY_BYTES_MAX + 2;
 
-/// Bytes of an iSCSI name.
+/// Length of an iSCSI name.
 pub const NAME_BYTES_MAX: usize = 223;
 
-/// Bytes of the longest CDB (an extended CDB in an additional header segment).
+/// Longest CDB (an extended CDB in an additional header segment).
 pub const CDB_BYTES_MAX: usize = 260;
 
-/// Bytes of additional header segments taken: an extended CDB and a bidirectional read length.
+/// Additional header segments per PDU: enough for an extended CDB and a bidirectional read length.
 pub const AHS_BYTES_MAX: usize = 256;
 
-/// Header, additional header segments and header digest.
+/// Total length of the header, additional header segments and header digest.
 pub const HEADER_BYTES_MAX: usize = 48 + AHS_BYTES_MAX + 4;
 
-/// Largest data segment length a side may declare (24 bits).
+/// Largest MaxRecvDataSegmentLength that either side can declare (24 bits).
 pub const SEGMENT_BYTES_MAX: u32 = 0x00ff_ffff;
 
-/// Smallest data segment length a side may declare.
+/// Smallest MaxRecvDataSegmentLength that either side can declare.
 pub const SEGMENT_BYTES_MIN: u32 = 512;
 
-/// Tasks of one session: the largest command window that may be configured.
+/// Largest configurable command window of a session.
 pub const WINDOW_MAX: u32 = 1024;
 
-/// Immediate commands at once (they do not count against the window).
+/// Concurrent immediate commands. They do not count against the command window.
 pub const IMMEDIATE_TASKS_MAX: u32 = 16;
 
 /// Slots in a session's task table.
 pub const TASKS_MAX: u32 = WINDOW_MAX + IMMEDIATE_TASKS_MAX;
 
-/// R2Ts outstanding for one task, whatever is negotiated.
+/// Outstanding R2Ts per task, regardless of the negotiated value.
 pub const OUTSTANDING_R2T_MAX: u16 = 64;
 
-/// Connections of one session, whatever is offered.
+/// Connections per session, regardless of the offered value.
 pub const CONNECTIONS_MAX: u16 = 16;
 
 /// Highest error recovery level.
 pub const RECOVERY_LEVEL_MAX: u8 = 2;
 
-/// Data of commands that wait for an earlier one, over all connections of a session. A write that finds no room
-/// is refused when its turn comes ([`crate::target::AbortReason::NoRoom`]).
+/// Buffered data per session for commands that wait for an earlier command. A write that does not fit is refused when
+/// its turn comes.
 pub const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Longest wait for a command that others wait for, unless told otherwise; then the connections of those end.
+/// Default timeout for a missing command (a CmdSN gap). After it, the connections with waiting commands are closed.
 pub const GAP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Data sent to an initiator that it has not acknowledged, over all reads of a session (error recovery level 1
-/// and up), unless told otherwise. Past it the oldest is let go: a SNACK for it is rejected.
+/// Default limit on unacknowledged read data per session at error recovery level 1 or 2. Above it, the oldest data is
+/// discarded and a SNACK for that data is rejected.
 pub const KEPT_BYTES: usize = 32 * 1024 * 1024;
 
-/// Answers that an initiator has not acknowledged, of each kind; past it the oldest is let go.
+/// Unacknowledged responses kept of each type. Above the limit, the oldest is discarded.
 pub const KEPT_ANSWERS_MAX: usize = 1024;
 
-/// Text and ping data that one connection's initiator has not acknowledged, in bytes; past it the oldest is let go.
+/// Unacknowledged text and ping data kept per connection. Above the limit, the oldest is discarded.
 pub const KEPT_TEXT_BYTES: usize = 1024 * 1024;
 
-/// How often lost data of one write is asked for again; then the write fails.
+/// Recovery requests for the lost data of one write before the write fails.
 pub const RECOVERIES_MAX: u8 = 16;
 
-/// At error recovery level 1 and up: data of a write that has not come for so long counts as lost and is asked for
-/// again, unless told otherwise.
+/// Default time after which missing write data is requested again at error recovery level 1 or 2.
 pub const LOST_DATA_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// So many times as long data may be late while data of other writes comes: it may have been sent behind that.
+/// Factor applied to `LOST_DATA_TIMEOUT` while data for other writes is still arriving.
 pub const LATE_DATA_FACTOR: u32 = 4;
 
-/// Bytes of sense data in a response.
+/// Sense data in a response.
 pub const SENSE_BYTES_MAX: usize = 252;
 
-/// Requests an initiator engine has in flight.
+/// Requests in flight per initiator connection.
 pub const INITIATOR_TASKS_MAX: usize = 1024;
 
-/// Text an initiator engine takes in answer to SendTargets.
+/// Longest SendTargets response that the initiator accepts.
 pub const SEND_TARGETS_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of attributes in one message to an iSNS server; what is more goes in another one. Servers in the field have
-/// room for 8 KiB, and their answers repeat what they were told.
+/// Attributes per iSNS message. Longer registrations are split, because common servers have 8 KiB buffers and repeat
+/// the attributes in their responses.
 pub const ISNS_REQUEST_BYTES: usize = 4096;
 
-/// Bytes of an answer of an iSNS server over all its PDUs; past it the server is not listened to any more.
+/// Longest iSNS response, across all its PDUs. A longer response is an error.
 pub const ISNS_ANSWER_BYTES_MAX: usize = 256 * 1024;
 
-/// Commands in flight that a target engine offers unless told otherwise.
+/// Default command window of the target protocol engine.
 pub const WINDOW: u32 = 128;
 
-/// From the first byte to full feature phase, unless told otherwise.
+/// Default login timeout, from the first byte to the full feature phase.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Text of one text request over all its PDUs that a target engine takes unless told otherwise.
+/// Default limit on one text request, across all its PDUs.
 pub const TEXT_BYTES: usize = 64 * 1024;
 
-/// Longest wait for the next data of a write, unless told otherwise.
+/// Default timeout for the next data of a write.
 pub const DATA_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Silence after which a target engine pings, unless told otherwise.
+/// Default idle time after which the target protocol engine sends a NOP-In.
 pub const NOP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Silence after a ping that ends the connection, unless told otherwise.
+/// Default timeout for the reply to a NOP-In, after which the connection is closed.
 pub const NOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 const _: () = assert!(

@@ -187,13 +187,13 @@ impl Default for Negotiated {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum KeyError {
     /// Named a second time.
-    #[error("{key} was negotiated before in this login")]
+    #[error("{key} was already negotiated in this login")]
     Repeated {
         /// The key.
         key: String,
     },
     /// A declaration that cannot be used.
-    #[error("{key}={value} cannot be declared")]
+    #[error("invalid declaration {key}={value}")]
     BadDeclaration {
         /// The key.
         key: String,
@@ -201,7 +201,7 @@ pub enum KeyError {
         value: String,
     },
     /// An answer that our offer does not allow.
-    #[error("{key}={value} does not answer what was offered")]
+    #[error("{key}={value} is not a valid answer to the offer")]
     BadAnswer {
         /// The key.
         key: String,
@@ -209,7 +209,7 @@ pub enum KeyError {
         value: String,
     },
     /// First burst above the burst length.
-    #[error("FirstBurstLength {first} is above MaxBurstLength {max}")]
+    #[error("FirstBurstLength {first} exceeds MaxBurstLength {max}")]
     Bursts {
         /// FirstBurstLength.
         first: u32,

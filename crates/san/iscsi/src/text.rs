@@ -24,13 +24,13 @@ pub enum TextError {
         len: usize,
     },
     /// Key empty, too long, or with characters that no key has.
-    #[error("a key of {len} bytes is not a key name (1 to 63 letters, digits or . - + @ _)")]
+    #[error("invalid key name of {len} bytes (expected 1 to 63 letters, digits or . - + @ _)")]
     BadKey {
         /// Length of the key.
         len: usize,
     },
     /// Value longer than this key may have.
-    #[error("the value of {key} has {len} bytes, more than {max}")]
+    #[error("the value of {key} has {len} bytes; the limit is {max}")]
     LongValue {
         /// The key.
         key: String,

@@ -112,25 +112,31 @@ impl Options {
     fn check(&self) -> Result<(), BenchError> {
         let fail = |what: String| Err(BenchError::Options(what));
         if self.sessions == 0 || self.sessions > limits::INITIATORS_MAX {
-            return fail(format!("1 to {} sessions", limits::INITIATORS_MAX));
+            return fail(format!(
+                "the number of sessions must be 1 to {}",
+                limits::INITIATORS_MAX
+            ));
         }
         if self.depth == 0 || self.depth > limits::DEPTH_MAX {
-            return fail(format!("depth 1 to {}", limits::DEPTH_MAX));
+            return fail(format!(
+                "the queue depth must be 1 to {}",
+                limits::DEPTH_MAX
+            ));
         }
         let (bytes, most) = (self.bytes, limits::TRANSFER_BYTES_MAX);
         if bytes == 0 || bytes > most || !bytes.is_multiple_of(512) {
             return fail(format!(
-                "{bytes} bytes a command: multiples of 512 up to {most} are possible"
+                "invalid I/O size of {bytes} bytes: must be a multiple of 512, at most {most}"
             ));
         }
         if self.place.luns == 0 {
-            return fail("0 LUNs".to_owned());
+            return fail("the number of LUNs must be at least 1".to_owned());
         }
         if self.rate == Some(0) {
-            return fail("a rate of 0".to_owned());
+            return fail("the rate must be greater than 0".to_owned());
         }
         if matches!(self.pattern, Pattern::Mixed { reads: 101.. }) {
-            return fail("more than 100 reads of a hundred commands".to_owned());
+            return fail("the read percentage must be 0 to 100".to_owned());
         }
         Ok(())
     }
@@ -176,10 +182,10 @@ pub enum BenchError {
     #[error("{0}")]
     Options(String),
     /// The reactor cannot go on.
-    #[error("the reactor failed")]
+    #[error("the I/O driver failed")]
     Ring(#[from] RingError),
     /// A session ended.
-    #[error("session {session} with {portal}: {why}")]
+    #[error("session {session} with {portal} ended: {why}")]
     Lost {
         /// Which.
         session: usize,
@@ -189,7 +195,7 @@ pub enum BenchError {
         why: String,
     },
     /// No login, or no answer, within a bound.
-    #[error("{portal} has not answered for {seconds} s: {what}")]
+    #[error("no response from {portal} for {seconds} s while waiting for {what}")]
     Silent {
         /// Who.
         portal: SocketAddr,

@@ -15,10 +15,10 @@ const CHECKED: usize = BYTES - 4;
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BlockError {
     /// Neither zeros nor a block of ours.
-    #[error("no block of ours (begins {0:02x?})")]
+    #[error("the block was not written by this test (it begins with {0:02x?})")]
     Foreign([u8; 8]),
     /// Its checksum does not match: torn, or mixed from two writes.
-    #[error("torn: the checksum does not match (owner {owner}, sequence {sequence})")]
+    #[error("torn write: the checksum does not match (owner {owner}, sequence {sequence})")]
     Torn {
         /// Owner as it says.
         owner: u32,
@@ -26,7 +26,7 @@ pub enum BlockError {
         sequence: u64,
     },
     /// A good block, but of another place or owner.
-    #[error("misdirected: it belongs to owner {owner}, block {lba}")]
+    #[error("misdirected write: the data belongs to owner {owner}, block {lba}")]
     Misdirected {
         /// Owner as it says.
         owner: u32,

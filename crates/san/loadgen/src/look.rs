@@ -39,7 +39,7 @@ pub fn look(place: &Place, contents: bool) -> Result<Seen, BenchError> {
     let inquiry = client::inquiry(&data).map_err(unusable)?;
     if inquiry.qualifier != 0 {
         let lun = place.lun;
-        return Err(BenchError::Options(format!("there is no LUN {lun} here")));
+        return Err(BenchError::Options(format!("the target has no LUN {lun}")));
     }
     let product = [&inquiry.vendor, &inquiry.product, &inquiry.revision];
     let product = product.map(|part| part.trim()).join(" ");
@@ -144,7 +144,7 @@ impl Talk {
         len: u32,
     ) -> Result<(Completion, Vec<u8>), BenchError> {
         let Some(task) = self.session.send(Cdb::new(cdb), None, len) else {
-            let how = "the target takes no command".to_owned();
+            let how = "the target is not accepting commands".to_owned();
             return Err(BenchError::Command { command: what, how });
         };
         let is_it = |news: &News| matches!(news, News::Done(done, _) if done.task == task);
@@ -198,7 +198,7 @@ impl Talk {
             let cdb = client::read(lba, blocks);
             let data = self.ask("READ(16)", cdb, blocks * seen.block)?;
             if data.len() != blocks as usize * seen.block as usize {
-                let how = format!("{} bytes came", data.len());
+                let how = format!("unexpected response length of {} bytes", data.len());
                 let command = "READ(16)";
                 return Err(BenchError::Command { command, how });
             }
@@ -220,7 +220,7 @@ impl Talk {
             (false, 0) if header.len() == 8 => {
                 return Ok((client::wanted(&header).saturating_sub(8) / 8) as usize);
             }
-            (false, 0) => format!("{} bytes came", header.len()),
+            (false, 0) => format!("unexpected response length of {} bytes", header.len()),
             (false, 2) if is_unknown => return Ok(0),
             _ => sense::told(&completion),
         };

@@ -16,7 +16,7 @@ use iscsi::initiator::{ChapLogin, Secret};
 use loadgen::verify::Mix;
 use loadgen::{bench, limits, verify};
 
-/// Load for an iSCSI target: verified, or measured.
+/// Load generator for an iSCSI target: verifies data integrity or measures performance.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Cli {
@@ -26,10 +26,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Mixed I/O of several initiators under kills and resets; every block is checked. Overwrites
+    /// Run mixed I/O from several initiators with dropped connections and resets, and verify every block. Overwrites
     /// the LUN
     Verify(Verify),
-    /// Reads or writes at a depth or a rate, with latencies
+    /// Measure throughput and latency at a given queue depth or rate
     Bench(Bench),
 }
 
@@ -38,22 +38,22 @@ struct Where {
     /// Address and port of the portal
     #[arg(long)]
     portal: SocketAddr,
-    /// The target's name
+    /// Target name
     #[arg(long)]
     target: String,
-    /// The LUN's number
+    /// LUN number
     #[arg(long, default_value_t = 0)]
     lun: u8,
     /// CHAP user
     #[arg(long, requires = "secret_file")]
     user: Option<String>,
-    /// File that holds the CHAP secret and nothing else
+    /// File that contains only the CHAP secret
     #[arg(long, requires = "user")]
     secret_file: Option<PathBuf>,
-    /// Bytes of the LUN to use at most; all of it when absent, and what is added while it runs
+    /// Maximum bytes of the LUN to use (default: the whole LUN, including space added during the run)
     #[arg(long)]
     size: Option<u64>,
-    /// Seconds to go on
+    /// Duration in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
 }
@@ -81,41 +81,40 @@ impl Where {
 struct Verify {
     #[command(flatten)]
     place: Where,
-    /// Initiators, each with a session and blocks of its own
+    /// Number of initiators, each with its own session and blocks
     #[arg(long, default_value_t = 8)]
     initiators: usize,
-    /// Commands of each in flight
+    /// Queue depth per initiator
     #[arg(long, default_value_t = 16)]
     depth: usize,
-    /// Bytes of one read or write: LEAST..MOST, whole blocks of 512
+    /// I/O size in bytes: MIN..MAX, in multiples of 512
     #[arg(long, default_value = "512..1048576", value_parser = parse_bytes)]
     block: RangeInclusive<u32>,
-    /// How often each kind is chosen, such as read=43,write=42,unmap=3,flush=2,caw=10 (the default)
+    /// Weight of each operation (default: read=43,write=42,unmap=3,flush=2,caw=10)
     #[arg(long)]
     mix: Option<Mix>,
-    /// Time between two killed connections, such as 500ms or 2s (a plain number: milliseconds); 0:
-    /// none
+    /// Interval between dropped connections, such as 500ms or 2s (a plain number is milliseconds; 0 disables)
     #[arg(long, default_value = "500ms", value_parser = parse_time)]
     kill_every: Duration,
-    /// Time between two aborts or resets; 0: none
+    /// Interval between aborts or resets (0 disables)
     #[arg(long, default_value = "1s", value_parser = parse_time)]
     reset_every: Duration,
-    /// Seconds for which the target may be away, as for a restart; 0: a connection lost is an error
+    /// Seconds that the target may be unreachable, as during a restart (0 makes a lost connection an error)
     #[arg(long, alias = "away-max", default_value_t = 0, value_name = "SECONDS")]
     tolerate_restart: u64,
-    /// Seconds after which a request without an answer is a hang
+    /// Seconds after which an unanswered request counts as hung
     #[arg(long, default_value_t = limits::HANG.as_secs(), value_name = "SECONDS")]
     hang: u64,
-    /// Same seed, same choices
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Takes over what an earlier run left
+    /// Continue with the data that an earlier run left on the LUN
     #[arg(long)]
     adopt: bool,
-    /// Ends the load with the standard input, where that comes first
+    /// Stop early when standard input is closed
     #[arg(long)]
     until_eof: bool,
-    /// File for the report; it goes to the standard output in any case
+    /// Also write the report to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -124,31 +123,31 @@ struct Verify {
 struct Bench {
     #[command(flatten)]
     place: Where,
-    /// Sessions
+    /// Number of sessions
     #[arg(long, default_value_t = 1)]
     sessions: usize,
-    /// LUNs that the sessions go to in turn, from --lun on; all alike
+    /// Number of identical LUNs to spread the sessions over, starting at --lun
     #[arg(long, default_value_t = 1)]
     luns: u16,
-    /// Offers digests first
+    /// Prefer header and data digests
     #[arg(long)]
     digests: bool,
-    /// Commands of each session in flight
+    /// Queue depth per session
     #[arg(long, default_value_t = 32)]
     depth: usize,
-    /// Commands a second over all sessions; as many as the depth allows when absent
+    /// Total commands per second (default: as many as the queue depth allows)
     #[arg(long)]
     rate: Option<u32>,
-    /// Bytes of a command
+    /// I/O size in bytes
     #[arg(long, default_value_t = 4096)]
     bytes: u32,
-    /// Writes; destroys what is there
+    /// Write instead of read. Destroys the data on the LUN
     #[arg(long)]
     write: bool,
-    /// One after the other instead of at random
+    /// Use sequential instead of random I/O
     #[arg(long)]
     sequential: bool,
-    /// How to print the figures
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -226,14 +225,17 @@ fn parse_time(text: &str) -> Result<Duration> {
             .strip_suffix('s')
             .map_or((text, 1e-3), |number| (number, 1.0)),
     };
-    let number: f64 = number.trim().parse().context("say 500ms or 2s")?;
-    Duration::try_from_secs_f64(number * unit).context("say 500ms or 2s")
+    let number: f64 = number
+        .trim()
+        .parse()
+        .context("expected a duration such as 500ms or 2s")?;
+    Duration::try_from_secs_f64(number * unit).context("expected a duration such as 500ms or 2s")
 }
 
 fn parse_bytes(text: &str) -> Result<RangeInclusive<u32>> {
     let (least, most) = text.split_once("..").unwrap_or((text, text));
     let bytes = |text: &str| -> Result<u32> {
-        let bytes = text.parse().context("say LEAST..MOST in bytes")?;
+        let bytes = text.parse().context("expected MIN..MAX in bytes")?;
         anyhow::ensure!(bytes % 512 == 0, "{bytes} is not a multiple of 512");
         Ok(bytes)
     };

@@ -183,7 +183,7 @@ impl Owned {
     pub fn read(&mut self, span: Span, data: &[u8]) -> Result<(), Wrong> {
         let (owner, lba) = (self.owner, span.lba);
         if data.len() != span.blocks as usize * BYTES {
-            let what = format!("{} bytes came for {} blocks", data.len(), span.blocks);
+            let what = format!("received {} bytes for {} blocks", data.len(), span.blocks);
             return Err(Wrong { owner, lba, what });
         }
         let states = self.states(span);
@@ -199,7 +199,7 @@ impl Owned {
             if found != state.settled && !state.maybe.contains(&found) {
                 let State { settled, maybe, .. } = state;
                 return Err(wrong(format!(
-                    "write {found} was read; write {settled} was acknowledged, {maybe:?} may be there instead"
+                    "write {found} was read, but write {settled} was acknowledged (also possible: {maybe:?})"
                 )));
             }
             state.settled = found;
@@ -302,7 +302,7 @@ mod tests {
         let wrong = owned.read(span, &[0; 4 * BYTES]).unwrap_err();
         assert!(wrong.what.contains("write 1 was acknowledged"), "{wrong}");
         let wrong = owned.read(span, &[0; BYTES]).unwrap_err();
-        assert!(wrong.what.contains("512 bytes came"), "{wrong}");
+        assert!(wrong.what.contains("received 512 bytes"), "{wrong}");
     }
 
     #[test]

@@ -12,7 +12,7 @@ pub fn key_and_code(sense: &[u8]) -> Option<(u8, u16)> {
 /// How a command ended, for people.
 pub fn told(completion: &Completion) -> String {
     if completion.target_failure {
-        return "the target could not carry it out (target failure)".to_owned();
+        return "the target reported a target failure".to_owned();
     }
     let status = completion.status;
     let name = match status {

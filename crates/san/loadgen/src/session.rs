@@ -307,7 +307,8 @@ impl Session {
                     code,
                     redirect,
                 }) => {
-                    let to = redirect.map_or_else(String::new, |to| format!("; go to {to}"));
+                    let to = redirect
+                        .map_or_else(String::new, |to| format!("; the target redirects to {to}"));
                     let status = status.map_or_else(String::new, |status| format!("{status:?} "));
                     return Err(format!("login refused: {status}({code:#06x}){to}"));
                 }
@@ -318,7 +319,10 @@ impl Session {
                 }) => {
                     let data = self.reads.entry(task).or_default();
                     if data.len() != offset as usize {
-                        return Err(format!("data at {offset}, {} expected", data.len()));
+                        return Err(format!(
+                            "received data at offset {offset}, expected {}",
+                            data.len()
+                        ));
                     }
                     data.extend_from_slice(bytes);
                 }
@@ -330,7 +334,7 @@ impl Session {
                     news.push(News::Function(task, response));
                 }
                 Some(Event::Rejected { reason, .. }) => {
-                    return Err(format!("rejected: {reason:?}"));
+                    return Err(format!("the target rejected a PDU: {reason:?}"));
                 }
                 Some(Event::LoggedOut { .. }) => return Err("logged out".to_owned()),
                 Some(Event::Message(_) | Event::Pong { .. } | Event::Targets(_)) => {}

@@ -122,16 +122,22 @@ pub fn run(options: &Options) -> Result<Report, VerifyError> {
 fn check(options: &Options) -> Result<(), VerifyError> {
     let fail = |what: String| Err(VerifyError::Options(what));
     if options.initiators == 0 || options.initiators > limits::INITIATORS_MAX {
-        return fail(format!("1 to {} initiators", limits::INITIATORS_MAX));
+        return fail(format!(
+            "the number of initiators must be 1 to {}",
+            limits::INITIATORS_MAX
+        ));
     }
     if options.depth == 0 || options.depth > limits::DEPTH_MAX {
-        return fail(format!("depth 1 to {}", limits::DEPTH_MAX));
+        return fail(format!(
+            "the queue depth must be 1 to {}",
+            limits::DEPTH_MAX
+        ));
     }
     let (least, most) = (*options.bytes.start(), *options.bytes.end());
     let block = u32::try_from(BYTES).unwrap_or(u32::MAX);
     if least < block || most > limits::TRANSFER_BYTES_MAX || least > most {
         return fail(format!(
-            "{least} to {most} bytes: {block} to {} are possible, the smaller one first",
+            "invalid I/O size range {least}..{most}: sizes must be {block} to {} bytes, with the smaller size first",
             limits::TRANSFER_BYTES_MAX
         ));
     }

@@ -116,15 +116,15 @@ impl Reopened {
         let is_same = |found: &Beside| found.naa == known.state.naa;
         if store.location() != known.path || !found.as_ref().is_none_or(is_same) {
             return Err(
-                "it is another disk than the one that initiators know; put the right one back, \
-                 or remove the device and add it anew"
+                "this is a different disk from the one that initiators were using; restore the original disk, or delete \
+                 the device and create it again"
                     .to_owned(),
             );
         }
         let Some(mut state) = found else {
             return Err(format!(
-                "its document {} is gone, and with it its identity and reservations; put it back, \
-                 or remove the device and add it anew",
+                "the sidecar file {} (device identity and reservations) is missing; restore it, or delete the \
+                 device and create it again",
                 known.path.display()
             ));
         };
@@ -237,7 +237,7 @@ fn flush_if_write_through(disk: &dyn Disk, state: &Beside) {
     if state.mode.is_some_and(|mode| mode.write_through)
         && let Err(error) = disk.flush_blocking()
     {
-        tracing::error!(error = %chain(&error), "what was in a device's cache cannot be made stable");
+        tracing::error!(error = %chain(&error), "cannot flush the write cache of a device");
     }
 }
 

@@ -116,7 +116,7 @@ impl Coordinator {
             state.paths = paths.map_or_else(Vec::new, |paths| paths.chosen().to_vec());
             durable = save(durable, state).await.map_err(|error| {
                 let error = chain(&error);
-                tracing::error!(device = %unit.name, %error, "cannot write beside the device");
+                tracing::error!(device = %unit.name, %error, "cannot save the sidecar file");
                 Failure::NotSaved(error)
             })?;
         }
@@ -189,7 +189,9 @@ impl Coordinator {
         if unit.is_stuck() {
             return;
         }
-        unit.set_trouble(Some("commands on the disk do not end".to_owned()));
+        unit.set_trouble(Some(
+            "I/O on the underlying disk is not completing".to_owned(),
+        ));
         let mut next = scsi::Unit::clone(&unit.published());
         unit.set_stuck(Some(next.medium));
         next.medium = scsi::Medium::Stuck;
@@ -214,7 +216,8 @@ impl Coordinator {
             return;
         };
         // One that was being opened anew is as far as it was, and not ready.
-        let trouble = (medium == scsi::Medium::Stuck).then_some("its commands have ended; load it");
+        let trouble = (medium == scsi::Medium::Stuck)
+            .then_some("the stalled I/O has completed; load the device with `sanctum device load`");
         unit.set_trouble(trouble.map(str::to_owned));
         let mut next = scsi::Unit::clone(&unit.published());
         next.medium = medium;

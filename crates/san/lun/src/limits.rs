@@ -1,16 +1,15 @@
 //! Limits of a logical unit.
 
-/// Commands that wait at one LUN for a slot or a range; one more gets TASK SET FULL.
+/// Queued commands per LUN. A further command gets TASK SET FULL.
 pub const GATE_QUEUE_MAX: usize = 4096;
-/// Those of one initiator among them, over all its sessions.
+/// Queued commands per LUN from one initiator, across all its sessions.
 pub const GATE_QUEUE_PER_INITIATOR_MAX: usize = GATE_QUEUE_MAX / 4;
-/// Commands with HEAD OF QUEUE that go before those that wait at a LUN; then one of these has its turn, and further ones
-/// wait as all do.
+/// Consecutive HEAD OF QUEUE commands that can overtake the queue of a LUN. Further ones are queued normally until a
+/// waiting command has run.
 pub const GATE_OVERTAKEN_MAX: u32 = 64;
-/// Requests of one LUN that the control plane works on or that wait for their turn; one more gets
-/// BUSY, or a failure where it is a reset.
+/// Running or queued control plane requests per LUN. A further request gets BUSY, and a reset fails.
 pub const UNIT_REQUESTS_MAX: usize = 64;
-/// Copies of a device's counters, so that shards seldom share cache lines.
+/// Copies of a device's counters, so that shards rarely share a cache line.
 pub const COUNTER_COPIES: usize = 8;
-/// Nexuses of one device remembered as told that their writes are in doubt.
+/// I_T nexuses per device that are remembered as notified of possibly lost writes.
 pub const TOLD_MAX: usize = 1024;

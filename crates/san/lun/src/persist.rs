@@ -23,7 +23,7 @@ pub async fn record_writer(unit: &LogicalUnit, nexus: &Nexus) -> Result<(), Resp
     }
     let mut state = durable.state.clone();
     let failed = |error: String| {
-        tracing::error!(device = %unit.name, %error, "cannot write beside the device");
+        tracing::error!(device = %unit.name, %error, "cannot save the sidecar file");
         Response::fault(Fault::Hardware, true)
     };
     let news = writers::about_to_write(&mut state, nexus).map_err(|error| failed(chain(&error)))?;
@@ -44,7 +44,7 @@ pub async fn record_failed_flush(unit: &LogicalUnit) {
     let durable = unit.lock().await;
     if let Err(error) = record_lost_cache(durable).await {
         let error = chain(&error);
-        tracing::error!(device = %unit.name, %error, "cannot write beside the device");
+        tracing::error!(device = %unit.name, %error, "cannot save the sidecar file");
     }
 }
 
@@ -75,7 +75,7 @@ pub async fn record_notified(unit: &LogicalUnit, nexus: &Nexus) {
         // It will be told once more after the next start, which does no harm either.
         Err(error) => {
             let error = chain(&error);
-            tracing::warn!(device = %unit.name, %error, "cannot write beside the device");
+            tracing::warn!(device = %unit.name, %error, "cannot save the sidecar file");
         }
     }
 }

@@ -17,7 +17,9 @@ use crate::unit::LogicalUnit;
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum QuiesceError {
     /// Running I/O, or a state change, did not end within the timeout.
-    #[error("cannot quiesce device {0}: its running I/O did not end in time; check its storage")]
+    #[error(
+        "cannot quiesce device {0}: timed out waiting for running I/O; check the underlying disk"
+    )]
     Timeout(String),
     /// The device is not open.
     #[error("cannot quiesce device {0}: it is not open")]

@@ -31,7 +31,7 @@ pub fn info(device: &Device, unit: &LogicalUnit) -> DeviceInfo {
         (Medium::Ejected, _) => DeviceState::Ejected,
         (Medium::Absent, None) => DeviceState::Empty,
         (_, reason) => DeviceState::NotReady {
-            reason: reason.unwrap_or_else(|| "it is being loaded".to_owned()),
+            reason: reason.unwrap_or_else(|| "the device is being loaded".to_owned()),
         },
     };
     DeviceInfo {
@@ -74,10 +74,8 @@ fn erasing(erasing: &Erasing) -> ErasingInfo {
 fn being_erased(erasing: &ErasingInfo) -> String {
     let ErasingInfo { how, percent, .. } = erasing;
     match erasing.failed {
-        false => format!("an initiator has all data erased ({how}): {percent} % done"),
-        true => format!(
-            "its data could not all be erased ({how}); an initiator has to have it done again"
-        ),
+        false => format!("an initiator is erasing all data ({how}): {percent}% done"),
+        true => format!("the erase failed ({how}); repeat the erase command from an initiator"),
     }
 }
 
@@ -92,7 +90,7 @@ fn notes(disk: &dyn Disk) -> Vec<String> {
             _ => format!("a flush failed: {error}"),
         };
         Some(format!(
-            "{what}; nothing is made stable until it is loaded anew"
+            "{what}; flushes fail until you load the device with `sanctum device load`"
         ))
     });
     broken.into_iter().chain(disk.notes()).collect()
@@ -101,7 +99,8 @@ fn notes(disk: &dyn Disk) -> Vec<String> {
 /// Reservations that were there before the settings said whom they belong to.
 fn not_yet(unit: &Unit) -> Option<String> {
     (unit.knows_by_initiator() != unit.by_initiator).then(|| {
-        "its reservations still belong to whom they did before the change; that ends when nobody is registered".to_owned()
+        "the change of `reservations_by` takes effect when no reservation keys are registered"
+            .to_owned()
     })
 }
 

@@ -57,13 +57,13 @@ pub enum StoreError {
     #[error("the device's state was changed by another writer")]
     Conflict,
     /// The device is closed or retired, so another unit or process may own its state.
-    #[error("the device is not open, or not served any more")]
+    #[error("the device is not open or is no longer served")]
     Closed,
     /// The storage failed.
     #[error(transparent)]
     Device(#[from] DeviceError),
     /// The thread that did the write panicked or was cancelled.
-    #[error("the write was broken off")]
+    #[error("saving the device state was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 

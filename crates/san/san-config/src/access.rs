@@ -16,13 +16,13 @@ use crate::target::{AccessRule, Action, Target};
 pub struct Origin<'a> {
     /// Normalized initiator name.
     pub initiator: &'a str,
-    /// Address of the initiator.
+    /// IP address and port of the initiator.
     pub peer: SocketAddr,
     /// Name of the portal it came in through.
     pub portal: &'a str,
 }
 
-/// What the rules say.
+/// The access that the rules grant to an initiator.
 #[derive(Clone, Debug)]
 pub struct Permission<'a> {
     /// The initiator may not write.
@@ -32,33 +32,33 @@ pub struct Permission<'a> {
     rule: &'a AccessRule,
 }
 
-/// One LUN as an initiator sees it.
+/// A LUN as presented to an initiator.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct SeenLun {
-    /// The number it uses.
+    /// LUN number that the initiator sees.
     pub seen: u16,
-    /// The target's own number.
+    /// LUN number in the target.
     pub lun: u16,
-    /// It may only read there.
+    /// Whether the initiator has read-only access.
     pub read_only: bool,
 }
 
-/// What would become of an initiator at a portal.
+/// Result of evaluating the access rules for an initiator at one portal.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Decision {
-    /// The portal.
+    /// Portal name.
     pub portal: String,
-    /// The rule that decides, from 1; none matches where absent, which denies.
+    /// Number of the matching rule, starting at 1. Absent if no rule matches, which denies access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<usize>,
-    /// The rules let it in, once it has proven who it is.
+    /// Whether the rules allow the initiator to log in, subject to authentication.
     pub allowed: bool,
-    /// Why it does not stay at this portal though the rules let it in, in words that go on from "allowed, but".
+    /// Why an allowed initiator still cannot use this portal, such as "the portal is drained".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
-    /// The accounts that it may prove that with; empty: it need not.
+    /// CHAP accounts that the initiator can authenticate with. Empty if no authentication is required.
     pub accounts: Vec<String>,
-    /// What it sees.
+    /// LUNs presented to the initiator.
     pub luns: Vec<SeenLun>,
 }
 
@@ -98,9 +98,9 @@ fn obstacle(target: &Target, portals: &[Portal], portal: &Portal) -> Option<Stri
     }
     match route(target, portals, &portal.name, portal.socket_address()) {
         Ok(Route::Local) => None,
-        Ok(Route::Redirect { address, .. }) => Some(format!("sent on to {address}")),
+        Ok(Route::Redirect { address, .. }) => Some(format!("redirected to {address}")),
         Ok(Route::Closed) => Some("the portal is drained".to_owned()),
-        Err(RedirectLoop) => Some("its redirects lead round in a circle".to_owned()),
+        Err(RedirectLoop) => Some("the redirects form a loop".to_owned()),
     }
 }
 
@@ -287,7 +287,7 @@ mod tests {
         let told = [
             "the portal is disabled",
             "the portal is drained",
-            "sent on to 10.0.0.1:3260",
+            "redirected to 10.0.0.1:3260",
         ];
         assert_eq!(obstacles("iqn.a"), told);
         assert!(obstacles("iqn.b").is_empty(), "it is not let in anyway");

@@ -8,50 +8,51 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::BLOCK_SIZE_DEFAULT;
 
-/// What a device is made of.
+/// The storage that backs a device.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Backing {
-    /// An image file.
+    /// A raw image file.
     Image {
-        /// The file.
+        /// Absolute path of the file.
         path: PathBuf,
-        /// Size in bytes; raising it grows the device online, lowering it is refused.
+        /// Size in bytes, a multiple of the block size, up to 1 EiB. Increasing it resizes the device online. It cannot
+        /// be reduced.
         #[serde(deserialize_with = "user_text::de::size")]
         size: u64,
-        /// Thin, or all space reserved at creation.
+        /// Thin or thick provisioning. Default: `thin`.
         #[serde(default)]
         provisioning: Provisioning,
-        /// Logical block size in bytes: 512 or 4096.
+        /// Logical block size in bytes: 512 (default) or 4096.
         #[serde(default = "default_block_size")]
         block_size: u32,
-        /// Refuse writes.
+        /// Reject all writes. Default: false.
         #[serde(default)]
         read_only: bool,
     },
-    /// A physical disk, partition or volume.
+    /// A physical disk, partition or logical volume.
     Block {
-        /// The device node; a path under /dev/disk/by-id survives a reboot.
+        /// Absolute path of the device node. Use a path under /dev/disk/by-id, which stays the same after a reboot.
         path: PathBuf,
-        /// Logical block size told to initiators; the disk's own unless given.
+        /// Logical block size in bytes reported to initiators: 512 or 4096. Default: the block size of the disk.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         block_size: Option<u32>,
-        /// Refuse writes.
+        /// Reject all writes. Default: false.
         #[serde(default)]
         read_only: bool,
     },
-    /// Memory: contents end with the process.
+    /// A RAM disk. Its contents are lost when the service stops.
     Ram {
-        /// Size in bytes.
+        /// Size in bytes, a multiple of the block size, up to 4 TiB.
         #[serde(deserialize_with = "user_text::de::size")]
         size: u64,
-        /// Logical block size in bytes: 512 or 4096.
+        /// Logical block size in bytes: 512 (default) or 4096.
         #[serde(default = "default_block_size")]
         block_size: u32,
     },
-    /// An ISO image as a read-only optical drive.
+    /// An ISO image, presented as a read-only optical drive.
     Iso {
-        /// The file.
+        /// Absolute path of the file.
         path: PathBuf,
     },
 }
@@ -104,14 +105,15 @@ impl fmt::Display for Backing {
     }
 }
 
-/// How an image file takes its space.
+/// How space is allocated for an image file.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Provisioning {
-    /// Space is taken when first written.
+    /// Thin provisioning: space is allocated on first write.
     #[default]
     Thin,
-    /// All space is reserved when the file is made.
+    /// Thick provisioning: all space is allocated when the file is created. Also accepted as `thick`.
+    #[serde(alias = "thick")]
     Preallocated,
 }
 
@@ -119,21 +121,21 @@ impl fmt::Display for Provisioning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Thin => "thin",
-            Self::Preallocated => "preallocated",
+            Self::Preallocated => "thick",
         })
     }
 }
 
-/// How a device treats writes.
+/// Cache mode of a device.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheMode {
-    /// Direct I/O.
+    /// Direct I/O that bypasses the host's page cache.
     #[default]
     None,
-    /// Reads cached, a write is stable before its status.
+    /// Reads are cached. A write is acknowledged after it reaches stable storage.
     WriteThrough,
-    /// A write may be answered from the page cache.
+    /// A write is acknowledged once it is in the host's page cache. Unflushed writes are lost in a power failure.
     WriteBack,
 }
 
@@ -183,5 +185,12 @@ mod tests {
         assert!(block.read_only() && Backing::Iso { path: "/x".into() }.read_only());
         let ram: Backing = serde_json::from_str(r#"{"kind":"ram","size":4096}"#).unwrap();
         assert_eq!((ram.kind(), ram.path()), ("ram", None));
+    }
+
+    #[test]
+    fn thick_provisioning_is_stored_under_its_released_name() {
+        let thick: Provisioning = serde_json::from_str(r#""thick""#).unwrap();
+        assert_eq!(serde_json::to_string(&thick).unwrap(), r#""preallocated""#);
+        assert_eq!(thick.to_string(), "thick");
     }
 }

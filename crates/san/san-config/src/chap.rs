@@ -6,44 +6,46 @@ use serde::{Deserialize, Serialize};
 use crate::limits;
 use crate::validate::{ConfigError, Known, fail, no_more, refer};
 
-/// An account for CHAP.
+/// A CHAP account.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChapAccount {
-    /// CHAP_N, 1 to 255 bytes.
+    /// CHAP user name (CHAP_N), 1 to 255 bytes.
     pub user: String,
     /// Name of the secret in the secrets store.
     pub secret: String,
 }
 
-/// Who must prove what at login.
+/// CHAP authentication requirements for a login.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Authentication {
-    /// Accounts (by user) that an initiator may use. Empty: no authentication asked.
+    /// User names of the CHAP accounts that an initiator can log in with, at most 256. Default: empty, which requires
+    /// no authentication.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<String>,
-    /// Account (by user) with which the target proves itself when asked to (mutual CHAP).
+    /// User name of the CHAP account that the target authenticates itself with (mutual CHAP). It must not be in
+    /// `accounts`. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mutual: Option<String>,
-    /// An initiator that does not ask for the target's proof is refused.
+    /// Refuse initiators that do not request mutual CHAP. Default: false.
     pub mutual_required: bool,
-    /// Hashes allowed; empty: all. The first of them that the initiator offers is used.
+    /// Allowed CHAP algorithms. The initiator's order of preference decides among them. Default: empty, which allows all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub algorithms: Vec<ChapAlgorithm>,
 }
 
-/// CHAP hashes under their IANA numbers.
+/// CHAP hash algorithm.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ChapAlgorithm {
-    /// CHAP_A=5; the only one ESXi and Windows speak.
+    /// MD5 (CHAP_A=5). The only algorithm that ESXi and Windows support.
     Md5,
-    /// CHAP_A=6.
+    /// SHA-1 (CHAP_A=6).
     Sha1,
-    /// CHAP_A=7.
+    /// SHA-256 (CHAP_A=7).
     Sha256,
-    /// CHAP_A=8.
+    /// SHA3-256 (CHAP_A=8).
     #[serde(rename = "sha3-256")]
     Sha3_256,
 }
@@ -63,7 +65,7 @@ pub(crate) fn check_authentication(
     for (n, algorithm) in algorithms.iter().enumerate() {
         // So there are never more than there are kinds.
         if algorithms.iter().take(n).any(|other| other == algorithm) {
-            return fail(format!("{at}.algorithms[{n}]"), "stands here twice");
+            return fail(format!("{at}.algorithms[{n}]"), "is listed twice");
         }
     }
     for (n, account) in authentication.accounts.iter().enumerate() {
@@ -84,8 +86,8 @@ pub(crate) fn check_authentication(
         if authentication.accounts.contains(mutual) {
             return fail(
                 format!("{at}.mutual"),
-                "the target must not prove itself with an account that initiators use: \
-                 the same secret both ways can be reflected",
+                "must not be an account that initiators use: the same secret in both directions allows a \
+                 reflection attack. Use a separate account",
             );
         }
     }
@@ -94,13 +96,13 @@ pub(crate) fn check_authentication(
     {
         return fail(
             format!("{at}.accounts"),
-            "mutual CHAP needs an account for the initiator, too",
+            "mutual CHAP also requires an account for the initiator",
         );
     }
     if authentication.mutual_required && authentication.mutual.is_none() {
         return fail(
             format!("{at}.mutual"),
-            "is required, but no account is named for it",
+            "must name a CHAP account when mutual CHAP is required",
         );
     }
     Ok(())

@@ -43,7 +43,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<()
             return fail(
                 format!("chap[{n}].secret"),
                 format!(
-                    "account `{}` names a secret that the secrets store does not hold",
+                    "the secret of CHAP account `{}` is missing from the secrets store; set it with `sanctum chap set`",
                     account.user
                 ),
             );
@@ -97,10 +97,10 @@ fn unique<'a>(
             fail(path(n), "must not be empty")?;
         }
         if name.chars().any(char::is_control) {
-            fail(path(n), "must not have control characters")?;
+            fail(path(n), "must not contain control characters")?;
         }
         if !seen.insert(name) {
-            fail(path(n), format!("`{name}` stands here twice"))?;
+            fail(path(n), format!("`{name}` is listed twice"))?;
         }
     }
     Ok(seen)
@@ -119,7 +119,7 @@ fn check_routes(n: usize, target: &Target, portals: &[Portal]) -> Result<(), Con
     let name = &target.name;
     fail(
         path,
-        format!("initiators of {name} that come by portal `{from}` {why}"),
+        format!("initiators that log in to {name} through portal `{from}` {why}"),
     )
 }
 
@@ -163,7 +163,7 @@ mod tests {
             "target[0].name: must be in lower case: `iqn.2026-11.org.example:t`"
         );
         // A thirteenth month is no date.
-        assert!(named("iqn.2026-13.org.example:t").contains("looks like"));
+        assert!(named("iqn.2026-13.org.example:t").contains("expected an iSCSI name such as"));
         assert!(named("iqn.2026-11.org.example:t/1").contains("'/'"));
     }
 
@@ -179,7 +179,10 @@ mod tests {
             refused(|config| config.targets[0].groups = groups)
         };
         let unknown = refused(&[1, 2]);
-        assert_eq!(unknown, "target[0].group[1].tag: no portal has the group 2");
+        assert_eq!(
+            unknown,
+            "target[0].group[1].tag: no portal is in portal group 2"
+        );
         assert!(refused(&[1, 1]).contains("twice"));
     }
 
@@ -262,7 +265,7 @@ mod tests {
             }),
         ];
         for refusal in &all {
-            assert!(refusal.contains("entries; at most"), "{refusal}");
+            assert!(refusal.contains("entries; the limit is"), "{refusal}");
         }
         let twice = refused(|config| {
             let authentication = &mut config.targets[0].authentication;
@@ -279,7 +282,7 @@ mod tests {
             twin.name = "e".to_owned();
             config.devices.push(twin);
         });
-        assert!(shared.starts_with("device[1].encryption: the key is that of device `d`"));
+        assert!(shared.starts_with("device[1].encryption: device `d` already uses this key"));
         let disc = refused(|config| {
             config.devices[0].encryption = Some("k".to_owned());
             config.devices[0].backing = Backing::Iso { path: "/x".into() };
@@ -305,7 +308,7 @@ mod tests {
                 });
             }),
         ] {
-            assert!(refusal.contains("bytes; at most"), "{refusal}");
+            assert!(refusal.contains("bytes; the limit is"), "{refusal}");
         }
         let seconds = refused(|config| {
             let most = u16::try_from(limits::LOGOUT_TIME_MAX.as_secs()).unwrap();

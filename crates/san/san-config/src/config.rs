@@ -7,26 +7,26 @@ use crate::device::Device;
 use crate::portal::{Isns, Portal};
 use crate::target::Target;
 
-/// Everything the iSCSI service serves.
+/// Settings of the iSCSI service.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Addresses that accept connections.
+    /// Portals: the addresses that accept iSCSI connections. At most 256.
     #[serde(rename = "portal", skip_serializing_if = "Vec::is_empty")]
     pub portals: Vec<Portal>,
-    /// What backs LUNs.
+    /// Devices: the storage behind LUNs. At most 4096.
     #[serde(rename = "device", skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<Device>,
-    /// Named accounts that initiators and targets prove themselves with.
+    /// CHAP accounts that initiators and targets authenticate with. At most 4096.
     #[serde(rename = "chap", skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<ChapAccount>,
-    /// Targets with their LUNs and rules.
+    /// Targets with their LUNs and access rules. At most 1024.
     #[serde(rename = "target", skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<Target>,
-    /// Who may ask which targets there are.
+    /// CHAP authentication for discovery sessions. Default: no authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub discovery: Option<Authentication>,
-    /// A name server that is told of portals and targets.
+    /// iSNS server to register portals and targets with. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub isns: Option<Isns>,
     /// Addresses (URLs) of the service's own console, which initiators can tell a person. No setting: whoever starts

@@ -13,72 +13,77 @@ use crate::identity::Naa;
 use crate::limits;
 use crate::validate::{ConfigError, fail, no_longer};
 
-/// A device: what backs a LUN.
+/// A device: the storage behind a LUN.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Device {
-    /// Name used by LUNs.
+    /// Device name, 1 to 64 bytes. It must not contain `/` or start with `.`.
     pub name: String,
-    /// What it is and where.
+    /// Type and location of the backing storage.
     #[serde(flatten)]
     pub backing: Backing,
-    /// Cache mode; changeable at run time.
+    /// Cache mode. It can be changed online. Default: `none`.
     #[serde(default)]
     pub cache: CacheMode,
-    /// In write-back: bytes written that may wait in memory to be made stable, 32 MiB to 64 GiB. An
-    /// initiator that writes faster than the disk is slowed from half of that on.
+    /// Maximum unflushed data in write-back mode, in bytes: 32 MiB to 64 GiB. Writes are throttled from half of this
+    /// limit. Default: 256 MiB.
     #[serde(
         default = "Device::default_cache_limit",
         skip_serializing_if = "Device::is_default_cache_limit"
     )]
     #[serde(deserialize_with = "user_text::de::size")]
     pub cache_limit: u64,
-    /// Told to initiators as RMB; the medium can be ejected and loaded.
+    /// Report a removable medium (RMB), which can be ejected and loaded. Default: false.
     #[serde(default)]
     pub removable: bool,
-    /// Several operations at once (the default), or one at a time.
+    /// Run several I/O operations concurrently. If false, operations run one at a time. Default: true.
     #[serde(default = "yes")]
     pub asynchronous: bool,
-    /// Operations at once in the asynchronous mode, 1 to 1024; past it commands wait, then TASK SET FULL.
+    /// Maximum concurrent I/O operations in asynchronous mode, 1 to 1024. Further commands are queued, and get TASK SET
+    /// FULL when the queue is full. Default: 128.
     #[serde(default = "Device::default_depth")]
     pub queue_depth: u16,
-    /// Tell initiators of physical blocks larger than the logical ones (the default). Some
-    /// hypervisors refuse disks with such blocks.
+    /// Report the physical block size if it is larger than the logical block size. Some hypervisors reject such disks.
+    /// Default: true.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
     pub physical_blocks: bool,
-    /// What is stored is encrypted: name of the secret that holds the key. Each device has a key of its own, and keeps it.
+    /// Name of the secret that holds the key for encryption at rest. Each device needs its own key. Default: no
+    /// encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<String>,
-    /// Whom persistent reservations belong to: an initiator's port, or the initiator.
+    /// Whether persistent reservations belong to an initiator port (`port`) or to an initiator name (`initiator`).
+    /// Default: `port`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reservations_by: ReservationsBy,
-    /// Claim SPC-3 in place of SPC-4, for old hosts that refuse what is newer.
+    /// Report SPC-3 instead of SPC-4, for old hosts that reject newer versions. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub spc3: bool,
-    /// Of an image that gets its space as it is written: initiators and the operator are warned when its file system
-    /// has less than so many bytes to give. 0: never.
+    /// For a thin image: warn initiators and record an event when its file system has fewer free bytes than this.
+    /// Default: 0, which disables the warning.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(deserialize_with = "user_text::de::size")]
     pub space_threshold: u64,
-    /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format.
+    /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force_raw: bool,
-    /// Unit serial number, for a disk that comes from another target. Generated unless given.
+    /// Unit serial number, 1 to 64 printable ASCII characters. Set it to keep the identity of a disk migrated from
+    /// another target. Default: generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
-    /// NAA identifier (32 hexadecimal digits), for a disk that comes from another target. Generated unless given.
+    /// NAA identifier, 32 hexadecimal digits that begin with 6. Set it to keep the identity of a disk migrated from
+    /// another target. Default: generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub naa: Option<Naa>,
 }
 
-/// Whom persistent reservations belong to.
+/// What identifies the holder of a persistent reservation.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReservationsBy {
-    /// Initiator name and ISID, as SCSI has it.
+    /// The initiator port (initiator name and ISID), as the SCSI standard specifies.
     #[default]
     Port,
-    /// The name alone, for hosts that log in with another ISID each time.
+    /// The initiator name alone, for hosts that use a different ISID at each login.
     Initiator,
 }
 
@@ -140,7 +145,7 @@ pub(crate) fn check_device<'a>(
     let at = |field: &str| format!("device[{n}].{field}");
     no_longer(&at("name"), &device.name, limits::NAME_BYTES_MAX)?;
     if device.name.contains('/') || device.name.starts_with('.') {
-        return fail(at("name"), "must be without `/` and not start with `.`");
+        return fail(at("name"), "must not contain `/` or start with `.`");
     }
     let deepest = limits::QUEUE_DEPTH_MAX;
     if !(1..=deepest).contains(&device.queue_depth) {
@@ -158,7 +163,7 @@ pub(crate) fn check_device<'a>(
     check_encryption(&at("encryption"), device, before)?;
     check_identity(n, device, before)?;
     if device.space_threshold > 0 && !matches!(device.backing, Backing::Image { .. }) {
-        let reason = "only an image gets its space from a file system";
+        let reason = "applies only to image devices";
         return fail(at("space_threshold"), reason);
     }
     match &device.backing {
@@ -184,7 +189,10 @@ pub(crate) fn check_device<'a>(
             }
             if *size > limits::DEVICE_BYTES_MAX {
                 let most = limits::DEVICE_BYTES_MAX >> 60;
-                return fail(at("size"), format!("{size} bytes; at most {most} EiB"));
+                return fail(
+                    at("size"),
+                    format!("{size} bytes: must be at most {most} EiB"),
+                );
             }
         }
         Backing::Block {
@@ -211,7 +219,7 @@ fn check_path<'a>(
         return fail(at, format!("{shown} is not an absolute path"));
     }
     match paths.insert(path, &device.name) {
-        Some(twin) => fail(at, format!("{shown} is device `{twin}` already")),
+        Some(twin) => fail(at, format!("{shown} is already used by device `{twin}`")),
         None => Ok(()),
     }
 }
@@ -222,7 +230,7 @@ fn check_encryption(at: &str, device: &Device, before: &[Device]) -> Result<(), 
         return Ok(());
     };
     if matches!(device.backing, Backing::Iso { .. }) {
-        return fail(at, "an ISO image is read as it is; leave this out");
+        return fail(at, "an ISO image cannot be encrypted; remove this setting");
     }
     // Names that may be secrets by mistake are not repeated.
     match before
@@ -232,7 +240,7 @@ fn check_encryption(at: &str, device: &Device, before: &[Device]) -> Result<(), 
         Some(twin) => fail(
             at,
             format!(
-                "the key is that of device `{}`; each has its own, so that one can be erased without the other",
+                "device `{}` already uses this key; give each device its own key, so that it can be erased separately",
                 twin.name
             ),
         ),
@@ -260,7 +268,7 @@ fn check_identity(n: usize, device: &Device, before: &[Device]) -> Result<(), Co
         if let Some(twin) = before.iter().find(|other| other.serial == device.serial) {
             return fail(
                 path,
-                format!("device `{}` has this serial number", twin.name),
+                format!("device `{}` already has this serial number", twin.name),
             );
         }
     }
@@ -270,7 +278,7 @@ fn check_identity(n: usize, device: &Device, before: &[Device]) -> Result<(), Co
     {
         Some(twin) => fail(
             format!("device[{n}].naa"),
-            format!("device `{}` has this NAA identifier", twin.name),
+            format!("device `{}` already has this NAA identifier", twin.name),
         ),
         None => Ok(()),
     }

@@ -16,7 +16,7 @@ pub struct Status {
     pub shards: usize,
     /// The I/O driver in use: `io_uring` or `epoll`.
     pub ring: String,
-    /// Why io_uring is not used, where it is not.
+    /// Why io_uring is not in use. Absent if it is in use.
     pub ring_reason: Option<String>,
     /// Seconds since the start.
     pub uptime_seconds: u64,
@@ -26,44 +26,44 @@ pub struct Status {
     pub notices_dropped: u64,
 }
 
-/// One session.
+/// An iSCSI session.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct SessionInfo {
-    /// Target session identifying handle: names the session in commands.
+    /// Target session identifying handle (TSIH), which identifies the session in commands.
     pub tsih: u16,
     /// Initiator name.
     pub initiator: String,
-    /// Initiator session identifier, as 12 hexadecimal digits.
+    /// Initiator session ID (ISID), as 12 hexadecimal digits.
     pub isid: String,
     /// Target name.
     pub target: String,
-    /// Portal it came in through.
+    /// Portal that the initiator logged in through.
     pub portal: String,
-    /// Address of the initiator.
+    /// IP address and port of the initiator.
     pub peer: SocketAddr,
-    /// CHAP user, where one was asked for.
+    /// CHAP user name, if the session is authenticated.
     pub user: Option<String>,
-    /// Whether headers carry CRC32C.
+    /// Whether header digests (CRC32C) are in use.
     pub header_digest: bool,
-    /// Whether data carries CRC32C.
+    /// Whether data digests (CRC32C) are in use.
     pub data_digest: bool,
-    /// TCP connections that it has; 0 while a lost one is waited for.
+    /// Number of TCP connections. It is 0 while the target waits for a lost connection to be recovered.
     #[serde(default = "one")]
     pub connections: usize,
-    /// Error recovery level: 1 sends again what is lost on the way, 2 goes on after a lost connection.
+    /// Error recovery level: 0 (session recovery), 1 (retransmission of lost PDUs) or 2 (connection recovery).
     #[serde(default)]
     pub error_recovery_level: u8,
-    /// LUN numbers it sees.
+    /// LUN numbers presented to the initiator.
     pub luns: Vec<u16>,
-    /// Shard that serves it.
+    /// Worker thread (shard) that serves the session.
     pub shard: usize,
     /// Seconds since login.
     pub age_seconds: u64,
-    /// Commands so far.
+    /// Number of commands since login.
     pub commands: u64,
     /// Bytes sent to the initiator.
     pub bytes_read: u64,
-    /// Bytes received from it.
+    /// Bytes received from the initiator.
     pub bytes_written: u64,
 }
 
@@ -75,136 +75,137 @@ const fn one() -> usize {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "state")]
 pub enum DeviceState {
-    /// In use.
+    /// The device is ready for I/O.
     Ready,
-    /// Not usable, and why.
+    /// The device cannot be used.
     NotReady {
-        /// In words.
+        /// Why the device is not ready.
         reason: String,
     },
-    /// A RAM disk whose contents ended with an earlier process; `load` accepts it as blank.
+    /// A RAM disk that lost its contents when the service stopped. Load the device to use it as a blank disk.
     Empty,
-    /// The medium of a removable device is out.
+    /// The medium of a removable device is ejected.
     Ejected,
 }
 
-/// One device.
+/// Status of a device.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct DeviceInfo {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// `image`, `block`, `ram` or `iso`.
+    /// Device type: `image`, `block`, `ram` or `iso`.
     pub kind: String,
-    /// File or device node.
+    /// Path of the file or device node.
     pub path: Option<PathBuf>,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
     /// Logical block size in bytes.
     pub block_size: u32,
-    /// State.
+    /// Device state.
     #[serde(flatten)]
     pub state: DeviceState,
-    /// Cache mode in force.
+    /// Active cache mode.
     pub cache: CacheMode,
-    /// Bytes written in write-back that are not known to be stable. What is written twice counts twice, so
-    /// a power cut can take no more than that.
+    /// Unflushed bytes in write-back mode. Data written twice counts twice, so this is an upper bound on the loss in a
+    /// power failure.
     #[serde(default)]
     pub dirty: u64,
-    /// So many may be; 0 where there is no page cache.
+    /// Limit on unflushed bytes. It is 0 if the device does not use the page cache.
     #[serde(default)]
     pub dirty_limit: u64,
-    /// What is not as its settings would have it, one sentence each: a cache mode that the file
-    /// system does not give in full, a file longer than the device, or that it is gone or a flush of it
-    /// has failed, and it has to be loaded anew.
+    /// Warnings about the device, such as a cache mode that the file system does not fully support, a file larger than
+    /// the device, a missing disk or a failed flush.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Serial number told to initiators.
+    /// Serial number reported to initiators.
     pub serial: String,
-    /// NAA identifier told to initiators, hexadecimal.
+    /// NAA identifier reported to initiators, in hexadecimal.
     pub naa: String,
-    /// Reservations.
+    /// SCSI reservations.
     pub reservations: ReservationInfo,
-    /// The failover cluster that it belongs to.
+    /// The failover cluster that the device belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterInfo>,
-    /// What is done to all of its data, or has failed.
+    /// An erase operation that is running or has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasing: Option<ErasingInfo>,
-    /// Commands running now.
+    /// Number of commands in flight.
     pub running: usize,
-    /// Counters since the service opened it.
+    /// I/O statistics since the service opened the device.
     pub counters: DeviceCounters,
 }
 
-/// A SANITIZE or FORMAT UNIT that an initiator asked for.
+/// A SANITIZE or FORMAT UNIT operation requested by an initiator.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ErasingInfo {
-    /// In the words of the standards.
+    /// Erase method, such as "SANITIZE, block erase".
     pub how: String,
-    /// How much of it is done.
+    /// Progress in percent.
     pub percent: u8,
-    /// It has failed: initiators get at nothing until one of them has it done again.
+    /// Whether the erase failed. The data then stays inaccessible until an initiator repeats the command.
     pub failed: bool,
 }
 
-/// Counters of a device.
+/// I/O statistics of a device.
 #[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
 pub struct DeviceCounters {
-    /// Read commands.
+    /// Number of read commands.
     pub reads: u64,
     /// Bytes read.
     pub bytes_read: u64,
-    /// Write commands.
+    /// Number of write commands.
     pub writes: u64,
     /// Bytes written.
     pub bytes_written: u64,
-    /// Operations that the disk failed.
+    /// Number of failed disk operations.
     pub errors: u64,
-    /// Reads that came from the host's page cache, since the device was opened.
+    /// Reads served from the host's page cache since the device was opened.
     #[serde(default)]
     pub cache_hits: u64,
-    /// Reads that the page cache did not have. With direct I/O there are neither.
+    /// Reads that missed the page cache. Direct I/O counts as neither a hit nor a miss.
     #[serde(default)]
     pub cache_misses: u64,
-    /// Commands by the microseconds from their arrival to their answer: the first ones took none, those at place `n`
-    /// less than 2^n and not less than those before, the last ones any longer time.
+    /// Histogram of command latency. Bucket 0 counts commands under 1 microsecond, bucket `n` counts those from 2^(n-1)
+    /// to under 2^n microseconds, and the last bucket also counts all slower commands.
     pub latency: [u64; LATENCY_BUCKETS],
-    /// All these times together, in microseconds.
+    /// Sum of all command latencies, in microseconds.
     pub micros: u64,
 }
 
-/// Reservations of a device: persistent ones, or one by RESERVE(6) or RESERVE(10).
+/// Reservations of a device: persistent reservations, or a RESERVE(6) or RESERVE(10) reservation.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 pub struct ReservationInfo {
-    /// PRGENERATION.
+    /// Persistent reservation generation counter (PRGENERATION).
     pub generation: u32,
-    /// Kept over a restart (APTPL).
+    /// Whether the reservations persist through a restart or power loss (APTPL).
     pub persistent: bool,
-    /// Reservation type in words, where there is a reservation.
+    /// Reservation type, such as "Write Exclusive". Absent if there is no reservation.
     pub kind: Option<String>,
-    /// Initiator that holds it; none for the All Registrants types.
+    /// Initiator that holds the reservation. Absent for the All Registrants types.
     pub holder: Option<String>,
-    /// Registered initiator ports: name, ISID in hexadecimal, portal group. Keys are not shown.
+    /// Registered initiator ports: initiator name, ISID in hexadecimal, and portal group tag. Reservation keys are not
+    /// shown.
     pub registrations: Vec<(String, String, u16)>,
 }
 
-/// The failover cluster that a device belongs to, and to whom it gave the device.
+/// The failover cluster that a device belongs to, and the initiators that have write access.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ClusterInfo {
-    /// The cluster's identity, hexadecimal.
+    /// Cluster ID, in hexadecimal.
     pub id: String,
-    /// How often it has given its roles to a node when it gave this device to its owner.
+    /// Ownership epoch at which the cluster assigned the device to its current owner. The epoch increases with each
+    /// assignment of a role.
     pub epoch: u32,
-    /// Initiators that may write.
+    /// Initiators that have write access.
     pub writers: Vec<String>,
 }
 
 /// One portal.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct PortalInfo {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// Address and port.
+    /// IP address and port.
     pub address: SocketAddr,
     /// Target portal group tag.
     pub group: u16,
@@ -218,17 +219,17 @@ pub struct PortalInfo {
     pub served: u64,
 }
 
-/// The iSNS server that is told of portals and targets.
+/// Status of the registration with the iSNS server.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct IsnsInfo {
-    /// Its address.
+    /// IP address and port of the iSNS server.
     #[schemars(with = "String")]
     pub server: SocketAddr,
-    /// What this host is called there.
+    /// Entity identifier of this host on the iSNS server.
     pub entity: String,
-    /// It knows of all that is served.
+    /// Whether all portals and targets are registered.
     pub registered: bool,
-    /// Why not, in words.
+    /// Why the registration failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

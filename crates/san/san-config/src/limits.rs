@@ -2,56 +2,55 @@
 
 use std::time::Duration;
 
-/// Shards at most, whatever the machine has.
+/// Worker threads (shards) of the iSCSI service, regardless of the number of CPUs.
 pub const SHARDS_MAX: usize = 64;
-/// Portals at most.
+/// Portals per host.
 pub const PORTALS_MAX: usize = 256;
-/// Targets at most.
+/// Targets per host.
 pub const TARGETS_MAX: usize = 1024;
-/// Devices at most.
+/// Devices per host.
 pub const DEVICES_MAX: usize = 4096;
-/// LUN numbers are below this: all that one level of flat space addressing can name.
+/// Range of LUN numbers, starting at 0: the range of single-level flat space addressing.
 pub const LUN_NUMBERS: u16 = 16_384;
-/// LUNs of one target at most, and lines of a rule's LUN map. Each costs every session that sees it some fifty
-/// bytes.
+/// LUNs per target, and entries in the LUN map of an access rule. Each LUN uses about 50 bytes in every session that
+/// sees it.
 pub const LUNS_PER_TARGET_MAX: usize = 4096;
-/// Access rules of one target at most.
+/// Access rules per target.
 pub const RULES_MAX: usize = 1024;
-/// CHAP accounts at most.
+/// CHAP accounts per host.
 pub const ACCOUNTS_MAX: usize = 4096;
-/// CHAP accounts that one target, rule or discovery takes.
+/// CHAP accounts listed in one target, one access rule or the discovery settings.
 pub const ACCOUNTS_PER_RULE_MAX: usize = 256;
-/// Bytes of the name of a portal or device.
+/// Length of a portal name or device name.
 pub const NAME_BYTES_MAX: usize = 64;
-/// Bytes of this host's name at an iSNS server, as the protocol bounds it; a longer one is refused.
+/// Length of this host's iSNS entity identifier (the protocol's limit).
 pub const ENTITY_BYTES_MAX: usize = 255;
-/// Bytes of a CHAP user's name (CHAP_N).
+/// Length of a CHAP user name (CHAP_N).
 pub const USER_BYTES_MAX: usize = 255;
-/// Bytes of a target's alias.
+/// Length of a target alias.
 pub const ALIAS_BYTES_MAX: usize = 255;
-/// Bytes of a rule's pattern for initiator names: as long as a name.
+/// Length of the initiator pattern in an access rule.
 pub const PATTERN_BYTES_MAX: usize = 223;
-/// Connections that a target may allow one session; one more is refused at its login.
+/// Connections per session that a target can allow. A further connection is refused at login.
 pub const CONNECTIONS_PER_SESSION_MAX: u16 = 16;
-/// Highest error recovery level that a target may offer.
+/// Highest error recovery level that a target can offer.
 pub const RECOVERY_LEVEL_MAX: u8 = 2;
-/// The most that the settings can give initiators of a portal that is drained.
+/// Longest configurable logout timeout for a drained portal.
 pub const LOGOUT_TIME_MAX: Duration = Duration::from_secs(3600);
-/// Bytes of a device that the settings give a size.
+/// Largest configurable device size.
 pub const DEVICE_BYTES_MAX: u64 = 1 << 60;
-/// Operations at once on one device.
+/// Highest queue depth of a device.
 pub const QUEUE_DEPTH_MAX: u16 = 1024;
 /// Default queue depth of a device.
 pub const QUEUE_DEPTH_DEFAULT: u16 = 128;
-/// Places for the latencies of a device's commands: that at `n` counts those below 2^n microseconds.
+/// Buckets in the latency histogram of a device. Bucket `n` counts commands under 2^n microseconds.
 pub const LATENCY_BUCKETS: usize = 32;
-/// Logical block in bytes of an image or RAM disk where nothing else is said.
+/// Default logical block size of an image or RAM disk, in bytes.
 pub const BLOCK_SIZE_DEFAULT: u32 = 512;
-/// Bytes written under write-back that may wait to be made stable, where nothing else is said. A disk
-/// of 100 MB/s has them in three seconds; a slower one is given fewer (`disk::limits::STABLE_SECONDS`).
+/// Default limit on unflushed bytes in write-back mode. A 100 MB/s disk flushes this in three seconds. On a slower disk
+/// the limit is lower (`disk::limits::STABLE_SECONDS`).
 pub const CACHE_LIMIT_DEFAULT: u64 = 256 << 20;
-/// Smallest cache limit, in bytes: half of it has room for the largest write, so that a large one is never
-/// kept out by small ones for ever.
+/// Smallest cache limit, in bytes. The largest write fits in half of it, so small writes cannot starve a large one.
 pub const CACHE_LIMIT_MIN: u64 = 32 << 20;
 /// Largest cache limit, in bytes.
 pub const CACHE_LIMIT_MAX: u64 = 64 << 30;

@@ -14,16 +14,16 @@ pub fn parse(text: &str) -> Result<Vec<String>, String> {
     let items = text.split([',', ';', '\n']).flat_map(names);
     let patterns: Vec<String> = items.filter(|item| !item.is_empty()).collect();
     if patterns.is_empty() {
-        return Err("the initiator name is empty; `*` stands for any name".to_owned());
+        return Err("the initiator name is empty; use `*` to match any initiator".to_owned());
     }
     match patterns.iter().find(|pattern| !can_match(pattern)) {
         None => Ok(patterns),
         Some(address) if user_text::address::network(address).is_ok() => Err(format!(
-            "{address:?} is an address, not an initiator name; give it as the rule's network"
+            "{address:?} is an address, not an initiator name; specify it as the network of the rule"
         )),
         Some(other) => Err(format!(
-            "{other:?} can match no initiator: names begin with iqn., eui. or naa. To match the end of a \
-             name, put `*` in front"
+            "{other:?} cannot match any initiator: names begin with iqn., eui. or naa. To match the end of a name, \
+             put `*` in front"
         )),
     }
 }
@@ -35,11 +35,11 @@ pub fn fault(pattern: &str) -> Option<String> {
         Err(reason) => Some(reason),
         Ok(meant) if meant == [pattern] => None,
         Ok(meant) if meant.len() == 1 => Some(format!(
-            "{pattern:?} can match no initiator; write {:?}",
+            "{pattern:?} cannot match any initiator; write {:?}",
             meant.concat()
         )),
         Ok(_) => Some(format!(
-            "{pattern:?} can match no initiator; write one rule for each name"
+            "{pattern:?} cannot match any initiator; write one rule for each name"
         )),
     }
 }
@@ -137,7 +137,7 @@ mod tests {
         for (text, cause) in [
             ("host1", "begin with iqn."),
             ("host*", "begin with iqn."),
-            ("10.0.0.0/24", "rule's network"),
+            ("10.0.0.0/24", "network of the rule"),
             (" , ", "empty"),
         ] {
             assert!(parse(text).unwrap_err().contains(cause), "{text}");

@@ -9,48 +9,49 @@ use crate::defaults::yes;
 use crate::limits;
 use crate::validate::{ConfigError, check_peer, fail, no_longer};
 
-/// An address and port that accepts iSCSI connections.
+/// A portal: an IP address and port that accepts iSCSI connections.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Portal {
-    /// Name used by targets and rules.
+    /// Portal name, 1 to 64 bytes. Targets and access rules refer to it.
     pub name: String,
-    /// Address listened on; IPv4 or IPv6. With `interface`, the interface must hold it.
+    /// IPv4 or IPv6 address to listen on. If `interface` is set, the address must be on that interface.
     #[serde(deserialize_with = "user_text::de::ip")]
     pub address: IpAddr,
-    /// TCP port; 3260 unless told otherwise.
+    /// TCP port, 1 to 65535. Default: 3260.
     #[serde(default = "Portal::default_port")]
     pub port: u16,
-    /// Address and port that discovery advertises instead of the portal's own, such as the outer address behind NAT.
+    /// Address and port to advertise in discovery, such as the external address behind NAT. Default: the portal's own
+    /// address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "user_text::de::optional_socket::<3260, _>")]
     #[schemars(with = "Option<String>")]
     pub advertise: Option<SocketAddr>,
-    /// Binds to one network interface (SO_BINDTODEVICE) when given.
+    /// Network interface to bind to (SO_BINDTODEVICE). Default: any interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// Target portal group tag, 1 to 65535; portals of one group form one target port.
+    /// Target portal group tag, 1 to 65535. The portals of one group form one SCSI target port. Default: 1.
     #[serde(default = "Portal::default_group")]
     pub group: u16,
-    /// Listening or not.
+    /// Whether the portal listens for connections. Default: true.
     #[serde(default = "yes")]
     pub enabled: bool,
-    /// Takes no new sessions; those that are there are asked to log out.
+    /// Drain the portal: accept no new sessions and ask existing sessions to log out. Default: not drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Drain>,
 }
 
-/// How a portal is emptied.
+/// Settings for draining a portal.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Drain {
-    /// Address and port where initiators are sent meanwhile. They are refused for now where it is absent, and go on over
-    /// their other paths.
+    /// Address and port to redirect initiators to while the portal is drained. Default: none; logins are temporarily
+    /// refused, and initiators use their other paths.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     #[serde(deserialize_with = "user_text::de::optional_socket::<3260, _>")]
     pub to: Option<SocketAddr>,
-    /// Time that initiators have to log out, in seconds, 1 to 3600; then they are dropped.
+    /// Seconds that initiators have to log out before their sessions are dropped, 1 to 3600. Default: 10.
     #[serde(skip_serializing_if = "Drain::is_usual")]
     pub seconds: u16,
 }
@@ -80,11 +81,11 @@ impl Default for Drain {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Isns {
-    /// Address and port; 3205 is the protocol's own.
+    /// IP address and port of the iSNS server. Default port: 3205.
     #[schemars(with = "String")]
     #[serde(deserialize_with = "user_text::de::socket::<3205, _>")]
     pub server: SocketAddr,
-    /// What this host is called there, 1 to 255 bytes; its host name unless given. No other host may have the same.
+    /// Entity identifier of this host, 1 to 255 bytes. It must be unique on the iSNS server. Default: the host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entity: Option<String>,
 }
@@ -132,7 +133,10 @@ pub(crate) fn check_portal(
         return fail(format!("portal[{n}].group"), "must be 1 to 65535");
     }
     if portal.address.is_multicast() {
-        return fail(format!("portal[{n}].address"), "is a multicast address");
+        return fail(
+            format!("portal[{n}].address"),
+            "must not be a multicast address",
+        );
     }
     if let Some(address) = portal.advertise {
         check_peer(&format!("portal[{n}].advertise"), address)?;
@@ -153,7 +157,7 @@ pub(crate) fn check_portal(
         return fail(
             format!("portal[{n}].address"),
             format!(
-                "{} is portal `{}` already",
+                "{} is already used by portal `{}`",
                 portal.socket_address(),
                 twin.name
             ),
@@ -170,7 +174,7 @@ pub(crate) fn check_isns(isns: &Isns) -> Result<(), ConfigError> {
     if entity.is_empty() || entity.chars().any(char::is_control) {
         return fail(
             "isns.entity",
-            "must have a character, and no control characters",
+            "must not be empty or contain control characters",
         );
     }
     no_longer("isns.entity", entity, limits::ENTITY_BYTES_MAX)

@@ -84,8 +84,9 @@ fn step(target: &Target, portals: &[Portal], portal: &str, local: SocketAddr) ->
     }
 }
 
-const ROUND: &str = "would be sent round in a circle; choose an address where they can stay";
-const ASTRAY: &str = "would be sent to a portal where the target does not answer; choose another address, or have it answer there";
+const ROUND: &str = "would be redirected in a loop; choose an address that accepts the login";
+const ASTRAY: &str = "would be redirected to a portal that does not serve the target; choose another address, or add that portal to the \
+ target";
 
 /// Looks at the routes from all portals of a target.
 ///

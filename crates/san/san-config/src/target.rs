@@ -17,40 +17,41 @@ use crate::validate::{ConfigError, Known, check_peer, fail, no_longer, no_more, 
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Target {
-    /// The iSCSI name (iqn., eui. or naa.), normalized to lower case.
+    /// iSCSI name of the target (iqn., eui. or naa.), at most 223 bytes. It is converted to lower case.
     #[serde(deserialize_with = "lower_case")]
     pub name: String,
-    /// A word for people.
+    /// Short name of the target, at most 255 bytes. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
-    /// "Allow multiple concurrent connections (clustering)". Off: a second initiator is refused.
+    /// Allow several initiators to log in at the same time, as a cluster requires. If false, a second initiator is
+    /// refused. Default: true.
     #[serde(default = "yes")]
     pub allow_multiple: bool,
-    /// TCP connections that one session may have, 1 to 16 (MC/S).
+    /// Maximum TCP connections per session (MC/S), 1 to 16. Default: 1.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub max_connections: u16,
-    /// Highest error recovery level, for initiators that ask for one: 0 to 2.
+    /// Highest error recovery level that initiators can negotiate, 0 to 2. Default: 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub error_recovery_level: u8,
-    /// Portals (by name) it answers on. Empty: all.
+    /// Names of the portals that serve the target. Default: empty, which means all portals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub portals: Vec<String>,
-    /// Where initiators are sent at login; the first that matches decides.
+    /// Login redirects. The first matching redirect applies. Default: none.
     #[serde(default, rename = "redirect", skip_serializing_if = "Vec::is_empty")]
     pub redirects: Vec<Redirect>,
-    /// Proof asked of initiators; the first matching access rule may have its own.
+    /// CHAP authentication required of initiators. An access rule can override it. Default: no authentication.
     #[serde(default)]
     pub authentication: Authentication,
-    /// Initiators may change the access states of portal groups themselves (explicit ALUA).
+    /// Allow initiators to change the access states of portal groups (explicit ALUA). Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub explicit_alua: bool,
-    /// Portal groups that are not simply the way to go (ALUA).
+    /// ALUA settings of portal groups. A group that is not listed is active/optimized.
     #[serde(default, rename = "group", skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<PortalGroup>,
-    /// Its LUNs.
+    /// LUNs of the target, at most 4096.
     #[serde(default, rename = "lun", skip_serializing_if = "Vec::is_empty")]
     pub luns: Vec<Lun>,
-    /// Ordered; the first that matches decides. No match: denied.
+    /// Access rules in order, at most 1024. The first matching rule applies. If no rule matches, access is denied.
     #[serde(default, rename = "access", skip_serializing_if = "Vec::is_empty")]
     pub access: Vec<AccessRule>,
 }
@@ -89,89 +90,89 @@ impl Target {
     }
 }
 
-/// Sends initiators to another address of the target, on this host or another one, when they log in.
+/// A login redirect: sends initiators to another address of the target, on this host or another host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Redirect {
-    /// Portal (by name) whose initiators are sent; all unless given.
+    /// Name of the portal whose logins are redirected. Default: all portals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub portal: Option<String>,
-    /// Address and port where they go. Who has come there already is let in.
+    /// Address and port to redirect to (default port: 3260). Logins that arrive at this address are not redirected.
     #[schemars(with = "String")]
     #[serde(deserialize_with = "user_text::de::socket::<3260, _>")]
     pub to: SocketAddr,
-    /// They are told to remember it; otherwise they ask here again the next time.
+    /// Report the redirect as permanent, so that initiators remember the new address. Default: false (temporary).
     #[serde(default)]
     pub permanent: bool,
 }
 
-/// How initiators find a target's LUNs through one portal group.
+/// ALUA settings of one portal group of a target.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PortalGroup {
-    /// Its tag.
+    /// Target portal group tag. A portal with this tag must exist.
     pub tag: u16,
-    /// Its access state.
+    /// ALUA access state. Default: `active-optimized`.
     #[serde(default)]
     pub state: AccessState,
-    /// To be preferred to other groups of the same state.
+    /// Report the group as preferred over other groups in the same state. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preferred: bool,
 }
 
-/// Asymmetric access states of SPC-4.
+/// ALUA access state, as defined in SPC-4.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessState {
-    /// The way to go.
+    /// Active/optimized: initiators use these paths first.
     #[default]
     ActiveOptimized,
-    /// Works, and is taken when there is no better one.
+    /// Active/non-optimized: initiators use these paths when no optimized path is available.
     ActiveNonOptimized,
-    /// Takes no reads and writes until it becomes active.
+    /// Standby: reads and writes are rejected until the group becomes active.
     Standby,
-    /// Not to be used: initiators go elsewhere.
+    /// Unavailable: initiators must use other paths.
     Unavailable,
-    /// Out of service.
+    /// Offline: the group is out of service.
     Offline,
-    /// About to change: initiators wait.
+    /// Transitioning: the state is changing, and initiators retry.
     Transitioning,
 }
 
-/// A device exposed under a target.
+/// A LUN: a device presented through a target.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Lun {
-    /// Number, 0 to 16383.
+    /// LUN number, 0 to 16383.
     pub number: u16,
-    /// Device by name. One device backs one LUN.
+    /// Device name. A device can back only one LUN.
     pub device: String,
-    /// Nobody writes through this LUN.
+    /// Reject writes from all initiators. Default: false.
     #[serde(default)]
     pub read_only: bool,
 }
 
-/// Initiator × network × portal → allow, deny or read-only.
+/// An access rule: matches an initiator name, network and portal, and allows, denies or restricts access.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccessRule {
-    /// Initiator name with `*` and `?`.
+    /// Initiator name, or a pattern with the wildcards `*` and `?`. Default: `*`.
     #[serde(default = "any")]
     pub initiator: String,
-    /// Where it comes from; any network unless given.
+    /// Network that the initiator connects from, such as 10.0.0.0/24. Default: any network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     #[serde(deserialize_with = "user_text::de::optional_network")]
     pub network: Option<IpNet>,
-    /// Portal (by name) it comes in through; any unless given.
+    /// Name of the portal that the initiator connects to. Default: any portal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub portal: Option<String>,
-    /// What follows.
+    /// Access granted to matching initiators.
     pub action: Action,
-    /// The LUNs it sees, under the numbers it sees; all under their own numbers unless given.
+    /// LUN map: the LUNs presented to matching initiators, and their numbers. Default: all LUNs with their own numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub luns: Option<Vec<LunMapping>>,
-    /// Proof asked of these initiators in place of the target's.
+    /// CHAP authentication required of matching initiators. Default: the setting of the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<Authentication>,
 }
@@ -198,25 +199,25 @@ impl fmt::Display for AccessRule {
     }
 }
 
-/// One line of a per-initiator LUN map.
+/// An entry in the LUN map of an access rule.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct LunMapping {
-    /// The number the initiator sees.
+    /// LUN number that the initiator sees, 0 to 16383.
     pub seen: u16,
-    /// The target's LUN behind it.
+    /// LUN number in the target.
     pub lun: u16,
 }
 
-/// What a rule decides.
+/// The access that a rule grants.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
-    /// Full access.
+    /// Read and write access.
     Allow,
-    /// No access; the target is not even shown in discovery.
+    /// No access. The target is also hidden from discovery.
     Deny,
-    /// Reads only.
+    /// Read-only access.
     ReadOnly,
 }
 
@@ -269,7 +270,7 @@ pub(crate) fn check_target<'a>(
         if !numbers.insert(lun.number) {
             return fail(
                 format!("{at}.lun[{n}].number"),
-                format!("LUN {} stands here twice", lun.number),
+                format!("LUN {} is listed twice", lun.number),
             );
         }
         refer(
@@ -281,7 +282,10 @@ pub(crate) fn check_target<'a>(
         if !used.insert(lun.device.as_str()) {
             return fail(
                 format!("{at}.lun[{n}].device"),
-                format!("device `{}` backs another LUN already", lun.device),
+                format!(
+                    "device `{}` already backs another LUN; remove that LUN or choose another device",
+                    lun.device
+                ),
             );
         }
     }
@@ -334,10 +338,10 @@ fn check_groups(at: &str, target: &Target, known: &Known<'_>) -> Result<(), Conf
     for (n, group) in target.groups.iter().enumerate() {
         let (path, tag) = (format!("{at}.group[{n}].tag"), group.tag);
         if !known.groups.contains(&tag) {
-            return fail(path, format!("no portal has the group {tag}"));
+            return fail(path, format!("no portal is in portal group {tag}"));
         }
         if !tags.insert(tag) {
-            return fail(path, format!("group {tag} stands here twice"));
+            return fail(path, format!("group {tag} is listed twice"));
         }
     }
     Ok(())
@@ -350,7 +354,7 @@ fn check_rule(
     known: &Known<'_>,
 ) -> Result<(), ConfigError> {
     if rule.initiator.is_empty() {
-        let reason = "must not be empty; `*` stands for any name";
+        let reason = "must not be empty; use `*` to match any initiator";
         return fail(format!("{at}.initiator"), reason);
     }
     let most = limits::PATTERN_BYTES_MAX;
@@ -372,7 +376,7 @@ fn check_rule(
         if !seen.insert(mapping.seen) {
             return fail(
                 format!("{at}.luns[{n}].seen"),
-                format!("LUN {} stands here twice", mapping.seen),
+                format!("LUN {} is listed twice", mapping.seen),
             );
         }
         if !numbers.contains(&mapping.lun) {

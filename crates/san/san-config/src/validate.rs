@@ -31,14 +31,17 @@ pub(crate) fn fail(path: impl Into<String>, reason: impl Into<String>) -> Result
 /// Bounds a list that stands in the document.
 pub(crate) fn no_more(path: &str, have: usize, most: usize) -> Result<(), ConfigError> {
     if have > most {
-        return fail(path, format!("{have} entries; at most {most} are served"));
+        return fail(path, format!("has {have} entries; the limit is {most}"));
     }
     Ok(())
 }
 
 pub(crate) fn no_longer(path: &str, text: &str, most: usize) -> Result<(), ConfigError> {
     if text.len() > most {
-        return fail(path, format!("has {} bytes; at most {most}", text.len()));
+        return fail(
+            path,
+            format!("has {} bytes; the limit is {most}", text.len()),
+        );
     }
     Ok(())
 }
@@ -47,7 +50,10 @@ pub(crate) fn no_longer(path: &str, text: &str, most: usize) -> Result<(), Confi
 pub(crate) fn check_peer(path: &str, address: SocketAddr) -> Result<(), ConfigError> {
     let ip = address.ip();
     if address.port() == 0 || ip.is_unspecified() || ip.is_multicast() {
-        return fail(path, format!("{address}: nobody can be reached there"));
+        return fail(
+            path,
+            format!("{address}: must be a unicast address with a nonzero port"),
+        );
     }
     Ok(())
 }
@@ -61,5 +67,5 @@ pub(crate) fn refer(
     if known.contains(name) {
         return Ok(());
     }
-    fail(path, format!("there is no {what} named `{name}`"))
+    fail(path, format!("{what} `{name}` does not exist"))
 }

@@ -83,7 +83,7 @@ pub struct Hex<const N: usize>(pub [u8; N]);
 
 /// A text that is not the right number of hexadecimal digits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{bytes} bytes are wanted, each as two hexadecimal digits")]
+#[error("expected {bytes} bytes, each as two hexadecimal digits")]
 pub struct NotHex {
     bytes: usize,
 }
@@ -190,7 +190,7 @@ pub struct Writers(BTreeSet<Arc<str>>);
 /// A list of writers that cannot be meant.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "at most {} initiators can write at a time, each with a name of 1 to {} bytes without spaces",
+    "at most {} initiators can have write access, and each name must be 1 to {} bytes without spaces",
     limits::GATE_WRITERS,
     limits::INITIATOR_NAME
 )]
@@ -277,35 +277,35 @@ pub struct Signed {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refusal {
     /// There is no gate.
-    #[error("it belongs to no cluster")]
+    #[error("the disk does not belong to a cluster")]
     NotEnrolled,
     /// The gate is another cluster's, or the same one's with another key or tag.
-    #[error("it belongs to cluster {cluster} already, and has to be released first")]
+    #[error("the disk already belongs to cluster {cluster}")]
     Taken {
         /// That cluster.
         cluster: ClusterId,
     },
     /// The call is not signed by the cluster that the unit belongs to.
-    #[error("the call is not one of the cluster that it belongs to")]
+    #[error("the request is not signed by the cluster that the disk belongs to")]
     Forged,
     /// The call came too late: the gate is at this epoch, or a higher one than the call's.
-    #[error("it has an owner of epoch {epoch} already")]
+    #[error("the request is outdated: the disk already has an owner at epoch {epoch}")]
     Late {
         /// The epoch that holds.
         epoch: u32,
     },
     /// What no cluster owns.
-    #[error("only disks that can be written belong to a cluster")]
+    #[error("only a writable disk can be a cluster disk")]
     NotWritable,
     /// Others are registered.
-    #[error("initiators that are not the cluster's have registered reservation keys")]
+    #[error("initiators outside the cluster have registered reservation keys")]
     Reserved,
     /// A call for a machine that does not say who speaks for it, or names who speaks for another one.
-    #[error("one initiator speaks for a virtual machine, and for no other one")]
+    #[error("a request for a VM must name exactly one initiator that no other VM uses")]
     Senseless,
     /// So many machines have shared the unit that no seat is left.
     #[error(
-        "{} virtual machines have shared it, and no more can",
+        "the disk has reached the limit of {} VMs that have shared it",
         limits::GATE_WRITERS
     )]
     Full,

@@ -90,7 +90,7 @@ pub struct Overwrite {
 fn pattern<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     let pattern = Vec::deserialize(from)?;
     match pattern.is_empty() {
-        true => Err(D::Error::custom("an overwrite has no pattern")),
+        true => Err(D::Error::custom("the overwrite pattern must not be empty")),
         false => Ok(pattern),
     }
 }
@@ -100,7 +100,7 @@ fn passes<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
     match u8::deserialize(from)? {
         passes @ 1..=PASSES_MAX => Ok(passes),
         passes => Err(D::Error::custom(format!(
-            "an overwrite has 1 to {PASSES_MAX} passes, not {passes}"
+            "the number of overwrite passes must be 1 to {PASSES_MAX}, not {passes}"
         ))),
     }
 }
@@ -420,9 +420,17 @@ mod tests {
             serde_json::from_str::<Overwrite>(&text).map_err(|error| error.to_string())
         };
         assert!(read("[0]", 1).is_ok() && read("[0]", 31).is_ok());
-        assert!(read("[]", 1).unwrap_err().contains("no pattern"));
+        assert!(
+            read("[]", 1)
+                .unwrap_err()
+                .contains("pattern must not be empty")
+        );
         for passes in [0, 32, 255] {
-            assert!(read("[0]", passes).unwrap_err().contains("1 to 31 passes"));
+            assert!(
+                read("[0]", passes)
+                    .unwrap_err()
+                    .contains("passes must be 1 to 31")
+            );
         }
     }
 }

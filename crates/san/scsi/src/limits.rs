@@ -3,127 +3,124 @@
 //! Nothing here grows with what an initiator sends: parameter lists, registrations, attention queues
 //! and reports all stop at one of these constants.
 
-/// Registered I_T nexuses per logical unit. At the bound a registration is refused with
-/// INSUFFICIENT REGISTRATION RESOURCES. About 200 bytes each: 200 KiB per unit at worst.
+/// Registered I_T nexuses per logical unit. A further registration is refused with INSUFFICIENT REGISTRATION RESOURCES.
+/// Each uses about 200 bytes.
 pub const REGISTRATIONS: usize = 1024;
 
-/// Initiators that the epoch gate of a unit lets write at a time: a cluster names one host, or the few
-/// that share a disk on purpose. So many virtual machines can share a unit, too, since it was first shared.
+/// Initiators that can have write access to a cluster disk at one time. Also the total number of VMs that can ever
+/// share one cluster disk.
 pub const GATE_WRITERS: usize = 64;
 
-/// Longest parameter list of PERSISTENT RESERVE OUT, in bytes: the header plus some forty TransportIDs.
-/// A longer one is refused before any of it is received.
+/// Longest parameter list of PERSISTENT RESERVE OUT, in bytes: the header and about 40 TransportIDs. A longer list is
+/// refused before it is transferred.
 pub const RESERVE_OUT_LIST: u32 = 8192;
 
-/// Longest parameter list of MODE SELECT, in bytes; all pages together are far shorter.
+/// Longest parameter list of MODE SELECT, in bytes. All mode pages together are much shorter.
 pub const MODE_SELECT_LIST: u32 = 1024;
 
-/// Block descriptors in one UNMAP; told in the block limits page unless the unit sets less.
+/// Block descriptors per UNMAP. The Block Limits VPD page reports this value unless the logical unit has a lower limit.
 pub const UNMAP_DESCRIPTORS: u32 = 256;
 
-/// Deferred errors kept per nexus and unit; further ones are dropped, the first ones say enough.
+/// Deferred errors kept per I_T nexus and logical unit. Further errors are dropped.
 pub const DEFERRED_ERRORS: usize = 4;
 
-/// Nexuses that may hold PREVENT at a time; further ones are refused as busy.
+/// I_T nexuses that can prevent medium removal at one time. A further request gets BUSY.
 pub const PREVENTERS: usize = 256;
 
-/// Bytes that a task reads, or builds a pattern for, in one disk operation of its own making
-/// (VERIFY without data, WRITE SAME, comparison, copies): 1 MiB.
+/// Data per disk operation for VERIFY without data, WRITE SAME, comparisons and copies.
 pub const CHUNK_BYTES: u32 = 1 << 20;
 
-/// Bytes that WRITE SAME makes zeros in one disk operation: 4 MiB. Between two of them it can be aborted, and others have
-/// their turn.
+/// Data that WRITE SAME zeroes per disk operation. Between operations, the command can be aborted and other commands
+/// can run.
 pub const ZERO_BYTES: u32 = 4 << 20;
 
-/// Longest atomic write when nobody says otherwise, in bytes: 1 MiB. More is refused; the disk keeps what lay there until
-/// the write is whole.
+/// Default limit on an atomic write. A longer write is refused. The previous data is kept until the write is complete.
 pub const ATOMIC_BYTES: u32 = 1 << 20;
 
-/// Descriptors in one answer to GET LBA STATUS; each costs one disk operation.
+/// Descriptors per GET LBA STATUS response. Each requires one disk operation.
 pub const STATUS_DESCRIPTORS: u32 = 64;
 
-/// Logical units in one answer to REPORT LUNS: all that the flat space method of addressing can name.
+/// Logical units per REPORT LUNS response: the range of flat space addressing.
 pub const REPORTED_LUNS: usize = 16384;
 
-/// Bytes of the longest initiator name in a TransportID: 223 bytes and the ISID, as RFC 7143 bounds it.
+/// Longest initiator name in a TransportID, in bytes, without the ISID (the limit of RFC 7143).
 pub const INITIATOR_NAME: usize = 223;
 
-/// Bytes of FORMAT UNIT's parameter list that are looked at: the long header and a pattern descriptor. What follows would be
-/// defects, and asking for any is refused.
+/// Bytes of the FORMAT UNIT parameter list that are read: the long header and a pattern descriptor. Defect lists are
+/// refused.
 pub const FORMAT_LIST: u32 = 12;
 
-/// Longest CDB looked at, in bytes; operation code 7Fh carries 32.
+/// Longest CDB that is decoded, in bytes. Operation code 7Fh uses 32.
 pub const CDB: usize = 32;
 
-/// Largest transfer of one command when nobody says otherwise, in bytes: 4 MiB.
+/// Default maximum transfer length of one command.
 pub const TRANSFER_BYTES: u32 = 4 << 20;
 
-/// Blocks that one COMPARE AND WRITE may name: its length field is one byte.
+/// Blocks per COMPARE AND WRITE, whose length field is one byte.
 pub const COMPARE_BLOCKS: u8 = 255;
 
-/// LUNs (CSCD descriptors) that one EXTENDED COPY may name; more are refused with TOO MANY TARGET DESCRIPTORS.
+/// LUNs (CSCD descriptors) per EXTENDED COPY. More are refused with TOO MANY TARGET DESCRIPTORS.
 pub const COPY_DEVICES: usize = 64;
 
-/// Segment descriptors in one EXTENDED COPY; more are refused with TOO MANY SEGMENT DESCRIPTORS.
+/// Segment descriptors per EXTENDED COPY. More are refused with TOO MANY SEGMENT DESCRIPTORS.
 pub const COPY_SEGMENTS: usize = 256;
 
-/// Bytes of both kinds of descriptors together; more are refused with PARAMETER LIST LENGTH ERROR before any
-/// of them is received.
+/// Bytes of all descriptors in one EXTENDED COPY. A longer list is refused with PARAMETER LIST LENGTH ERROR before it
+/// is transferred.
 pub const COPY_LIST: u32 = 32 * (64 + 256);
 
-/// Bytes that one segment may copy: a longer one ends the copy where it stands. All that a segment of blocks can
-/// count is less.
+/// Data per copy segment. A longer segment ends the copy at that point. A block-to-block segment cannot reach this
+/// limit.
 pub const COPY_SEGMENT_BYTES: u32 = 256 << 20;
 
-/// Shortest hole of a thin source that stays one, in bytes: shorter ones are copied with their neighbours.
+/// Shortest hole in a thin source that a copy preserves. Shorter holes are copied as data.
 pub const COPY_HOLE_BYTES: u32 = 64 << 10;
 
-/// Bytes that a copy makes zero in one step.
+/// Data that a copy zeroes per step.
 pub const COPY_ZERO_BYTES: u32 = 64 << 20;
 
-/// How often in a row a copy finds a LUN too busy before it gives up. Whoever runs it lets some time pass each time.
+/// Consecutive retries, each after a delay, before a copy fails on a busy LUN.
 pub const COPY_REFUSALS: u32 = 60;
 
-/// Copies of one nexus at one unit that run at a time; one more gets TASK SET FULL.
+/// Concurrent copies per I_T nexus and logical unit. A further copy gets TASK SET FULL.
 pub const COPIES: usize = 16;
 
-/// Copies of one nexus at one unit that RECEIVE COPY RESULTS still knows of; the one that ended first makes room.
+/// Copy results kept for RECEIVE COPY RESULTS per I_T nexus and logical unit. The oldest result is discarded first.
 pub const COPY_RESULTS: usize = 32;
 
-/// Ranges that one POPULATE TOKEN or WRITE USING TOKEN may name; more are refused. Windows names as many at most.
+/// Ranges per POPULATE TOKEN or WRITE USING TOKEN. More are refused. Windows does not send more.
 pub const TOKEN_RANGES: usize = 64;
 
-/// Tokens of one initiator for one unit; the one that rested longest makes room.
+/// ODX tokens per initiator and logical unit. The least recently used token is discarded first.
 pub const TOKENS_PER_INITIATOR: usize = 16;
 
-/// Tokens for one unit: each is looked at by every write. One more is refused with INSUFFICIENT RESOURCES TO
-/// CREATE ROD TOKEN.
+/// ODX tokens per logical unit; every write checks each token. A further token is refused with INSUFFICIENT RESOURCES
+/// TO CREATE ROD TOKEN.
 pub const TOKENS: usize = 128;
 
-/// Seconds that a token lives unused when nobody says otherwise.
+/// Default inactivity timeout of an ODX token.
 pub const TOKEN_SECONDS: u32 = 60;
 
-/// The most seconds that somebody may say; more are refused.
+/// Longest inactivity timeout of an ODX token, in seconds. A longer timeout is refused.
 pub const TOKEN_SECONDS_MAX: u32 = 600;
 
 const _: () = assert!(COPIES <= COPY_RESULTS && TOKENS_PER_INITIATOR <= TOKENS);
 
-/// Longest parameter list of SET TARGET PORT GROUPS, in bytes: a group for each portal that a target can have.
-/// A longer one is refused before any of it is received.
+/// Longest parameter list of SET TARGET PORT GROUPS, in bytes: one group for each possible portal. A longer list is
+/// refused before it is transferred.
 pub const PORT_GROUPS_LIST: u32 = 4 + 4 * 256;
 
-/// Bytes of the buffer that WRITE BUFFER fills, and of the echo buffer; more is refused. A unit has both once something
-/// was written there.
+/// Size of the WRITE BUFFER data buffer and of the echo buffer. Longer data is refused. Both are allocated on first
+/// use.
 pub const BUFFER_BYTES: u32 = 4096;
 
 /// Longest parameter list of SET STREAMING, in bytes: one performance descriptor.
 pub const STREAMING_LIST: u32 = 28;
 
-/// Blocks that one READ CD may name where it asks for more than their data: they are put together in memory, with
-/// 2352 bytes each.
+/// Blocks per READ CD that requests more than user data. Each is assembled in memory and takes 2352 bytes.
 pub const RAW_BLOCKS: u32 = 64;
 
-/// Bytes that are counted together where the space of a thin unit is told: 1 MiB. Less than that counts as nothing.
+/// Unit in which the space of a thin logical unit is reported (the threshold set size). Amounts are rounded down.
 pub const THRESHOLD_SET_BYTES: u32 = 1 << 20;
 
 const _: () = assert!(RESERVE_OUT_LIST >= 24 + 4 + 40 * 200);

@@ -28,19 +28,22 @@ pub struct Packet {
 #[derive(Debug, Error)]
 pub enum CaptureError {
     /// Empty.
-    #[error("the file is empty")]
+    #[error("the capture file is empty")]
     Empty,
     /// Neither pcap nor pcapng.
-    #[error("this is neither a pcap nor a pcapng file")]
+    #[error("the file is not in pcap or pcapng format")]
     Unknown,
     /// The file cannot be read.
-    #[error("reading failed")]
+    #[error("cannot read the capture file")]
     Read,
     /// A block that is longer than any packet.
-    #[error("a block is longer than {} bytes", limits::BLOCK_BYTES_MAX)]
+    #[error(
+        "a block of the capture file is longer than {} bytes",
+        limits::BLOCK_BYTES_MAX
+    )]
     Long,
     /// Not in the format.
-    #[error("the file is damaged {} bytes from its start", at)]
+    #[error("the capture file is damaged at byte offset {}", at)]
     Damaged {
         /// Where.
         at: usize,

@@ -34,7 +34,7 @@ const OUTGOING: u8 = 4;
 #[derive(Debug, Error)]
 pub enum LiveError {
     /// There is none of this name.
-    #[error("there is no interface {name}; there are {known}")]
+    #[error("interface {name} does not exist (available: {known})")]
     NoInterface {
         /// The name.
         name: String,
@@ -42,7 +42,7 @@ pub enum LiveError {
         known: String,
     },
     /// Its packets begin with something unknown.
-    #[error("packets of {name} begin with a header of kind {kind}, which is not known")]
+    #[error("cannot capture on {name}: unsupported link type {kind}")]
     Kind {
         /// The interface.
         name: String,
@@ -59,7 +59,7 @@ pub enum LiveError {
         source: io::Error,
     },
     /// The interface went away, or something else happened.
-    #[error("reading from the packet socket failed")]
+    #[error("cannot read from the packet socket")]
     Read(#[source] io::Error),
 }
 

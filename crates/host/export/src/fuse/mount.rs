@@ -20,28 +20,28 @@ pub const FILE_SYSTEM: &str = "fuse.sanctum";
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
     /// The file's name cannot be one.
-    #[error("{0:?} cannot be a file's name")]
+    #[error("invalid file name {0:?} for the FUSE mount")]
     Name(String),
     /// The mount point.
-    #[error("{0} is no directory that can be mounted on")]
+    #[error("cannot use {0} as a mount point")]
     Directory(PathBuf, #[source] io::Error),
     /// Something is mounted there already.
-    #[error("{0} has a mount already: unmount it first")]
+    #[error("{0} is already a mount point; unmount it first")]
     Mounted(PathBuf),
     /// No FUSE in this kernel, or no right to it.
-    #[error("cannot open /dev/fuse: is the module there (modprobe fuse), and is this root?")]
+    #[error("cannot open /dev/fuse (run `modprobe fuse`; root is required)")]
     Device(#[source] io::Error),
     /// The kernel refuses.
-    #[error("cannot mount on {0}: this needs root")]
+    #[error("cannot mount FUSE on {0} (root is required)")]
     Mount(PathBuf, #[source] io::Error),
     /// The runtime cannot wait for the device.
-    #[error("cannot wait for /dev/fuse")]
+    #[error("cannot poll /dev/fuse")]
     Watch(#[source] io::Error),
     /// The kernel's first message did not come, or is not understood.
-    #[error("the kernel's FUSE does not begin as expected: {0}")]
+    #[error("FUSE handshake with the kernel failed: {0}")]
     Handshake(&'static str),
     /// The device failed meanwhile.
-    #[error("/dev/fuse failed in the handshake")]
+    #[error("I/O error on /dev/fuse during the handshake")]
     Io(#[source] io::Error),
 }
 
@@ -52,7 +52,7 @@ pub enum UnmountError {
     #[error("cannot read /proc/self/mountinfo")]
     List(#[source] io::Error),
     /// The path has no parent directory.
-    #[error("{0} cannot be a mount point")]
+    #[error("invalid mount point {0}")]
     Path(PathBuf),
     /// The file is open, most likely by a loop device.
     #[error("{0} is in use: detach its loop device first")]
@@ -61,7 +61,7 @@ pub enum UnmountError {
     #[error("cannot unmount {0}")]
     Unmount(PathBuf, #[source] io::Error),
     /// The kernel does not come back.
-    #[error("unmounting {0} takes longer than its bound")]
+    #[error("timed out unmounting {0}")]
     Late(PathBuf),
 }
 
@@ -185,7 +185,7 @@ pub fn cut(directory: &Path) -> Result<(), UnmountError> {
         let path = format!("/sys/fs/fuse/connections/{connection}/abort");
         if let Err(error) = std::fs::write(&path, "1") {
             // Then it is the forced unmount that cuts it.
-            tracing::debug!(path, %error, "the connection's control file cannot be written");
+            tracing::debug!(path, %error, "cannot write the abort file of the FUSE connection");
         }
         let flags = UnmountFlags::FORCE | UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
         bounded(&place, flags)?.map_err(|error| UnmountError::Unmount(place.clone(), error))?;

@@ -27,16 +27,20 @@ const FRONT: usize = wire::HEADER_BYTES + wire::WRITE_BYTES;
 #[derive(Debug, thiserror::Error)]
 pub enum ResumeError {
     /// The state is not one that this program could have written.
-    #[error("the mount's state does not make sense: {0:?}")]
+    #[error("cannot resume the FUSE mount: invalid saved state {0:?}")]
     State(State),
     /// The kernel is too old.
-    #[error("this kernel cannot send unanswered requests again (Linux 6.9 can): cut the mount")]
+    #[error(
+        "cannot resume the FUSE mount: resending pending requests requires Linux 6.9; force-unmount it instead"
+    )]
     TooOld,
     /// The descriptor cannot be waited for.
-    #[error("cannot wait for /dev/fuse")]
+    #[error("cannot poll /dev/fuse")]
     Watch(#[source] io::Error),
     /// The kernel refuses to send the requests again.
-    #[error("the kernel does not send unanswered requests again: is the mount still there?")]
+    #[error(
+        "the kernel refused to resend pending FUSE requests (check that the mount still exists)"
+    )]
     Resend(#[source] io::Error),
 }
 
@@ -44,7 +48,7 @@ pub enum ResumeError {
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The device failed.
-    #[error("/dev/fuse failed")]
+    #[error("I/O error on /dev/fuse")]
     Device(#[source] io::Error),
 }
 
@@ -146,7 +150,7 @@ impl<V: Volume> Mount<V> {
         let handshake = handshake(&device, &shape, name);
         let state = tokio::time::timeout(limits::FUSE_INIT_TIME_MAX, handshake)
             .await
-            .map_err(|_| MountError::Handshake("its first message does not come"))??;
+            .map_err(|_| MountError::Handshake("timed out waiting for the INIT request"))??;
         Ok(Self {
             volume,
             device: Arc::new(device),
@@ -233,7 +237,7 @@ impl<V: Volume> Mount<V> {
                 Err(error) => return Err(ServeError::Device(error.into())),
             };
             let Some(request) = Incoming::cut(&front, &mut data, length) else {
-                tracing::warn!(length, "a message of the kernel's FUSE is not understood");
+                tracing::warn!(length, "ignoring a malformed FUSE request");
                 continue;
             };
             let owed = Owed::new(Arc::clone(&self.device), request.header.unique);
@@ -353,7 +357,7 @@ fn reply(device: BorrowedFd<'_>, unique: u64, answer: &Result<Body, Errno>) {
     match sent {
         // Not found: the connection was cut, and nobody waits any more.
         Ok(_) | Err(SystemError::NOENT | SystemError::NODEV | SystemError::CONNABORTED) => {}
-        Err(error) => tracing::warn!(%error, "the kernel does not take an answer"),
+        Err(error) => tracing::warn!(%error, "the kernel rejected a FUSE reply"),
     }
 }
 
@@ -401,15 +405,15 @@ async fn handshake(
             Init::parse(&body.concat()).map(|init| (header, init))
         });
     let Some((header, init)) = init else {
-        return Err(MountError::Handshake("its first message is not INIT"));
+        return Err(MountError::Handshake("the first request is not INIT"));
     };
     if init.major != wire::MAJOR || init.minor < wire::MINOR_MIN {
-        return Err(MountError::Handshake("its version is not known here"));
+        return Err(MountError::Handshake("unsupported FUSE protocol version"));
     }
     let abilities = init.abilities & ability::WANTED;
     if abilities & ability::MAX_PAGES == 0 {
         return Err(MountError::Handshake(
-            "it cannot agree on the size of writes",
+            "the kernel cannot negotiate the maximum write size (FUSE_MAX_PAGES)",
         ));
     }
     let state = State {

@@ -48,7 +48,7 @@ impl fmt::Display for User {
                 )
             }
             Self::Swap(device) => write!(f, "swap on {}", device.display()),
-            Self::Holder(name) => write!(f, "{name} stands on it"),
+            Self::Holder(name) => write!(f, "held by {name}"),
             Self::Process { pid, name } => write!(f, "open in {name} (process {pid})"),
         }
     }

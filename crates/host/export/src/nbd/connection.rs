@@ -21,17 +21,17 @@ use crate::pieces;
 /// Why a connection takes no more requests.
 #[derive(Debug, thiserror::Error)]
 enum End {
-    #[error("the client has disconnected")]
+    #[error("the client disconnected")]
     Disconnected,
-    #[error("the client has closed its connection")]
+    #[error("the client closed the connection")]
     Closed,
-    #[error("the server ends")]
+    #[error("the server is stopping")]
     Stopped,
-    #[error("the handshake takes too long")]
+    #[error("the handshake timed out")]
     Handshake,
     #[error("{0}")]
     Protocol(#[from] Fatal),
-    #[error("the socket failed: {0}")]
+    #[error("socket error: {0}")]
     Socket(#[from] io::Error),
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn run<V: Volume>(
         id,
     };
     let end = reader.serve().await;
-    tracing::debug!(id, reason = %end, "an NBD connection ends");
+    tracing::debug!(id, reason = %end, "NBD connection closed");
     reader.shared.registry.leaving(id);
     while reader.tasks.join_next().await.is_some() {}
     drop(leave);

@@ -88,25 +88,25 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Fatal {
     /// The client's flags are not those of this protocol.
-    #[error("the client does not speak the fixed newstyle handshake (flags {0:#x})")]
+    #[error("the NBD client does not support the fixed newstyle handshake (flags {0:#x})")]
     Flags(u32),
     /// An option without its magic.
-    #[error("an option does not begin with IHAVEOPT")]
+    #[error("an NBD option does not begin with IHAVEOPT")]
     OptionMagic,
     /// An option's data is past every bound.
-    #[error("an option announces {0} bytes")]
+    #[error("an NBD option is too long ({0} bytes)")]
     OptionLength(u32),
     /// Too many options.
-    #[error("the handshake takes too many options")]
+    #[error("too many options in the NBD handshake")]
     Options,
     /// NBD_OPT_EXPORT_NAME, which cannot be answered with an error, names no export.
-    #[error("there is no export of the name that was asked for")]
+    #[error("the requested NBD export does not exist")]
     Name,
     /// A request without its magic.
-    #[error("a request does not begin with its magic number")]
+    #[error("an NBD request has an invalid magic number")]
     RequestMagic,
     /// Bytes after the end.
-    #[error("the connection has ended")]
+    #[error("received data after the NBD connection ended")]
     Ended,
 }
 

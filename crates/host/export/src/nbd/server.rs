@@ -56,7 +56,7 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The socket cannot be watched.
-    #[error("cannot serve on {0}")]
+    #[error("cannot serve NBD on {0}")]
     Listen(PathBuf, #[source] std::io::Error),
 }
 
@@ -192,10 +192,10 @@ impl<V: Volume> Server<V> {
                     let stop = self.stop.subscribe();
                     connections.spawn(connection::run(shared, Arc::new(stream), id, stop));
                 }
-                Ok(_) => tracing::warn!("a connection too many is closed"),
+                Ok(_) => tracing::warn!("NBD connection refused: too many connections"),
                 Err(error) => {
                     // Most likely no descriptor is left: one of ours has to go first.
-                    tracing::warn!(%error, "cannot accept a connection");
+                    tracing::warn!(%error, "cannot accept an NBD connection");
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
             }
@@ -207,7 +207,7 @@ impl<V: Volume> Server<V> {
             .await
             .is_err()
         {
-            tracing::warn!("requests in flight are given up: the disk does not answer");
+            tracing::warn!("abandoning in-flight NBD requests: the disk is not responding");
         }
         Ok(())
     }

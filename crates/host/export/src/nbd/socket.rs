@@ -15,31 +15,33 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// The path has no directory or no file name.
-    #[error("{0} names no socket: give a path of a directory and a file name")]
+    #[error("invalid socket path {0}: it must include a directory and a file name")]
     Path(PathBuf),
     /// The directory is absent and cannot be made.
-    #[error("cannot make the directory {0} of the socket")]
+    #[error("cannot create the socket directory {0}")]
     MakeDirectory(PathBuf, #[source] io::Error),
     /// The directory belongs to somebody else, or others may enter it.
-    #[error("{0} is not private: it must be a directory of this user with mode 0700")]
+    #[error("socket directory {0} must be owned by this user and have mode 0700")]
     Directory(PathBuf),
     /// The lock file cannot be opened.
-    #[error("cannot open the lock {0}")]
+    #[error("cannot open the lock file {0}")]
     Lock(PathBuf, #[source] io::Error),
     /// Another server has the path.
-    #[error("another server has {0}: stop it first")]
+    #[error("socket {0} is in use by another server; stop that server first")]
     Taken(PathBuf),
     /// Something that is no socket of ours lies there.
-    #[error("{0} is there and is no socket of this user: it is left alone")]
+    #[error(
+        "{0} already exists and is not a socket owned by this user; remove it or choose another path"
+    )]
     Foreign(PathBuf),
     /// A dead socket cannot be removed.
-    #[error("cannot remove the dead socket {0}")]
+    #[error("cannot remove the stale socket {0}")]
     Remove(PathBuf, #[source] io::Error),
     /// The socket cannot be made.
-    #[error("cannot listen on {0} (a socket's path has at most 107 bytes)")]
+    #[error("cannot listen on {0} (a socket path is limited to 107 bytes)")]
     Bind(PathBuf, #[source] io::Error),
     /// The export's name is longer than the protocol allows.
-    #[error("the name of an export has at most 4096 bytes")]
+    #[error("the NBD export name is longer than 4096 bytes")]
     Name,
 }
 
@@ -84,7 +86,7 @@ impl Drop for Socket {
         let same = std::fs::symlink_metadata(&self.path)
             .is_ok_and(|metadata| (metadata.dev(), metadata.ino()) == self.identity);
         if same && let Err(error) = std::fs::remove_file(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "the socket stays behind");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the NBD socket");
         }
     }
 }

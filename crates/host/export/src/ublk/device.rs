@@ -62,7 +62,7 @@ impl<V: Volume> Device<V> {
             Ok(served) => Ok(Self::new(volume, state, features, control, served)),
             Err((error, mut served)) => {
                 if let Err(left) = take_away(&control, info.id, served.as_mut(), None).await {
-                    tracing::warn!(id = info.id, %left, "a device that did not start stays");
+                    tracing::warn!(id = info.id, %left, "cannot delete a ublk device that failed to start");
                 }
                 Err(error)
             }
@@ -131,7 +131,7 @@ impl<V: Volume> Device<V> {
             .tell(control::UPDATE_SIZE, self.state.id, sectors, patience);
         match told.await.map_err(DeviceError::Size)? {
             Answer::Done(_) => Ok(()),
-            Answer::Late(_) => Err(DeviceError::Late("the change of size")),
+            Answer::Late(_) => Err(DeviceError::Late("resizing the ublk device")),
         }
     }
 
@@ -162,7 +162,8 @@ impl<V: Volume> Device<V> {
         let written = Arc::clone(&device);
         let sync = tokio::task::spawn_blocking(move || written.sync_all());
         let synced = tokio::time::timeout(limits::UBLK_STOP_TIME_MAX, sync).await;
-        let synced = synced.map_err(|_| DeviceError::Late("writing what is dirty"))?;
+        let synced =
+            synced.map_err(|_| DeviceError::Late("flushing cached writes to the ublk device"))?;
         let synced = synced.map_err(io::Error::other).and_then(|done| done);
         synced.map_err(DeviceError::Sync)?;
         self.end(device).await
@@ -287,7 +288,7 @@ async fn begin<V: Volume>(
             // The kernel waits for the disk, and cannot be stopped while it does.
             served.cut.send_replace(true);
             let _ = wait(command, limits::UBLK_STOP_TIME_MAX).await;
-            DeviceError::Late("the start (does the disk answer?)")
+            DeviceError::Late("starting the ublk device; check that the disk responds")
         }
         Err(failure) => failure.error(DeviceError::Start),
     };
@@ -304,7 +305,7 @@ async fn start_recovery(control: &Control, info: &Info) -> Result<(), DeviceErro
             .await;
         match told {
             Ok(Answer::Done(_)) => return Ok(()),
-            Ok(Answer::Late(_)) => return Err(DeviceError::Late("the takeover")),
+            Ok(Answer::Late(_)) => return Err(DeviceError::Late("recovering the ublk device")),
             Err(error) if is(&error, &[EBUSY]) && Instant::now() < until => {
                 tokio::time::sleep(limits::UBLK_QUIESCE_STEP).await;
             }
@@ -325,7 +326,7 @@ async fn take_away(
     let patience = limits::UBLK_STOP_TIME_MAX;
     match control.tell(control::STOP, id, 0, patience).await {
         Ok(Answer::Done(_)) => {}
-        Ok(Answer::Late(_)) => return Err(DeviceError::Late("the end")),
+        Ok(Answer::Late(_)) => return Err(DeviceError::Late("stopping the ublk device")),
         Err(error) if is(&error, &[ENODEV]) => {}
         Err(error) => return Err(DeviceError::Stop(error)),
     }
@@ -337,7 +338,7 @@ async fn take_away(
     }
     match control.tell(control::DELETE, id, 0, patience).await {
         Ok(Answer::Done(_)) => Ok(()),
-        Ok(Answer::Late(_)) => Err(DeviceError::Late("the removal")),
+        Ok(Answer::Late(_)) => Err(DeviceError::Late("deleting the ublk device")),
         Err(error) if is(&error, &[ENODEV]) => Ok(()),
         Err(error) => Err(DeviceError::Delete(error)),
     }
@@ -353,7 +354,7 @@ enum Failure {
 impl Failure {
     fn error(self, refused: impl FnOnce(io::Error) -> DeviceError) -> DeviceError {
         match self {
-            Self::Late(_) => DeviceError::Late("the start"),
+            Self::Late(_) => DeviceError::Late("starting the ublk device"),
             Self::Refused(error) => refused(error),
             Self::Queue(error) => DeviceError::Queue(error),
         }
@@ -433,7 +434,7 @@ impl Served {
             while self.busy.recv().await.is_some() {}
         };
         if tokio::time::timeout_at(until, all).await.is_err() {
-            tracing::warn!("requests of a ublk device are given up");
+            tracing::warn!("abandoning in-flight requests of a ublk device");
             self.cut.send_replace(true);
         }
     }
@@ -455,7 +456,7 @@ fn thread<V: Volume>(worker: Worker<V>, info: &Info, over: mpsc::Sender<Over>) -
             runtime.spawn(worker.clone().serve(tag, told));
         });
         if let Over::Failed(error) = &ended {
-            tracing::warn!(%error, queue, "a queue of a ublk device ends");
+            tracing::warn!(%error, queue, "a ublk queue failed");
         }
         // Before the end is told: a successor must find the device closed.
         drop(worker);

@@ -122,7 +122,7 @@ impl<V: Volume> Worker<V> {
 
 /// The driver does not let a request's data through: it has been taken back.
 fn refused(error: &std::io::Error) -> i32 {
-    tracing::debug!(%error, "the driver does not give or take a request's data");
+    tracing::debug!(%error, "cannot copy request data to or from the ublk driver");
     errno::EIO
 }
 

@@ -31,28 +31,28 @@ pub struct Url {
 #[derive(Clone, Debug, Error, Eq, PartialEq)]
 pub enum UrlError {
     /// It begins otherwise.
-    #[error("it does not begin with iscsi://")]
+    #[error("the scheme must be iscsi://")]
     Scheme,
     /// A secret in it.
     #[error(
-        "it holds a secret (user%secret@): every user of this host can read the arguments of a \
-         program, and shells keep them"
+        "the URL contains a secret (user%secret@), which other users can see in the process list and which the \
+         shell history keeps"
     )]
     Secret,
     /// Not host, target and LUN.
-    #[error("it is not iscsi://[user@]host[:port]/target/lun")]
+    #[error("expected iscsi://[user@]host[:port]/target/lun")]
     Form,
     /// Something behind the LUN.
-    #[error("options behind the LUN (?…) are not taken")]
+    #[error("query options (?…) are not supported")]
     Query,
     /// No port.
-    #[error("`{0}` is no TCP port")]
+    #[error("`{0}` is not a valid TCP port")]
     Port(String),
     /// No name.
-    #[error("`{0}` is no iSCSI name (iqn.…, eui.…, naa.…)")]
+    #[error("`{0}` is not a valid iSCSI name (iqn.…, eui.…, naa.…)")]
     Target(String),
     /// No LUN.
-    #[error("`{0}` is no LUN, 0 to {LUN_MAX}")]
+    #[error("`{0}` is not a valid LUN number (0 to {LUN_MAX})")]
     Lun(String),
 }
 

@@ -297,7 +297,7 @@ impl Core {
                 .is_some_and(|request| request.tries > limits::TRIES_MAX)
         });
         for (_, key) in failed {
-            let why = "sessions break whenever the command is sent".to_owned();
+            let why = "the session fails every time the command is sent".to_owned();
             self.complete(key, Err(OpError::Protocol(why)));
         }
         self.again_in_order(again);
@@ -320,7 +320,7 @@ impl Core {
                 path.aborting = path.aborting.or(Some(until));
                 self.wake_at(until);
             }
-            Err(error) => self.lose(index, format!("a command cannot be aborted: {error}"), true),
+            Err(error) => self.lose(index, format!("cannot abort a command: {error}"), true),
         }
     }
 
@@ -339,7 +339,7 @@ impl Core {
         if response != Some(TmfResponse::Complete) {
             self.lose(
                 index,
-                "a command without an answer could not be aborted".to_owned(),
+                "cannot abort a command that timed out".to_owned(),
                 true,
             );
             return;
@@ -352,7 +352,7 @@ impl Core {
         match carried {
             Carried::Ghost => self.ghosts = self.ghosts.saturating_sub(1),
             Carried::Request { key, attempt } if self.is_current(key, attempt) => {
-                self.try_again(key, "commands end without an answer");
+                self.try_again(key, "commands time out repeatedly");
             }
             _ => {}
         }
@@ -409,7 +409,7 @@ impl Core {
             path.aborting = None;
         }
         if response != Some(TmfResponse::Complete) {
-            self.lose(index, "the unit could not be reset".to_owned(), true);
+            self.lose(index, "the LUN reset failed".to_owned(), true);
             return;
         }
         let path = u8::try_from(index).unwrap_or(u8::MAX);
@@ -425,7 +425,7 @@ impl Core {
                 .is_some_and(super::path::Path::is_logged_in)
             {
                 let kept = self.paths.get(index).map(|path| (path.shunned, path.shun));
-                self.lose(index, "the unit was reset".to_owned(), false);
+                self.lose(index, "the LUN was reset".to_owned(), false);
                 // The path is as good as it was.
                 if let (Some(path), Some(kept)) = (self.paths.get_mut(index), kept) {
                     (path.shunned, path.shun) = kept;

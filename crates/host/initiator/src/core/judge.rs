@@ -17,14 +17,14 @@ pub(super) const WRITE_ERROR: u16 = 0x0c00;
 impl Core {
     pub(super) fn judge(&mut self, index: usize, key: usize, completion: &Completion) {
         if completion.target_failure {
-            self.try_again(key, "the target could not carry the command out");
+            self.try_again(key, "the target reported a target failure for the command");
             return;
         }
         match completion.status {
             0x00 | 0x04 => self.good(index, key, completion),
             0x02 => match client::sense(&completion.sense) {
                 Some(sense) => self.check_condition(index, key, completion, sense),
-                None => self.try_again(key, "a check condition without sense data"),
+                None => self.try_again(key, "CHECK CONDITION without sense data"),
             },
             0x08 | 0x28 => {
                 if let Some(path) = self.paths.get_mut(index)
@@ -61,7 +61,7 @@ impl Core {
         let all_read = !request.is_whole() || exact && request.received == request.read_len();
         let all_written = request.write_len() == 0 || exact;
         if !all_read || !all_written {
-            let why = "GOOD, and not all of the data moved";
+            let why = "GOOD status with an incomplete data transfer";
             self.try_again(key, why);
             self.lose(index, why.to_owned(), true);
             return;
@@ -99,7 +99,9 @@ impl Core {
         let capacity = client::capacity(data).map_err(|bad| OpError::Protocol(bad.to_string()))?;
         let old = self.facts.as_deref().cloned().unwrap_or_default();
         if capacity.block != old.block {
-            return Err(OpError::Protocol("the block length has changed".to_owned()));
+            return Err(OpError::Protocol(
+                "the block size of the LUN has changed".to_owned(),
+            ));
         }
         self.learn(Facts {
             blocks: capacity.blocks,
@@ -139,7 +141,11 @@ impl Core {
                 if let Some(path) = self.paths.get_mut(index) {
                     path.refused = true;
                 }
-                self.lose(index, "there is no such LUN any more".to_owned(), false);
+                self.lose(
+                    index,
+                    "the LUN no longer exists on the target".to_owned(),
+                    false,
+                );
             }
             0x5 if code == 0x2100 => {
                 self.complete(key, Err(OpError::Range));
@@ -226,7 +232,7 @@ impl Core {
         };
         request.attentions += 1;
         if request.attentions > limits::ATTENTIONS_MAX {
-            let why = "unit attentions without end".to_owned();
+            let why = "too many consecutive unit attentions".to_owned();
             self.complete(key, Err(OpError::Protocol(why)));
         } else {
             self.again(key, None);

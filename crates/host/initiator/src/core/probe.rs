@@ -143,7 +143,7 @@ impl Probe {
                 if inquiry.qualifier != 0 {
                     return Err(BadAnswer {
                         command: "INQUIRY",
-                        why: "there is no such logical unit",
+                        why: "the LUN does not exist on the target",
                     });
                 }
                 (facts.vendor, facts.product) = (inquiry.vendor, inquiry.product);

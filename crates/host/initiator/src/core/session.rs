@@ -57,7 +57,7 @@ impl Core {
             };
             match engine.next(now, &mut input, &mut Out(&mut path.out)) {
                 Ok(None) if path.out.copied() > limits::UNSENT_BYTES_MAX => {
-                    let why = "the target asks without end and takes no answers";
+                    let why = "the target keeps sending requests without reading the replies";
                     self.violated(index, why.to_owned());
                     return;
                 }
@@ -230,7 +230,9 @@ impl Core {
             // what that one is owed: the loss of its writes, or of its registration.
             let owed = path.changed.is_some() || path.anchor.is_some();
             if path.doubt.since.is_some() || owed && path.portal != path.home {
-                let why = format!("the portal belongs to group {other}, this path to {own}");
+                let why = format!(
+                    "the portal is in portal group {other}, but this path belongs to group {own}"
+                );
                 self.lose(index, why, false);
                 return;
             }
@@ -384,7 +386,7 @@ impl Core {
             (2, Some(sense)) if sense.key == 6 || sense.deferred => {
                 probe.attentions += 1;
                 if probe.attentions > limits::ATTENTIONS_MAX {
-                    return Next::Lose("unit attentions without end".to_owned(), false);
+                    return Next::Lose("too many consecutive unit attentions".to_owned(), false);
                 }
                 if sense.deferred {
                     self.report_of_lost_writes(index, sense);
@@ -394,7 +396,7 @@ impl Core {
                 Next::Ask
             }
             (2, Some(sense)) if sense.key == 5 && sense.code == 0x2500 => {
-                Next::Lose("there is no such LUN".to_owned(), true)
+                Next::Lose("the LUN does not exist on the target".to_owned(), true)
             }
             // Standby and unavailable ports answer so; the groups' report tells it as well.
             (2, Some(sense)) if sense.key == 2 && matches!(sense.code, 0x040b | 0x040c) => {
@@ -402,10 +404,7 @@ impl Core {
                 Next::Ask
             }
             (2, Some(sense)) if sense.key == 2 => {
-                path.trouble = Some(format!(
-                    "the unit is not ready (sense 2/{:04x})",
-                    sense.code
-                ));
+                path.trouble = Some(format!("the LUN is not ready (sense 2/{:04x})", sense.code));
                 Next::Later(limits::RETRY_FIRST * 2)
             }
             (2, Some(sense)) if question == Question::Flush => {
@@ -451,7 +450,7 @@ impl Core {
         let number = u8::try_from(index).unwrap_or(u8::MAX);
         if let Some(expected) = self.identity.as_ref().filter(|id| **id != facts.identity) {
             let (expected, found) = (expected.clone(), facts.identity);
-            let why = format!("the LUN is {found} and not {expected}");
+            let why = format!("the LUN identifies as {found}, expected {expected}");
             path.refused = true;
             self.event(LunEvent::OtherUnit {
                 path: number,
@@ -503,10 +502,14 @@ impl Core {
         let block = self.facts.as_ref().map_or(facts.block, |old| old.block);
         if block != facts.block {
             // Blocks that callers have counted are others now.
-            return Some("the block length has changed; attach it anew");
+            return Some(
+                "the block size of the LUN has changed; disconnect the LUN and connect it again",
+            );
         }
         if facts.identity.is_empty() && self.paths.len() > 1 {
-            return Some("the LUN does not say which one it is, so paths to it cannot be combined");
+            return Some(
+                "the LUN reports no unique identifier, which multipath requires; connect it through one portal",
+            );
         }
         None
     }

@@ -70,7 +70,7 @@ impl Core {
             Stage::Connecting { since } => {
                 let until = *since + limits::CONNECT_TIMEOUT;
                 if now >= until {
-                    self.lose(index, "no answer to connecting".to_owned(), true);
+                    self.lose(index, "the connection attempt timed out".to_owned(), true);
                 } else {
                     self.wake_at(until);
                 }
@@ -101,7 +101,7 @@ impl Core {
             Stage::Draining { until, .. } => {
                 let until = *until;
                 if now >= until {
-                    self.lose(index, "logged out late".to_owned(), false);
+                    self.lose(index, "the logout timed out".to_owned(), false);
                 } else {
                     self.wake_at(until);
                     self.check(index);
@@ -119,7 +119,7 @@ impl Core {
         let (now, until) = (self.now, since + limits::PROVE_TIMEOUT);
         if now >= until {
             let trouble = self.paths.get(index).and_then(|path| path.trouble.clone());
-            let why = trouble.unwrap_or_else(|| "no answer".to_owned());
+            let why = trouble.unwrap_or_else(|| "no response from the target".to_owned());
             self.lose(index, why, true);
             return;
         }
@@ -179,7 +179,7 @@ impl Core {
             let silent = now.saturating_duration_since(path.heard);
             self.lose(
                 index,
-                format!("the target has been silent for {silent:.1?}"),
+                format!("no response from the target for {silent:.1?}"),
                 true,
             );
             return;
@@ -372,7 +372,7 @@ impl Core {
                 Some(until) if now >= until => {
                     self.lose(
                         index,
-                        "a task management function has no answer".to_owned(),
+                        "a task management request timed out".to_owned(),
                         true,
                     );
                 }
@@ -398,7 +398,7 @@ impl Core {
         let mut troubles = self.paths.iter().filter_map(|path| path.trouble.clone());
         let last = troubles
             .next_back()
-            .unwrap_or_else(|| "no answer".to_owned());
+            .unwrap_or_else(|| "no response from the target".to_owned());
         self.complete(key, Err(OpError::Unreachable { last }));
     }
 

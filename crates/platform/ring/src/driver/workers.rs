@@ -359,7 +359,7 @@ impl Shared {
     fn aio(&self) -> Option<&Aio> {
         let aio = self.aio.get_or_init(|| {
             let refused = |error: &std::io::Error| {
-                tracing::debug!(%error, "io_setup(2) fails (fs.aio-max-nr?): threads wait for direct I/O");
+                tracing::debug!(%error, "io_setup(2) failed (check fs.aio-max-nr); using threads for direct I/O");
             };
             Aio::new(Arc::clone(&self.signal)).inspect_err(refused).ok()
         });

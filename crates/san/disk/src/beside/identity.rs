@@ -48,7 +48,7 @@ pub fn boot_id() -> Result<String, BesideError> {
     fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .map(|text| text.trim().to_owned())
         .map_err(|source| BesideError::System {
-            what: "the identity of this boot",
+            what: "the boot ID",
             source,
         })
 }
@@ -96,9 +96,7 @@ pub(super) mod hex16 {
         let plain = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         match u128::from_str_radix(&text, 16) {
             Ok(value) if plain => Ok(value.to_be_bytes()),
-            _ => Err(de::Error::custom(
-                "a world-wide name is 32 hexadecimal digits",
-            )),
+            _ => Err(de::Error::custom("a WWN must have 32 hexadecimal digits")),
         }
     }
 }

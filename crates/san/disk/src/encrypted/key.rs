@@ -19,7 +19,7 @@ pub struct Key(Box<[u8; BYTES]>);
 
 /// A text that is no key. What it is instead is not repeated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("a key is `{CIPHER}` and {} hexadecimal digits", 2 * BYTES)]
+#[error("a key must be `{CIPHER}` followed by {} hexadecimal digits", 2 * BYTES)]
 pub struct NoKey;
 
 impl Key {

@@ -354,7 +354,7 @@ impl Core {
     ) -> Result<(), DeviceError> {
         let failed = |source: io::Error| DeviceError::Journal {
             path: journal.into(),
-            step: "reading or writing it",
+            step: "reading or writing the journal",
             source,
         };
         let drive = self.witnesses.drive();

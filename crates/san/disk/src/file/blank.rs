@@ -21,7 +21,7 @@ impl Core {
             let got = rustix::io::pread(&self.file, &mut buffer[..], aligned);
             let got = got.map_err(|errno| DeviceError::Inspect {
                 path: self.traits.path.clone(),
-                what: "whether it holds data",
+                what: "the contents",
                 source: errno.into(),
             })?;
             Ok(buffer[..got].iter().all(|byte| *byte == 0))

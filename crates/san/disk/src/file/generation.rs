@@ -57,8 +57,8 @@ impl Generation {
                 Ok(alignment) => direct = Some(alignment),
                 Err(reason) => {
                     note = Some(format!(
-                        "{}: direct I/O cannot be had ({reason}); writes go through the page cache \
-                         and are made stable one by one, as in write-through",
+                        "{}: direct I/O is not available ({reason}); writes use the page cache and are synced \
+                         individually, as in write-through mode",
                         plan.path.display()
                     ));
                 }
@@ -89,8 +89,7 @@ impl Generation {
         rustix::fs::fcntl_setfl(plan.file, flags).map_err(|_| DeviceError::Mode {
             path: plan.path.into(),
             mode: self.mode,
-            reason: "its file system does not let direct I/O be switched on or off; use another \
-                     mode",
+            reason: "the file system cannot switch direct I/O on or off; use another cache mode",
         })
     }
 
@@ -168,8 +167,8 @@ fn direct_alignment(plan: Plan<'_>) -> Result<Result<u32, &'static str>, DeviceE
     let file = reopen(plan)?;
     match rustix::fs::fcntl_setfl(&file, OFlags::DIRECT) {
         Ok(()) => {}
-        Err(Errno::INVAL) => return Ok(Err("the file system refuses it")),
-        Err(errno) => return Err(inspect("whether direct I/O can be had")(errno)),
+        Err(Errno::INVAL) => return Ok(Err("the file system does not support it")),
+        Err(errno) => return Err(inspect("the direct I/O support")(errno)),
     }
     let told = match plan.direct_alignment {
         Some(alignment) => Some(alignment),
@@ -180,7 +179,7 @@ fn direct_alignment(plan: Plan<'_>) -> Result<Result<u32, &'static str>, DeviceE
                 reason = "the field's type differs by architecture"
             )]
             if MEMORY_FILE_SYSTEMS.contains(&i64::from(system.f_type)) {
-                return Ok(Err("the file system lives in memory"));
+                return Ok(Err("the file system is memory-backed"));
             }
             let flags = StatxFlags::BASIC_STATS | STATX_DIOALIGN;
             let answer = rustix::fs::statx(file.as_fd(), "", AtFlags::EMPTY_PATH, flags)
@@ -190,17 +189,17 @@ fn direct_alignment(plan: Plan<'_>) -> Result<Result<u32, &'static str>, DeviceE
         }
     };
     let alignment = match told {
-        Some(0) => return Ok(Err("the file system does not offer it for this file")),
+        Some(0) => return Ok(Err("the file system does not support it for this file")),
         Some(alignment) if zfs::holds(&file) => alignment.min(zfs::DIRECT_ALIGNMENT),
         Some(alignment) => alignment,
         None => DIRECT_ALIGNMENT_ASSUMED.max(plan.block_size),
     };
     if !alignment.is_power_of_two() || alignment > DIRECT_ALIGNMENT_MAX {
-        return Ok(Err("its alignment is out of the ordinary"));
+        return Ok(Err("the required alignment is not supported"));
     }
     // A read-modify-write of the last, partial unit would lengthen the file.
     if !plan.bytes.is_multiple_of(u64::from(alignment)) {
-        return Ok(Err("the size is no multiple of its alignment"));
+        return Ok(Err("the size is not a multiple of the required alignment"));
     }
     Ok(Ok(alignment))
 }

@@ -282,15 +282,15 @@ impl Records {
                 source,
             }
         };
-        let Some(file) = open(path, read_only).map_err(failed("opening it"))? else {
+        let Some(file) = open(path, read_only).map_err(failed("opening the journal"))? else {
             return Ok(None);
         };
-        check(&file, layout).map_err(failed("looking at what it is"))?;
+        check(&file, layout).map_err(failed("checking the journal"))?;
         patiently(CLAIM_TIME_MAX, || {
             crate::image::lock(&file, path, read_only)
         })?;
         let records = Self::over(file, layout, drive, false);
-        records.map(Some).map_err(failed("opening it"))
+        records.map(Some).map_err(failed("opening the journal"))
     }
 
     fn over(
@@ -446,7 +446,7 @@ fn check(file: &OwnedFd, layout: Layout) -> io::Result<()> {
     }
     Err(io::Error::new(
         ErrorKind::InvalidData,
-        "it is not what this release makes",
+        "the file is not a journal in the format of this release",
     ))
 }
 

@@ -387,8 +387,8 @@ impl Disk for FileDisk {
             let Extent { offset, len } = fence.extent;
             let barred = if fence.is_whole { "written" } else { "used" };
             format!(
-                "{path}: an atomic write was neither finished nor taken back, so {len} bytes from byte {offset} on \
-                 cannot be {barred}; look at the disk under it, and under its journal, then load the device anew"
+                "{path}: an atomic write could not be completed or rolled back, so {len} bytes at offset {offset} \
+                 cannot be {barred}. Check the disks that hold the device and its journal, then load the device"
             )
         });
         notes.extend(fenced);
@@ -419,7 +419,7 @@ impl Disk for FileDisk {
             Kind::Iso if bytes.is_none() => Ok(self.geometry()),
             Kind::Iso => Err(DeviceError::Unsupported {
                 what: format!("the ISO image {}", self.core.traits.path.display()),
-                verb: "grow",
+                verb: "be resized",
             }),
         }
     }

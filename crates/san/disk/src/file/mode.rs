@@ -234,7 +234,7 @@ impl Core {
             let what = path.display().to_string();
             return Err(DeviceError::Unsupported {
                 what,
-                verb: "grow: it is read-only",
+                verb: "be resized: it is read-only",
             });
         }
         if self
@@ -258,7 +258,7 @@ impl Core {
         match self.emulated(&self.entrance.generation()) {
             Some(unit) if !size.is_multiple_of(unit) => Err(DeviceError::Size {
                 size,
-                reason: "direct I/O on this file system needs a multiple of its alignment",
+                reason: "direct I/O on this file system requires a multiple of its alignment",
             }),
             _ => Ok(()),
         }
@@ -369,8 +369,8 @@ pub(crate) fn prepare_write_back(
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(DeviceError::Mode {
             path: path.into(),
             mode: CacheMode::WriteBack,
-            reason: "its file system cannot reserve space, so an acknowledged write could later \
-                     find no room; use write-through",
+            reason: "the file system cannot reserve space, so an acknowledged write could later fail for lack of space; \
+             use write-through",
         }),
         Err(Errno::NOSPC | Errno::DQUOT) => Err(DeviceError::NoSpace {
             path: path.into(),
@@ -378,7 +378,7 @@ pub(crate) fn prepare_write_back(
         }),
         Err(errno) => Err(DeviceError::Inspect {
             path: path.into(),
-            what: "whether space can be reserved",
+            what: "the space reservation support",
             source: errno.into(),
         }),
     }

@@ -152,7 +152,10 @@ fn only_the_right_key_opens_a_device() {
     drop(disk);
     shard.until(|shard| shard.in_flight() == 0);
     let mut open = |key: Option<&Key>| verify_key(&*image(&path, 4 << 20), key, &mut beside);
-    for (key, reason) in [(None, "name no key"), (Some(&wrong), "not the one")] {
+    for (key, reason) in [
+        (None, "name no key"),
+        (Some(&wrong), "does not match the key"),
+    ] {
         let error = open(key).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
@@ -176,7 +179,10 @@ fn what_holds_data_is_not_encrypted() {
         assert!(!disk.is_blank().unwrap());
         let mut beside = Beside::generate().unwrap();
         let error = verify_key(&*disk, Some(&key()), &mut beside).unwrap_err();
-        assert!(error.to_string().contains("empty device"), "{error}");
+        assert!(
+            error.to_string().contains("already holds unencrypted data"),
+            "{error}"
+        );
         assert_eq!(beside.key_check, None);
     }
 }

@@ -235,7 +235,7 @@ fn without_direct_io_it_is_write_through_and_says_so() {
     assert_eq!(disk.cache_mode(), CacheMode::None);
     assert!(!disk.features().volatile_cache);
     assert!(
-        disk.notes()[0].contains("direct I/O cannot be had"),
+        disk.notes()[0].contains("direct I/O is not available"),
         "{:?}",
         disk.notes()
     );

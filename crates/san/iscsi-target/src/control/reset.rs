@@ -110,7 +110,7 @@ impl Control {
         let flushed = within(self.shared.drain_time, move || disk.flush_blocking()).await;
         if let Ok(Err(error)) = flushed {
             let error = lun::chain(&error);
-            tracing::error!(device = %unit.name, %error, "what was in its cache cannot be made stable");
+            tracing::error!(device = %unit.name, %error, "cannot flush the write cache");
         }
     }
 }

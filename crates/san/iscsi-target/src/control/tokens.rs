@@ -12,7 +12,7 @@ use super::Control;
 pub(super) fn seal(unit: &LogicalUnit, rod: &Rod) -> Result<(), Response> {
     let mut secret = [0; 32];
     aws_lc_rs::rand::fill(&mut secret).map_err(|_| {
-        tracing::error!(device = %unit.name, "the system gives no random bytes for a token");
+        tracing::error!(device = %unit.name, "cannot get random bytes for an ODX token");
         Response::fault(Fault::Hardware, false)
     })?;
     rod.seal(&unit.published(), &secret);

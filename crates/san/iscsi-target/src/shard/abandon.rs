@@ -75,7 +75,7 @@ impl Shard {
         let failure = self.failure.take();
         self.links.shared.tell(Notice::ShardFailed {
             shard: self.index.to_string(),
-            reason: failure.unwrap_or_else(|| "it panicked".to_owned()),
+            reason: failure.unwrap_or_else(|| "the thread panicked".to_owned()),
         });
     }
 
@@ -90,7 +90,7 @@ impl Shard {
             self.links.shared.tell(Notice::SessionClosed {
                 initiator: session.shared.nexus.initiator.to_string(),
                 target: session.shared.target.clone(),
-                reason: "its shard has failed".to_owned(),
+                reason: "the worker thread (shard) of the session failed".to_owned(),
             });
             if !unfinished.contains(&place) {
                 self.links.shared.registry.remove(session.shared.tsih);

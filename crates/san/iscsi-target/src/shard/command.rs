@@ -337,7 +337,7 @@ impl Shard {
             tracing::error!(
                 filled = running.filled,
                 len,
-                "data is said to be complete and is not"
+                "write data was reported as complete but is incomplete"
             );
             let code = scsi::sense::Code::INTERNAL_FAILURE;
             return self.finish(
@@ -466,7 +466,7 @@ impl Shard {
                 admitted = running.pass.is_some(),
                 aborted = running.aborted,
                 seconds = age.as_secs(),
-                "a command does not end"
+                "slow command has not completed"
             );
         }
     }

@@ -346,7 +346,7 @@ impl Shard {
             }
             Err(error) => {
                 tracing::debug!(peer = %connection.peer, %error, "receive failed");
-                self.lose(index, "the connection broke");
+                self.lose(index, "the connection was lost");
             }
         }
     }
@@ -384,9 +384,9 @@ impl Shard {
                 Err(fatal) => {
                     tracing::info!(peer = %connection.peer, %fatal, "connection dropped");
                     let session = connection.session.filter(|_| fatal.is_form_error());
-                    self.close(index, "the initiator broke the protocol");
+                    self.close(index, "the initiator violated the iSCSI protocol");
                     if let Some(session) = session {
-                        self.end_session(session, "a request was out of form");
+                        self.end_session(session, "the initiator sent a malformed request");
                     }
                     break;
                 }
@@ -423,7 +423,7 @@ impl Shard {
                 Ok(None) => break,
                 Err(fatal) => {
                     tracing::info!(peer = %connection.peer, %fatal, "connection dropped");
-                    return self.close(index, "the initiator broke the protocol");
+                    return self.close(index, "the initiator violated the iSCSI protocol");
                 }
             }
         }
@@ -488,7 +488,7 @@ impl Shard {
             if connection.closing {
                 self.lose(index, "the connection was closed");
             } else if connection.moving.is_some() && !connection.unread.is_empty() {
-                self.lose(index, "the initiator sent on without waiting for its login");
+                self.lose(index, "the initiator sent data before the login completed");
             } else if let Some(shard) = connection.moving {
                 self.depart(index, shard);
             }
@@ -519,7 +519,7 @@ impl Shard {
         }
         if let Err(error) = result {
             tracing::debug!(peer = %connection.peer, %error, "send failed");
-            self.lose(index, "the connection broke");
+            self.lose(index, "the connection was lost");
             return;
         }
         self.mark(index);
@@ -613,8 +613,8 @@ impl Shard {
             Err(fatal) => {
                 tracing::info!(peer = %connection.peer, %fatal, "connection dropped");
                 let reason = match fatal {
-                    Fatal::DataTimeout(_) => "the data of a write did not come in time",
-                    _ => "the initiator did not answer in time",
+                    Fatal::DataTimeout(_) => "timed out waiting for write data from the initiator",
+                    _ => "timed out waiting for a response from the initiator",
                 };
                 self.lose(index, reason);
             }

@@ -184,7 +184,7 @@ impl Shard {
         let (index, generation) = parts_of(copy);
         let current = self.running.get_mut(index);
         let Some(copy) = current.filter(|copy| copy.generation == generation) else {
-            tracing::error!("an errand ended for a copy that is gone");
+            tracing::error!("internal error: a copy step completed for an unknown copy command");
             return self.settle(sent);
         };
         if copy.aborted {

@@ -81,7 +81,7 @@ impl Shard {
                 .get_mut(index)
                 .filter(|r| r.generation == generation);
             let Some(running) = current else {
-                tracing::error!("a pass came for a command that is gone");
+                tracing::error!("internal error: a queue slot was granted to an unknown command");
                 continue;
             };
             running.pass = Some(pass);
@@ -90,7 +90,9 @@ impl Shard {
                 continue;
             }
             let Phase::Queued(held) = std::mem::replace(&mut running.phase, Phase::Stepping) else {
-                tracing::error!("a pass came for a command that did not wait");
+                tracing::error!(
+                    "internal error: a queue slot was granted to a command that was not queued"
+                );
                 continue;
             };
             self.go_on_past_gate(index, held);
@@ -233,11 +235,11 @@ impl Shard {
             .get_mut(index)
             .filter(|r| r.generation == generation);
         let Some(running) = current else {
-            tracing::error!("a disk operation ended for a command that is gone");
+            tracing::error!("internal error: a disk operation completed for an unknown command");
             return;
         };
         let Phase::Disk(on_disk) = std::mem::replace(&mut running.phase, Phase::Stepping) else {
-            tracing::error!("a disk operation ended that was not started");
+            tracing::error!("internal error: a disk operation completed that was never started");
             return;
         };
         if running.aborted {

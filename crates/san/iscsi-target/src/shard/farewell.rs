@@ -36,11 +36,15 @@ impl Shard {
                 permanent,
             }),
             Ok(Route::Closed) => {
-                self.tell_refused(index, identity, "its portal takes no new sessions");
+                self.tell_refused(
+                    index,
+                    identity,
+                    "the portal is drained and accepts no new sessions",
+                );
                 Some(LoginPolicy::Refuse(LoginStatus::ServiceUnavailable))
             }
             Err(RedirectLoop) => {
-                self.tell_refused(index, identity, "the redirects lead back here");
+                self.tell_refused(index, identity, "the redirects of the target form a loop");
                 Some(LoginPolicy::Refuse(LoginStatus::TargetError))
             }
         }

@@ -132,8 +132,8 @@ impl Shard {
         };
         let connection = &mut self.connections[index];
         if let Err(fatal) = connection.engine.login_answer(policy, &mut connection.out) {
-            tracing::error!(%fatal, "the engine takes no answer to a login");
-            return self.close(index, "the login went wrong");
+            tracing::error!(%fatal, "internal error: the protocol engine rejected a login decision");
+            return self.close(index, "the login failed with an internal error");
         }
         // Who is refused or sent elsewhere has no more to say here.
         connection.closing |= connection.engine.closing();
@@ -340,8 +340,12 @@ fn prove(
         })
     };
     let mut random = [0; limits::CHALLENGE_BYTES - chap::MARK_BYTES + 1];
-    aws_lc_rs::rand::fill(&mut random)
-        .map_err(|_| (LoginStatus::TargetError, "the system gives no random bytes"))?;
+    aws_lc_rs::rand::fill(&mut random).map_err(|_| {
+        (
+            LoginStatus::TargetError,
+            "cannot get random bytes for the CHAP challenge",
+        )
+    })?;
     let (identifier, random) = random.split_first().unwrap_or((&0, &[]));
     Ok(Authentication::Chap(Box::new(ChapPolicy {
         accounts: asked.accounts.iter().filter_map(account).collect(),

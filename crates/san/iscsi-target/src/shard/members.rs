@@ -119,7 +119,7 @@ impl Shard {
             connection: id,
             tsih,
         };
-        let reason = "the initiator logged in again with the same connection identifier";
+        let reason = "the initiator logged in again with the same connection ID";
         match replaced {
             None => self.abort_of(place, |_| false, then),
             Some(replaced) if self.forsake(replaced, reason) => self.joined(id, tsih),
@@ -192,11 +192,11 @@ impl Shard {
         let session = &mut self.sessions[place];
         session.joining -= 1;
         let (Some(index), Some(membership)) = (index, session.membership.clone()) else {
-            return self.end_if_empty(place, "its connection has gone");
+            return self.end_if_empty(place, "the connection was closed");
         };
         if self.is_taken(place, index) {
             self.join(index);
-            return self.end_if_empty(place, "its connection was refused");
+            return self.end_if_empty(place, "the connection was refused");
         }
         let session = &mut self.sessions[place];
         session.members.push(id);
@@ -374,7 +374,7 @@ impl Shard {
         if connection.engine.tick(now, &mut connection.out).is_err() {
             self.expel(
                 index,
-                "a lost connection did not come back in time",
+                "a lost connection was not recovered in time",
                 Then::Nothing,
             );
         }
@@ -431,7 +431,7 @@ impl Shard {
             // It was lost a moment ago: what it had on the disk may not have ended.
             return self.abort_of(place, |_| false, then(LogoutStatus::CidNotFound));
         };
-        let told = "the initiator logged it out over another connection";
+        let told = "the initiator logged out the connection through another connection";
         if reason == LogoutReason::RecoverConnection {
             let status = match self.forsake(other, told) {
                 true => LogoutStatus::Success,

@@ -167,10 +167,10 @@ pub(crate) fn start(setup: Setup) -> Result<Started, String> {
             stay_on(setup.core);
             Shard::new(&setup, reactor, inbox, shard_board, links).run();
         })
-        .map_err(|error| format!("no thread for a shard: {error}"))?;
+        .map_err(|error| format!("cannot start a shard thread: {error}"))?;
     let (waker, kind) = ready
         .recv()
-        .map_err(|_| "a shard ended at its start".to_owned())??;
+        .map_err(|_| "a shard exited during startup".to_owned())??;
     let handle = ShardHandle::new(inbox_in, waker, board);
     Ok(Started {
         handle,
@@ -185,7 +185,7 @@ fn stay_on(core: Option<usize>) {
     let mut set = rustix::thread::CpuSet::new();
     set.set(core);
     if let Err(error) = rustix::thread::sched_setaffinity(None, &set) {
-        tracing::warn!(core, %error, "the shard cannot be kept on its core");
+        tracing::warn!(core, %error, "cannot pin the shard to its CPU core");
     }
 }
 
@@ -245,8 +245,8 @@ impl Shard {
             };
             let wait = until.saturating_duration_since(self.now);
             if let Err(error) = self.reactor.turn(Some(wait), &mut events) {
-                tracing::error!(shard = self.index, %error, "the shard's ring failed");
-                self.failure = Some(format!("its ring failed: {error}"));
+                tracing::error!(shard = self.index, %error, "the I/O driver of a shard failed");
+                self.failure = Some(format!("the I/O driver failed: {error}"));
                 return;
             }
             self.now = self.reactor.now();
@@ -299,7 +299,11 @@ impl Shard {
             }
             (TokenKind::Send, Outcome::Sent { list, result }) => self.sent(token, list, result),
             (kind, outcome) => {
-                tracing::error!(?kind, ?outcome, "an operation ended as another one");
+                tracing::error!(
+                    ?kind,
+                    ?outcome,
+                    "internal error: an I/O completion does not match its operation"
+                );
             }
         }
     }
@@ -386,7 +390,7 @@ impl Shard {
         }
         let connections: Vec<usize> = self.connections.iter().map(|(index, _)| index).collect();
         for index in connections {
-            self.expel(index, "the service stops", Then::Nothing);
+            self.expel(index, "the service is stopping", Then::Nothing);
         }
     }
 

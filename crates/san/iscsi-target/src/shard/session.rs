@@ -373,7 +373,10 @@ impl Shard {
         self.links.shared.tell(Notice::SessionClosed {
             initiator: shared.nexus.initiator.to_string(),
             target: shared.target.clone(),
-            reason: session.ending.unwrap_or("it ended").to_owned(),
+            reason: session
+                .ending
+                .unwrap_or("the session was closed")
+                .to_owned(),
         });
         self.links.shared.registry.remove(shared.tsih);
         // Now that the nexus has no session, unless it has come back.

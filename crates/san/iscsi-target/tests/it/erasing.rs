@@ -220,7 +220,7 @@ fn a_device_gives_its_data_to_its_key_alone_and_to_none_after_a_cryptographic_er
     };
     let keeper = Arc::<Keeper>::default();
     let world = start(&config, &keeper);
-    assert!(refusal(&world).contains("not in the secrets store"));
+    assert!(refusal(&world).contains("missing from the secrets store"));
     let old = provision::new_key().unwrap();
     give(&world, &old);
     wait_until_ready(&world);
@@ -241,8 +241,8 @@ fn a_device_gives_its_data_to_its_key_alone_and_to_none_after_a_cryptographic_er
     give(&world, &old);
     let load = || world.runtime.block_on(world.service.load_device("ram"));
     let refused = load().unwrap_err().to_string();
-    assert!(refused.contains("not the one"), "{refused}");
-    assert!(refusal(&world).contains("not the one"));
+    assert!(refused.contains("does not match the key"), "{refused}");
+    assert!(refusal(&world).contains("does not match the key"));
     give(&world, &new);
     load().unwrap();
     let mut a = world.initiator("a");
@@ -252,7 +252,10 @@ fn a_device_gives_its_data_to_its_key_alone_and_to_none_after_a_cryptographic_er
     plain.devices[0].encryption = None;
     let changed = world.service.apply(plain, with(&new));
     let refused = world.runtime.block_on(changed).unwrap_err().to_string();
-    assert!(refused.contains("encryption cannot change"), "{refused}");
+    assert!(
+        refused.contains("encryption cannot be changed"),
+        "{refused}"
+    );
 }
 
 /// An ORDERED command holds the gate until the erase ends, and the key change quiesces the LUN.

@@ -117,7 +117,7 @@ fn a_target_sends_its_initiators_to_another_portal_of_this_host() {
         });
     });
     let error = circle.unwrap_err().to_string();
-    assert!(error.contains("circle"), "{error}");
+    assert!(error.contains("in a loop"), "{error}");
 }
 
 #[test]

@@ -297,7 +297,11 @@ fn a_disk_that_lost_its_cache_is_opened_anew_and_who_wrote_is_told() {
     let note = || site.service.devices()[1].notes[0].clone();
     assert_eq!(note(), "it has moods");
     broken(&site);
-    assert!(note().ends_with("until it is loaded anew"), "{}", note());
+    assert!(
+        note().ends_with("until you load the device with `sanctum device load`"),
+        "{}",
+        note()
+    );
     // By itself, so that no kill makes anybody forget it.
     wait_for("the note beside the device", || owes(&image, "a"));
     // It does not open at once.

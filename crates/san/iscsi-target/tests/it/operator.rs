@@ -314,7 +314,7 @@ fn a_device_that_does_not_open_keeps_neither_the_start_nor_others_waiting() {
     let DeviceState::NotReady { reason } = site.state("b") else {
         panic!("it is ready");
     };
-    assert!(reason.contains("no answer"), "{reason}");
+    assert!(reason.contains("no response"), "{reason}");
     let mut a = site.initiator("a");
     assert_eq!(a.run(read10(0, 1), None, 512).status, 0);
     assert_eq!(sense(&lun1(&mut a, &[0], 0).0).0, 6);
@@ -323,11 +323,11 @@ fn a_device_that_does_not_open_keeps_neither_the_start_nor_others_waiting() {
     let mut more = before.clone();
     more.devices.push(ram("new", 1 << 20));
     let error = site.apply(&more).unwrap_err();
-    assert!(error.to_string().contains("no answer"), "{error}");
+    assert!(error.to_string().contains("no response"), "{error}");
     // What does not answer has one thread, however often it is asked.
     for _ in 0..2 {
         let error = site.load("b").unwrap_err();
-        assert!(error.to_string().contains("earlier try"), "{error}");
+        assert!(error.to_string().contains("earlier attempt"), "{error}");
     }
     let doors = |backing: &Backing| size_of(backing) != Some(A);
     let devices = more.devices.iter();
@@ -439,7 +439,7 @@ fn another_image_is_not_loaded_under_the_identity_of_the_first() {
     std::fs::remove_file(path("a.img")).unwrap();
     std::os::unix::fs::symlink(path("other.img"), path("a.img")).unwrap();
     let error = site.load("b").unwrap_err();
-    assert!(error.to_string().contains("another disk"), "{error}");
+    assert!(error.to_string().contains("a different disk"), "{error}");
     std::fs::remove_file(path("a.img")).unwrap();
     file(&path("a.img"), B);
     site.load("b").unwrap();
@@ -457,7 +457,7 @@ fn shutdown_ends_beside_a_command_that_does_not() {
     let left = ended(&site).unwrap_err();
     assert_eq!(left.shards, 1);
     assert_eq!(left.stuck, ["ram"]);
-    assert!(left.to_string().contains("do not end on ram"), "{left}");
+    assert!(left.to_string().contains("not completing on ram"), "{left}");
     // Once it has ended, so does the rest.
     site.mood(A).executing.open();
     assert_eq!(ended(&site), Ok(()));
@@ -501,7 +501,7 @@ fn shutdown_ends_beside_a_flush_that_does_not() {
     site.mood(B).flushing.close();
     let left = ended(&site).unwrap_err();
     assert_eq!((left.shards, left.stuck.len()), (0, 0));
-    let flush = ("b".to_owned(), "the flush does not end".to_owned());
+    let flush = ("b".to_owned(), "the flush timed out".to_owned());
     assert_eq!(left.unflushed, [flush]);
 }
 

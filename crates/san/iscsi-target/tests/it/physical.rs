@@ -123,7 +123,10 @@ fn another_disk_under_the_same_path_is_not_served_after_a_restart() {
     let DeviceState::NotReady { reason } = site.state("b") else {
         panic!("the other disk is served");
     };
-    assert!(reason.contains("is now another disk"), "{reason}");
+    assert!(
+        reason.contains("now refers to a different disk"),
+        "{reason}"
+    );
     assert_eq!(site.told("device-failed"), 1);
     site.load("b").unwrap_err();
     point_to(&ours);
@@ -170,7 +173,7 @@ fn a_physical_disk_grows_when_it_is_loaded_and_never_shrinks() {
     assert_eq!(lun1(&mut a, &[0], 0).0.status, 0, "nothing to be told");
     disk.resize(B);
     let error = site.load("b").unwrap_err();
-    assert!(error.to_string().contains("had 16777216"), "{error}");
+    assert!(error.to_string().contains("from 16777216"), "{error}");
     assert_eq!(size(&site), 2 * B);
     assert_eq!(lun1(&mut a, &[0], 0).0.status, 0);
 }

@@ -62,7 +62,12 @@ fn a_file_that_may_not_be_served_is_not_ready_and_says_why() {
     assert!(reason.contains(path.to_str().unwrap()), "{reason}");
     assert!(load().unwrap_err().to_string().contains("secret"));
     *now.lock() = Answer::Exchanged;
-    assert!(load().unwrap_err().to_string().contains("another file"));
+    assert!(
+        load()
+            .unwrap_err()
+            .to_string()
+            .contains("was replaced while")
+    );
     assert!(matches!(state(), DeviceState::NotReady { .. }));
     *now.lock() = Answer::Yes;
     load().unwrap();

@@ -74,7 +74,7 @@ impl<P> Request<P> {
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum SubmitError {
     /// Not logged in, or closing.
-    #[error("not in full feature phase")]
+    #[error("the session is not in the full feature phase")]
     NotReady,
     /// The target takes no more commands now; an answer to one in flight opens the window.
     #[error("the command window is closed")]
@@ -83,7 +83,7 @@ pub enum SubmitError {
     #[error("too many requests in flight")]
     TooMany,
     /// The range of write data is not inside its payload, or above 4 GiB.
-    #[error("the write data's range is not inside its payload")]
+    #[error("the write range is outside the data buffer")]
     Range,
     /// The named task is not a command in flight.
     #[error("no such command in flight")]
@@ -258,19 +258,21 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
         let len = task.data.as_ref().map_or(0, |(_, range)| range.len());
         let end = u64::from(r2t.buffer_offset).saturating_add(u64::from(r2t.desired_len));
         if r2t.ttt == NO_TAG || r2t.r2t_sn != task.r2t_sn {
-            return Err(Fatal::ReadyToTransfer("its number or tag is wrong"));
+            return Err(Fatal::ReadyToTransfer(
+                "invalid R2TSN or target transfer tag",
+            ));
         }
         if r2t.buffer_offset != task.asked {
-            return Err(Fatal::ReadyToTransfer("it is out of order"));
+            return Err(Fatal::ReadyToTransfer("the buffer offset is out of order"));
         }
         if r2t.desired_len == 0 || r2t.desired_len > max_burst {
             return Err(Fatal::ReadyToTransfer(
-                "it asks for nothing or for more than a burst",
+                "the requested length is 0 or exceeds MaxBurstLength",
             ));
         }
         if usize::try_from(end).map_or(true, |end| end > len) {
             return Err(Fatal::ReadyToTransfer(
-                "it asks for more than the command has",
+                "the requested range exceeds the data of the command",
             ));
         }
         task.r2t_sn = task.r2t_sn.wrapping_add(1);

@@ -25,7 +25,7 @@ pub enum Fatal {
     #[error("{0}")]
     Frame(#[from] FrameError),
     /// Login cannot go on.
-    #[error("login: {0}")]
+    #[error("login failed: {0}")]
     Login(#[from] LoginError),
     /// A data digest did not match.
     #[error("data digest mismatch in a PDU with opcode {opcode:#04x}")]
@@ -34,13 +34,13 @@ pub enum Fatal {
         opcode: u8,
     },
     /// A PDU that does not belong here.
-    #[error("a PDU with opcode {opcode:#04x} does not belong here")]
+    #[error("unexpected PDU with opcode {opcode:#04x}")]
     Unexpected {
         /// Its opcode.
         opcode: u8,
     },
     /// A status is missing.
-    #[error("status sequence gap: StatSN {expected} was expected and {received} came")]
+    #[error("status sequence gap: expected StatSN {expected}, received {received}")]
     StatusGap {
         /// Next StatSN expected.
         expected: u32,
@@ -48,19 +48,19 @@ pub enum Fatal {
         received: u32,
     },
     /// Data-In out of order, beyond what was asked for, or for a command that takes none.
-    #[error("Data-In does not fit its command: {0}")]
+    #[error("invalid Data-In PDU: {0}")]
     DataIn(&'static str),
     /// An R2T that asks for something the command does not have.
-    #[error("R2T does not fit its command: {0}")]
+    #[error("invalid R2T PDU: {0}")]
     ReadyToTransfer(&'static str),
     /// An answer to SendTargets out of form or without end.
-    #[error("the answer to SendTargets: {0}")]
+    #[error("invalid SendTargets response: {0}")]
     Text(&'static str),
     /// Login did not end in time.
-    #[error("login was not completed within {0:?}")]
+    #[error("login timed out after {0:?}")]
     LoginTimeout(Duration),
     /// A ping was not answered.
-    #[error("the target has been silent for {0:?}")]
+    #[error("no response from the target for {0:?}")]
     Silent(Duration),
 }
 

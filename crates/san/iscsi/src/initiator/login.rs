@@ -19,25 +19,25 @@ use crate::text::{self, TextError};
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum LoginError {
     /// Text out of form.
-    #[error("the target's login text: {0}")]
+    #[error("invalid login text from the target: {0}")]
     Text(#[from] TextError),
     /// An answer that does not fit the offer.
-    #[error("negotiation: {0}")]
+    #[error("parameter negotiation failed: {0}")]
     Key(#[from] KeyError),
     /// CHAP did not work out on our side.
     #[error("CHAP: {0}")]
     Chap(#[from] ChapError),
     /// The target chose an authentication method that was not offered.
-    #[error("the target chose AuthMethod={0}")]
+    #[error("the target chose AuthMethod={0}, which was not offered")]
     Method(String),
     /// The target let us in without the proof that we want from it.
-    #[error("the target did not prove who it is")]
+    #[error("the target did not authenticate itself (mutual CHAP)")]
     TargetNotProven,
     /// A header field that cannot be: version, stage, transition.
-    #[error("the target's login response has a wrong {0}")]
+    #[error("the target's login response has an invalid {0}")]
     Response(&'static str),
     /// More text or more rounds than a login needs.
-    #[error("the target does not come to an end with the login")]
+    #[error("the target exceeded the limit on login rounds or text length")]
     Endless,
 }
 

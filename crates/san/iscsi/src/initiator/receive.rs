@@ -98,11 +98,13 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
                 }
                 let end = data.buffer_offset.checked_add(len);
                 let received = end.filter(|end| *end <= task.read_len);
-                task.received = received.ok_or(Fatal::DataIn("more than was asked for"))?;
+                task.received = received.ok_or(Fatal::DataIn("more data than requested"))?;
                 task.data_sn = task.data_sn.wrapping_add(1);
                 Ok(Incoming::Data(*data))
             }
-            Some(_) => Err(Fatal::DataIn("its tag is no command's")),
+            Some(_) => Err(Fatal::DataIn(
+                "the task tag does not belong to a SCSI command",
+            )),
             // For a command given up meanwhile.
             None => Ok(Incoming::Swallow),
         }
@@ -230,21 +232,21 @@ impl<P: AsRef<[u8]> + Clone> Connection<P> {
             return Ok(());
         };
         if gathered.len().saturating_add(segment.len()) > SEND_TARGETS_BYTES_MAX {
-            return Err(Fatal::Text("it does not end"));
+            return Err(Fatal::Text("the text exceeds the size limit"));
         }
         gathered.extend_from_slice(segment);
         if response.flags & (FINAL | CONTINUE) == FINAL {
             let gathered = std::mem::take(gathered);
             self.tasks.remove(task);
-            let records = records(&gathered).ok_or(Fatal::Text("it is out of form"))?;
+            let records = records(&gathered).ok_or(Fatal::Text("malformed text"))?;
             self.events.push_back(Event::Targets(records));
             return Ok(());
         }
         if response.ttt == NO_TAG {
-            return Err(Fatal::Text("it goes on without a tag"));
+            return Err(Fatal::Text("continuation without a target transfer tag"));
         }
         if segment.is_empty() {
-            return Err(Fatal::Text("it goes on with nothing"));
+            return Err(Fatal::Text("empty continuation"));
         }
         self.send_text(task, response.lun, response.ttt, &[], out);
         Ok(())

@@ -37,25 +37,25 @@ pub enum Fatal {
     #[error("{0}")]
     Frame(#[from] FrameError),
     /// Something else than a login request before login.
-    #[error("a PDU with opcode {opcode:#04x} came before login")]
+    #[error("received a PDU with opcode {opcode:#04x} before login")]
     BeforeLogin {
         /// The opcode.
         opcode: u8,
     },
     /// Bytes came while the login waited for our answer.
-    #[error("the initiator sent on without waiting for the login response")]
+    #[error("the initiator sent data before it received the login response")]
     Pipelined,
     /// Login did not end in time.
-    #[error("login was not completed within {0:?}")]
+    #[error("login timed out after {0:?}")]
     LoginTimeout(Duration),
     /// Data of a write that was asked for, or announced, does not come.
-    #[error("data of a write has not come for {0:?}")]
+    #[error("no write data received for {0:?}")]
     DataTimeout(Duration),
     /// A ping was not answered.
-    #[error("the initiator has been silent for {0:?}")]
+    #[error("no response from the initiator for {0:?}")]
     Silent(Duration),
     /// Commands are missing: on a connection that cannot lose any, or for too long.
-    #[error("command sequence gap: CmdSN {expected} was expected and {received} came")]
+    #[error("command sequence gap: expected CmdSN {expected}, received {received}")]
     Gap {
         /// Next CmdSN expected.
         expected: u32,
@@ -63,10 +63,10 @@ pub enum Fatal {
         received: u32,
     },
     /// The connection was lost, and nobody has come for its tasks.
-    #[error("its tasks were not taken up within {0:?}")]
+    #[error("the tasks of the lost connection were not reassigned within {0:?}")]
     NotRecovered(Duration),
     /// The service answered a login event that was not asked.
-    #[error("login was answered without having been asked for")]
+    #[error("internal error: a login decision arrived with no login pending")]
     NotAsked,
 }
 

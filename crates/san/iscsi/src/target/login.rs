@@ -250,12 +250,15 @@ impl Login {
             return Err(Refusal::initiator("too many login requests"));
         }
         if request.version_min > VERSION {
-            let reason = format!("lowest version spoken is {}", request.version_min);
+            let reason = format!(
+                "the initiator requires unsupported iSCSI version {} or later",
+                request.version_min
+            );
             return Err(Refusal::new(LoginStatus::UnsupportedVersion, reason));
         }
         // Its type is a reserved one, and to those who know initiators by name it stands for all others.
         if request.isid == [0xff; 6] {
-            return Err(Refusal::initiator("no initiator may have this ISID"));
+            return Err(Refusal::initiator("the ISID is reserved"));
         }
         let same = |r: &LoginRequest| (r.isid, r.tsih, r.cid);
         if !first && same(&before) != same(&request) {
@@ -264,13 +267,15 @@ impl Login {
         let current = request.flags >> 2 & 3;
         let next = request.flags & 3;
         if current > STAGE_OPERATIONAL || self.stage.is_some_and(|stage| stage != current) {
-            return Err(Refusal::initiator(format!("wrong current stage {current}")));
+            return Err(Refusal::initiator(format!(
+                "invalid current login stage {current}"
+            )));
         }
         if request.flags & TRANSIT != 0 {
             let forward = matches!(next, STAGE_OPERATIONAL | STAGE_FULL_FEATURE) && next > current;
             if !forward || request.flags & CONTINUE != 0 {
                 return Err(Refusal::initiator(format!(
-                    "wrong transition {current} to {next}"
+                    "invalid login stage transition from {current} to {next}"
                 )));
             }
         }
@@ -308,7 +313,7 @@ impl Login {
                 }
             };
             if repeated {
-                return Err(Refusal::initiator(format!("{key} came twice")));
+                return Err(Refusal::initiator(format!("{key} was sent twice")));
             }
         }
         self.identity.session_type = session_type.unwrap_or_default();
@@ -369,7 +374,7 @@ impl Login {
             };
             if !same {
                 return Err(Refusal::initiator(format!(
-                    "{key} came twice, and not the same"
+                    "{key} was sent twice with different values"
                 )));
             }
         }
@@ -419,7 +424,7 @@ impl Login {
         for (key, value) in pairs {
             if *key == "AuthMethod" || key.starts_with("CHAP_") {
                 return Err(Refusal::initiator(format!(
-                    "{key} outside the security stage"
+                    "{key} is allowed only in the security stage"
                 )));
             }
             if !self.targets_own(key) {
@@ -451,7 +456,7 @@ impl Login {
     fn go_on_answering(&mut self, data: &[u8]) -> Result<Outcome, Refusal> {
         if !data.is_empty() || self.request.flags & CONTINUE != 0 {
             return Err(Refusal::initiator(
-                "text came before our answer was complete",
+                "the initiator sent text before the login response was complete",
             ));
         }
         if self.request.flags & TRANSIT != 0 && self.transit.is_none() && self.chap == Chap::Done {

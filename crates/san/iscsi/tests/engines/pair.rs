@@ -138,7 +138,7 @@ fn an_unknown_user_and_a_wrong_secret_look_the_same() {
                 .log
                 .last()
                 .unwrap()
-                .contains("user unknown or secret wrong")
+                .contains("unknown CHAP user or wrong secret")
         );
         answers.push(pair.sent.1);
     }
@@ -164,7 +164,11 @@ fn challenges_have_to_be_long_enough() {
             ..mutual("targets-secret")
         });
         let mut pair = Pair::new(Config::default(), require_chap(policy), with_chap(chap));
-        assert!(pair.settle().unwrap_err().contains("our challenge"));
+        assert!(
+            pair.settle()
+                .unwrap_err()
+                .contains("local CHAP challenge has")
+        );
     }
 }
 
@@ -227,7 +231,7 @@ fn mutual_chap_is_enforced_where_it_is_required() {
             .log
             .last()
             .unwrap()
-            .contains("mutual CHAP is required")
+            .contains("requires mutual CHAP")
     );
 }
 
@@ -250,7 +254,10 @@ fn an_initiator_sees_through_a_false_target() {
         chap.mutual = Some(mutual("targets-secret"));
         let mut pair = Pair::new(Config::default(), require_chap(policy), with_chap(chap));
         let error = pair.settle().unwrap_err();
-        assert!(error.contains("user unknown or secret wrong"), "{error}");
+        assert!(
+            error.contains("unknown CHAP user or wrong secret"),
+            "{error}"
+        );
     }
     // One that asks for nothing proves nothing.
     let mut chap = user("users-secret-1");
@@ -301,7 +308,13 @@ fn reflection_is_refused() {
     chap.mutual = Some(mutual("another-secret"));
     let pair = login(require_chap(policy.clone()), with_chap(chap.clone()));
     assert_eq!(pair.told.failed, Some((0x0201, None)));
-    assert!(pair.service.log.last().unwrap().contains("same secret"));
+    assert!(
+        pair.service
+            .log
+            .last()
+            .unwrap()
+            .contains("same CHAP secret")
+    );
 
     let policy = ChapPolicy {
         mutual: Some(account("target", "targets-secret")),

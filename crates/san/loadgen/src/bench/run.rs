@@ -243,7 +243,7 @@ impl Bench {
             return Ok(());
         }
         let command = if port.is_calm {
-            "a command of the load"
+            "a benchmark command"
         } else {
             "READ CAPACITY(16)"
         };
@@ -260,12 +260,12 @@ impl Bench {
     fn measured(&mut self, data: &[u8], options: &Options) -> Result<(), BenchError> {
         let fail = |what: String| Err(BenchError::Options(what));
         let Some((blocks, length)) = cdb::capacity(data).filter(|(_, length)| *length > 0) else {
-            return fail(format!("the capacity is {data:02x?}"));
+            return fail(format!("invalid READ CAPACITY data {data:02x?}"));
         };
         let bytes = options.bytes;
         if !bytes.is_multiple_of(length) {
             return fail(format!(
-                "the LUN has blocks of {length} bytes; {bytes} bytes a command are no whole blocks"
+                "the I/O size of {bytes} bytes is not a multiple of the LUN's block size of {length} bytes"
             ));
         }
         self.blocks = bytes / length;
@@ -278,7 +278,7 @@ impl Bench {
             known => known.min(slots),
         };
         if slots == 0 {
-            return fail("a command is larger than what is to be used of the LUN".to_owned());
+            return fail("the I/O size is larger than the tested range of the LUN".to_owned());
         }
         Ok(())
     }
@@ -301,7 +301,7 @@ impl Bench {
         if self.ports.iter().find(silent).is_some() {
             return Err(BenchError::Silent {
                 portal: options.place.portal,
-                what: "commands of the load",
+                what: "benchmark commands",
                 seconds: HANG.as_secs(),
             });
         }

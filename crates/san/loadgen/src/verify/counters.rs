@@ -79,9 +79,12 @@ impl Counters {
         data: &[u8],
     ) -> Result<u64, VerifyError> {
         let wrong = |what: String| VerifyError::Counter { counter, what };
-        let block = data
-            .get(..BYTES)
-            .ok_or_else(|| wrong(format!("{} bytes came", data.len())))?;
+        let block = data.get(..BYTES).ok_or_else(|| {
+            wrong(format!(
+                "unexpected response length of {} bytes",
+                data.len()
+            ))
+        })?;
         let found =
             block::sequence_of(block, OWNER, counter).map_err(|error| wrong(error.to_string()))?;
         if found < floor {
@@ -124,7 +127,7 @@ impl Counters {
             let keep = u64::try_from(STEPS_MAX).unwrap_or(u64::MAX);
             let to = state.floor.saturating_sub(keep);
             if let Err(step) = state.fold(to) {
-                return wrong(format!("nobody made the step from {step}"));
+                return wrong(format!("no initiator made the increment from {step}"));
             }
         }
         Ok(())
@@ -136,10 +139,12 @@ impl Counters {
             let wrong = |what: String| Err(VerifyError::Counter { counter, what });
             if state.last < state.floor {
                 let (last, floor) = (state.last, state.floor);
-                return wrong(format!("{last} is there, {floor} was acknowledged"));
+                return wrong(format!(
+                    "the final value is {last}, but {floor} was acknowledged"
+                ));
             }
             if let Err(step) = state.fold(state.last) {
-                return wrong(format!("nobody made the step from {step}"));
+                return wrong(format!("no initiator made the increment from {step}"));
             }
         }
         Ok(())
@@ -209,7 +214,7 @@ mod tests {
         let mut counters = Counters::new(false);
         step(&mut counters, 0);
         counters.looked(0, 1, &value(0, 2)).unwrap();
-        assert!(said(&counters.settle().unwrap_err()).contains("step from 1"));
+        assert!(said(&counters.settle().unwrap_err()).contains("increment from 1"));
         counters.swapped(0, 1, End::Unknown).unwrap();
         counters.settle().unwrap();
     }

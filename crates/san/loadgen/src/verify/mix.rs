@@ -86,7 +86,7 @@ impl FromStr for Mix {
                 .ok_or_else(|| format!("`{part}` is not KIND=WEIGHT"))?;
             let weight = weight
                 .parse()
-                .map_err(|_| format!("`{weight}` is not a weight"))?;
+                .map_err(|_| format!("`{weight}` is not a valid weight"))?;
             match name.trim() {
                 "read" => mix.read = weight,
                 "write" => mix.write = weight,
@@ -95,13 +95,13 @@ impl FromStr for Mix {
                 "caw" => mix.swap = weight,
                 other => {
                     return Err(format!(
-                        "no kind `{other}`; there are read, write, unmap, flush, caw"
+                        "unknown operation `{other}`; use read, write, unmap, flush or caw"
                     ));
                 }
             }
         }
         if mix.total() == 0 {
-            return Err("all weights are 0".to_owned());
+            return Err("at least one weight must be greater than 0".to_owned());
         }
         Ok(mix)
     }

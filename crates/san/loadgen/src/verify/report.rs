@@ -15,7 +15,7 @@ pub enum VerifyError {
     #[error("{0}")]
     Options(String),
     /// The reactor cannot go on.
-    #[error("the reactor failed")]
+    #[error("the I/O driver failed")]
     Ring(#[from] RingError),
     /// A block holds what it cannot hold.
     #[error(transparent)]
@@ -29,7 +29,7 @@ pub enum VerifyError {
         what: String,
     },
     /// No answer.
-    #[error("initiator {initiator}: {what} has no answer after {seconds} s")]
+    #[error("initiator {initiator}: no response to {what} after {seconds} s")]
     Hang {
         /// Which.
         initiator: u32,
@@ -47,7 +47,7 @@ pub enum VerifyError {
         why: String,
     },
     /// The target was away for too long.
-    #[error("initiator {initiator}: not logged in for {seconds} s; last: {last}")]
+    #[error("initiator {initiator}: not logged in for {seconds} s; last error: {last}")]
     Away {
         /// Which.
         initiator: u32,
@@ -57,9 +57,7 @@ pub enum VerifyError {
         last: String,
     },
     /// The unit stays NOT READY.
-    #[error(
-        "initiator {initiator}: the unit has been NOT READY for {seconds} s (code {code:04x}h)"
-    )]
+    #[error("initiator {initiator}: the LUN has been NOT READY for {seconds} s (code {code:04x}h)")]
     NotReady {
         /// Which.
         initiator: u32,

@@ -316,17 +316,17 @@ impl Worker {
         board: &mut Board,
     ) -> Result<(), VerifyError> {
         let (blocks, length) = cdb::capacity(data)
-            .ok_or_else(|| self.unexpected(format!("the capacity is {data:02x?}")))?;
+            .ok_or_else(|| self.unexpected(format!("invalid READ CAPACITY data {data:02x?}")))?;
         if usize::try_from(length) != Ok(BYTES) {
             return Err(VerifyError::Options(format!(
-                "the LUN has blocks of {length} bytes; this load needs {BYTES}"
+                "the LUN has a block size of {length} bytes, but this test requires {BYTES}"
             )));
         }
         let blocks = options.blocks.map_or(blocks, |most| most.min(blocks));
         let needed = COUNTERS + limits::CHUNK_BLOCKS * options.initiators as u64;
         if blocks < needed {
             return Err(VerifyError::Options(format!(
-                "{blocks} blocks; {} initiators need {needed}",
+                "the LUN has {blocks} blocks, but {} initiators require {needed}",
                 options.initiators
             )));
         }
@@ -357,7 +357,11 @@ impl Worker {
             Some(TmfResponse::TaskDoesNotExist) if function == TmfFunction::AbortTask => {
                 return Ok(());
             }
-            other => return Err(self.unexpected(format!("{function:?} was answered {other:?}"))),
+            other => {
+                return Err(
+                    self.unexpected(format!("unexpected response to {function:?}: {other:?}"))
+                );
+            }
         }
         board.swept |= abort.sweeps();
         for task in abort.covers {

@@ -6,7 +6,7 @@ use crate::wire;
 
 /// An answer that cannot be used.
 #[derive(Clone, Copy, Debug, Error, Eq, PartialEq)]
-#[error("the answer to {command} makes no sense: {why}")]
+#[error("invalid response to {command}: {why}")]
 pub struct BadAnswer {
     /// What was asked.
     pub command: &'static str,
@@ -63,7 +63,7 @@ pub fn inquiry(data: &[u8]) -> Result<Inquiry, BadAnswer> {
     let (Some(vendor), Some(product), Some(revision)) =
         (field(8, 16), field(16, 32), field(32, 36))
     else {
-        return Err(bad("INQUIRY", "it is shorter than 36 bytes"));
+        return Err(bad("INQUIRY", "shorter than 36 bytes"));
     };
     let first = wire::byte(data, 0);
     Ok(Inquiry {
@@ -82,7 +82,7 @@ pub fn inquiry(data: &[u8]) -> Result<Inquiry, BadAnswer> {
 pub(super) fn page(data: &[u8], page: u8) -> Result<&[u8], BadAnswer> {
     let command = "INQUIRY (vital product data)";
     if data.len() < 4 || wire::byte(data, 1) != page {
-        return Err(bad(command, "it is another page, or cut short"));
+        return Err(bad(command, "wrong or truncated page"));
     }
     let len = usize::from(wire::be16(data, 2));
     let rest = data.get(4..).unwrap_or_default();
@@ -166,16 +166,16 @@ pub struct Capacity {
 pub fn capacity(data: &[u8]) -> Result<Capacity, BadAnswer> {
     let command = "READ CAPACITY(16)";
     if data.len() < 16 {
-        return Err(bad(command, "it is shorter than 16 bytes"));
+        return Err(bad(command, "shorter than 16 bytes"));
     }
     let (last, block) = (wire::be64(data, 0), wire::be32(data, 8));
     if !block.is_power_of_two() || !(512..=65_536).contains(&block) {
-        return Err(bad(command, "the block length is none that a disk has"));
+        return Err(bad(command, "unsupported block size"));
     }
     let blocks = last.checked_add(1);
     let bytes = blocks.and_then(|blocks| blocks.checked_mul(u64::from(block)));
     let (Some(blocks), Some(_)) = (blocks, bytes.filter(|b| i64::try_from(*b).is_ok())) else {
-        return Err(bad(command, "the size is beyond what can be addressed"));
+        return Err(bad(command, "the capacity is too large to address"));
     };
     let exponent = u32::from(wire::byte(data, 13) & 0x0f);
     Ok(Capacity {
@@ -202,7 +202,7 @@ pub fn write_cache(data: &[u8]) -> Option<bool> {
 pub fn luns(data: &[u8]) -> Result<Vec<u64>, BadAnswer> {
     let rest = data
         .get(8..)
-        .ok_or_else(|| bad("REPORT LUNS", "it is shorter than 8 bytes"))?;
+        .ok_or_else(|| bad("REPORT LUNS", "shorter than 8 bytes"))?;
     let len = wire::index(wire::be32(data, 0));
     let list = rest.get(..len).unwrap_or(rest);
     Ok(list.chunks_exact(8).map(|lun| wire::be64(lun, 0)).collect())
@@ -265,7 +265,7 @@ pub fn port_groups(data: &[u8]) -> Result<Vec<PortGroup>, BadAnswer> {
     let command = "REPORT TARGET PORT GROUPS";
     let rest = data
         .get(4..)
-        .ok_or_else(|| bad(command, "it is shorter than 4 bytes"))?;
+        .ok_or_else(|| bad(command, "shorter than 4 bytes"))?;
     let len = wire::index(wire::be32(data, 0));
     let mut list = rest.get(..len).unwrap_or(rest);
     let mut groups = Vec::new();
@@ -274,7 +274,7 @@ pub fn port_groups(data: &[u8]) -> Result<Vec<PortGroup>, BadAnswer> {
         let end = count.saturating_mul(4).saturating_add(8);
         let ports = list
             .get(8..end)
-            .ok_or_else(|| bad(command, "a descriptor is cut short"))?;
+            .ok_or_else(|| bad(command, "truncated descriptor"))?;
         let first = wire::byte(list, 0);
         groups.push(PortGroup {
             group: wire::be16(list, 2),
@@ -309,7 +309,7 @@ pub fn lba_status(data: &[u8], asked: u64) -> Result<Vec<Run>, BadAnswer> {
     let command = "GET LBA STATUS";
     let rest = data
         .get(8..)
-        .ok_or_else(|| bad(command, "it is shorter than 8 bytes"))?;
+        .ok_or_else(|| bad(command, "shorter than 8 bytes"))?;
     let len = wire::index(wire::be32(data, 0)).saturating_sub(4);
     let list = rest.get(..len).unwrap_or(rest);
     let mut runs = Vec::new();
@@ -322,7 +322,7 @@ pub fn lba_status(data: &[u8], asked: u64) -> Result<Vec<Run>, BadAnswer> {
             Some(next) => next == lba,
         };
         let Some(end) = end.filter(|_| follows) else {
-            return Err(bad(command, "its runs do not follow each other"));
+            return Err(bad(command, "the extents are not contiguous"));
         };
         next = Some(end);
         let mapped = wire::byte(descriptor, 12) & 0x0f != 1;
@@ -333,7 +333,7 @@ pub fn lba_status(data: &[u8], asked: u64) -> Result<Vec<Run>, BadAnswer> {
         });
     }
     if runs.is_empty() {
-        return Err(bad(command, "it has no run"));
+        return Err(bad(command, "no extent was returned"));
     }
     Ok(runs)
 }

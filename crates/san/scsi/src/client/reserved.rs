@@ -70,10 +70,10 @@ pub struct Keys {
 fn list<'a>(data: &'a [u8], command: &'static str) -> Result<(u32, &'a [u8]), BadAnswer> {
     let rest = data
         .get(8..)
-        .ok_or_else(|| bad(command, "it is shorter than 8 bytes"))?;
+        .ok_or_else(|| bad(command, "shorter than 8 bytes"))?;
     let list = rest
         .get(..wire::index(wire::be32(data, 4)))
-        .ok_or_else(|| bad(command, "it is longer than what was asked for"))?;
+        .ok_or_else(|| bad(command, "the list is longer than the data returned"))?;
     Ok((wire::be32(data, 0), list))
 }
 
@@ -115,10 +115,10 @@ pub fn reservation(data: &[u8]) -> Result<Holder, BadAnswer> {
     let reservation = if list.is_empty() {
         None
     } else if list.len() < 16 {
-        return Err(bad(command, "its descriptor is cut short"));
+        return Err(bad(command, "truncated descriptor"));
     } else {
         let kind = Type::from_code(wire::byte(list, 13) & 0x0f)
-            .ok_or_else(|| bad(command, "its type has no meaning"))?;
+            .ok_or_else(|| bad(command, "unknown reservation type"))?;
         Some((Key(wire::be64(list, 0)), kind))
     };
     Ok(Holder {
@@ -148,7 +148,7 @@ pub struct Capabilities {
 /// Shorter than 8 bytes.
 pub fn report_capabilities(data: &[u8]) -> Result<Capabilities, BadAnswer> {
     if data.len() < 8 {
-        return Err(bad("REPORT CAPABILITIES", "it is shorter than 8 bytes"));
+        return Err(bad("REPORT CAPABILITIES", "shorter than 8 bytes"));
     }
     let (first, second) = (wire::byte(data, 2), wire::byte(data, 3));
     let types = if second & 0x80 != 0 {
@@ -205,7 +205,7 @@ pub fn full_status(data: &[u8]) -> Result<(u32, Vec<Registrant>), BadAnswer> {
     while !list.is_empty() {
         let end = wire::index(wire::be32(list, 20)).saturating_add(24);
         if list.len() < 24 || list.len() < end {
-            return Err(bad(command, "a descriptor is cut short"));
+            return Err(bad(command, "truncated descriptor"));
         }
         let flags = wire::byte(list, 12);
         let holds = Type::from_code(wire::byte(list, 13) & 0x0f).filter(|_| flags & 1 != 0);

@@ -101,7 +101,7 @@ fn a_device_that_got_stuck_while_it_was_opened_anew_is_not_told_as_ready() {
     hold_shard(&site, &mut a);
     broken(&site);
     site.load("b").unwrap_err();
-    assert!(not_ready(&site).contains("load it"));
+    assert!(not_ready(&site).contains("has completed; load the device"));
     assert_eq!(site.told("device-ready"), 0);
     site.mood(A).executing.open();
     site.load("b").unwrap();

@@ -27,7 +27,7 @@ impl Login {
             return Ok(());
         }
         if self.policy().is_some() {
-            let reason = "authentication is required and the initiator skipped it";
+            let reason = "the target requires CHAP, but the initiator skipped authentication";
             return Err(Refusal::new(LoginStatus::AuthenticationFailure, reason));
         }
         self.chap = Chap::Done;
@@ -56,11 +56,13 @@ impl Login {
             match keys.place(key) {
                 Some(place) => {
                     if place.replace(value).is_some() {
-                        return Err(Refusal::initiator(format!("{key} came twice")));
+                        return Err(Refusal::initiator(format!("{key} was sent twice")));
                     }
                 }
                 None if Negotiation::knows(key) => {
-                    return Err(Refusal::initiator(format!("{key} in the security stage")));
+                    return Err(Refusal::initiator(format!(
+                        "{key} is not allowed in the security stage"
+                    )));
                 }
                 None => {
                     if !self.targets_own(key) {
@@ -91,12 +93,14 @@ impl Login {
 
     fn method(&mut self, offered: &str) -> Result<(), Refusal> {
         if self.chap != Chap::Method {
-            return Err(Refusal::initiator("AuthMethod came twice"));
+            return Err(Refusal::initiator("AuthMethod was sent twice"));
         }
         let chap = self.policy().is_some();
         let method = if chap { "CHAP" } else { "None" };
         if !offered.split(',').any(|word| word == method) {
-            let reason = format!("AuthMethod={offered} does not offer {method}");
+            let reason = format!(
+                "the target requires AuthMethod={method}, but the initiator offered {offered}"
+            );
             return Err(Refusal::new(LoginStatus::AuthenticationFailure, reason));
         }
         self.chap = if chap { Chap::Algorithm } else { Chap::Done };
