@@ -29,18 +29,20 @@ pub struct NewDisk<'a> {
 impl NewDisk<'_> {
     fn step(&self) -> String {
         let (lun, target, name) = (self.lun, self.target, self.name);
-        format!("LUN {lun} of {target} is the cluster's disk {name}")
+        format!("add LUN {lun} of {target} as cluster disk {name}")
     }
 
     fn advise_use(&self, progress: &mut Progress) {
         if let Some(format) = self.format {
-            progress.advise(format!("{format} is made when a role first uses the disk"));
+            progress.advise(format!(
+                "the {format} file system is created when a role first uses the disk"
+            ));
         }
-        progress.advise("use it in a role: sanctum cluster role add");
+        progress.advise("use the disk in a role with `sanctum cluster role create`");
         if self.format.is_none() {
             let name = self.name;
             progress.advise(format!(
-                "or in a virtual machine: sanctum vm create {name} --disk {name}"
+                "or use it in a VM with `sanctum vm create {name} --disk {name}`"
             ));
         }
     }
@@ -58,13 +60,13 @@ pub async fn add(
     let work = async {
         let format = new.format.map(str::to_owned);
         let disk = admit::disk(&node, &san, new.name, new.target, new.lun, format).await?;
-        Ok(format!("{}, which lets all nodes in", disk.identity))
+        Ok(format!("{}; all nodes have access", disk.identity))
     };
     match progress.step(new.step(), work).await {
         Ok(()) => new.advise_use(progress),
         Err(_) => progress.advise(format!(
-            "on {}: see its LUNs (sanctum target list), let go of one that is another cluster's \
-             (sanctum device release), and make a new token (sanctum host token --for disk)",
+            "on {}: check the LUN with `sanctum lun list`, release it with `sanctum device release` if another \
+             cluster used it, and create a new token with `sanctum host token --for disk`",
             san.introduction.name
         )),
     }
@@ -85,8 +87,11 @@ pub async fn add_third_party(
     let node = host.needed()?;
     let work = async {
         if portals.is_empty() {
-            let advice = "name them, or give a token of the SAN: sanctum host token --for disk";
-            return Err(StepError::new("the disk's portals are not named", advice));
+            let advice = "specify `--portal`, or pass `--san` with a token from `sanctum host token --for disk` on the SAN";
+            return Err(StepError::new(
+                "no portals were specified for the disk",
+                advice,
+            ));
         }
         let identity = identify.await?;
         let sealed = chap.map(|chap| seal(&node, new.name, chap)).transpose()?;
@@ -106,7 +111,7 @@ pub async fn add_third_party(
         commands.push(Command::AddDisk { name, disk });
         let added = node.member().ask(Command::Each { commands }).await;
         added.map_err(Error::Command)?;
-        Ok("fenced by reservations alone".to_owned())
+        Ok("fenced by persistent reservations only".to_owned())
     };
     if progress.step(new.step(), work).await.is_ok() {
         new.advise_use(progress);
@@ -122,7 +127,7 @@ fn seal(
 ) -> Result<(Account, Command), StepError> {
     let name = format!("chap.disk.{disk}");
     let sealed = node.keyring().seal(&name, secret.as_bytes());
-    let advice = "see the service's log; the cause is on this host";
+    let advice = "check the sanctumd log on this host";
     let sealed = sealed.map_err(|error| StepError::new(error.to_string(), advice))?;
     let account = Account {
         user: user.to_owned(),
@@ -141,10 +146,10 @@ pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> 
     let disk = name.to_owned();
     commands.insert(0, Command::RemoveDisk { name: disk });
     node.member().ask(Command::Each { commands }).await?;
-    progress.done(format!("{name} is no cluster disk any more"));
+    progress.done(format!("remove cluster disk {name}"));
     if let Some(san) = san {
         progress.advise(format!(
-            "on {san}, to use the LUN otherwise: sanctum device release"
+            "to reuse the LUN outside the cluster, run `sanctum device release` on {san}"
         ));
     }
     Ok(())

@@ -15,13 +15,13 @@ pub enum Error {
     #[error("{0}")]
     NoTemporaryIdentity(String),
     /// The host is not a node.
-    #[error("this host is no node of a cluster")]
+    #[error("this host is not a cluster node")]
     NotANode,
     /// The host is a node, but cannot open its cluster store. Holds the reason.
-    #[error("this node does not take part in its cluster")]
+    #[error("this node cannot participate in its cluster")]
     NotParticipating(String),
     /// The host listens on no address for other hosts.
-    #[error("other machines cannot reach this host")]
+    #[error("this host has no listen address for other hosts")]
     NotListening,
     /// A one-time token cannot be created.
     #[error(transparent)]
@@ -30,7 +30,7 @@ pub enum Error {
     #[error("{0}")]
     InvalidToken(TokenError, Purpose),
     /// A token was created for another purpose.
-    #[error("this token is for `{found}`, not for `{wanted}`")]
+    #[error("this token was created for `{found}`, but a token for `{wanted}` is required")]
     WrongPurpose {
         /// The token's purpose.
         found: Purpose,
@@ -41,31 +41,31 @@ pub enum Error {
     #[error(transparent)]
     Unreachable(AdmitError),
     /// A cluster address has no prefix length or is malformed.
-    #[error("{0} is no address with a prefix")]
+    #[error("invalid cluster address {0}: expected an IP address with a prefix length")]
     InvalidAddress(String),
     /// The first node could not be started. Holds the reason.
-    #[error("the cluster was not made")]
+    #[error("cannot create the cluster")]
     NotCreated(String),
     /// The cluster has no node with this name.
-    #[error("there is no node {0}")]
+    #[error("node {0} does not exist")]
     UnknownNode(String),
     /// The node is down, and the eviction was not forced.
-    #[error("{0} does not answer")]
+    #[error("cannot evict {0}: the node is down")]
     NodeDown(String),
     /// The stored fingerprint of this member cannot be parsed.
-    #[error("what is noted of {0} cannot be read")]
+    #[error("cannot read the stored fingerprint of member {0}")]
     UnreadableMember(String),
     /// The cluster has no witness.
     #[error("the cluster has no witness")]
     NoWitness,
     /// These roles are running, and the operation was not forced.
-    #[error("these roles run: {}", .0.join(", "))]
+    #[error("cannot destroy the cluster while roles are running: {}", .0.join(", "))]
     RolesRunning(Vec<String>),
     /// The confirmation is not the cluster's name. Holds the name.
-    #[error("this is the cluster {0}")]
+    #[error("the confirmation does not match the cluster name {0}")]
     NotConfirmed(String),
     /// Quorum cannot be forced while the cluster has one.
-    #[error("the cluster has a quorum: nothing is to be forced")]
+    #[error("cannot force quorum: the cluster already has quorum")]
     HasQuorum,
     /// The cluster refused a command or could not commit it.
     #[error(transparent)]
@@ -85,40 +85,48 @@ impl Error {
     pub fn next_step(&self) -> String {
         let advice = match self {
             Self::InvalidToken(_, wanted) | Self::WrongPurpose { wanted, .. } => {
-                return format!("make one on that host: sanctum host token --for {wanted}");
+                return format!(
+                    "run `sanctum host token --for {wanted}` on that host to create a new token"
+                );
             }
-            Self::NoIdentity(_) => "put that right, then restart this service",
-            Self::NoTemporaryIdentity(_) => "see whether /run is full",
-            Self::NotANode => "ask on a node; to make a cluster here: sanctum cluster create",
+            Self::NoIdentity(_) => "fix the reported problem, then restart sanctumd",
+            Self::NoTemporaryIdentity(_) => "check the free space in /run",
+            Self::NotANode => {
+                "run the command on a node, or create a cluster here with `sanctum cluster create`"
+            }
             Self::NotParticipating(_) => {
-                "mend that; or put it out of the cluster, `sanctum cluster forget`, and let it join anew"
+                "fix the reported problem; or evict this node, run `sanctum cluster forget` here, and add the node again"
             }
             Self::NotListening => {
-                "say where, one address for each network: sanctum host listen ADDRESS…"
+                "set one address for each network with `sanctum host set --listen ADDRESS`"
             }
             Self::MakeToken(MakeError::Nowhere) => {
-                "let it listen, in each network: sanctum host listen ADDRESS [ADDRESS …]"
+                "set one address for each network with `sanctum host set --listen ADDRESS`"
             }
             Self::MakeToken(MakeError::TooMany) => {
-                "use one of them, or start this service anew: it forgets them"
+                "use an existing token, wait until one expires, or restart sanctumd to discard them all"
             }
             Self::MakeToken(_) => "try again",
             Self::Unreachable(_) => {
-                "see that the host runs and can be reached, and make a new token there"
+                "check that the host is running and reachable, then create a new token there with `sanctum host token`"
             }
-            Self::InvalidAddress(_) => "write it like 10.0.0.100/24",
-            Self::NotCreated(_) => "nothing was changed; mend what is named above and repeat",
-            Self::UnknownNode(_) => "list them: sanctum cluster status",
+            Self::InvalidAddress(_) => "use the form 10.0.0.100/24",
+            Self::NotCreated(_) => {
+                "nothing was changed; fix the reported problem, then repeat the command"
+            }
+            Self::UnknownNode(_) => "list the nodes with `sanctum cluster node list`",
             Self::NodeDown(_) => {
-                "to put it out all the same: --force; it has to forget the cluster when it is back"
+                "use `--force` to evict it anyway, and run `sanctum cluster forget` on the node when it is back"
             }
-            Self::UnreadableMember(_) => "see the log",
-            Self::NoWitness => "nothing is to be done",
+            Self::UnreadableMember(_) => "check `sanctum cluster log`",
+            Self::NoWitness => {
+                "no action is needed; to add a witness, run `sanctum cluster witness set`"
+            }
             Self::RolesRunning(_) => {
-                "stop them first (sanctum cluster role stop), or end them with it: --force"
+                "stop them with `sanctum cluster role stop`, or use `--force` to stop them automatically"
             }
-            Self::NotConfirmed(_) => "repeat its name to confirm",
-            Self::HasQuorum => "see how it stands: sanctum cluster status",
+            Self::NotConfirmed(_) => "enter the cluster name to confirm",
+            Self::HasQuorum => "check the cluster with `sanctum cluster status`",
             Self::Command(error) => command_advice(error),
         };
         advice.to_owned()
@@ -127,14 +135,22 @@ impl Error {
 
 const fn command_advice(error: &AskError) -> &'static str {
     match error {
-        AskError::Refused(Refusal::Unknown { .. }) => "list what there is: sanctum cluster status",
+        AskError::Refused(Refusal::Unknown { .. }) => {
+            "check the name; `sanctum cluster status` lists nodes, roles, disks and networks"
+        }
         AskError::Refused(Refusal::Exists { .. }) => "choose another name",
-        AskError::Refused(Refusal::Needed { .. }) => "end that use first",
-        AskError::Refused(Refusal::Changed) => "look at it again, then repeat your change",
-        AskError::Refused(Refusal::Stale { .. }) => "look at it again: sanctum cluster status",
-        AskError::Refused(_) => "correct what is named above",
+        AskError::Refused(Refusal::Needed { .. }) => {
+            "resolve this conflict, then repeat the command"
+        }
+        AskError::Refused(Refusal::Changed) => {
+            "review the current configuration, then repeat your change"
+        }
+        AskError::Refused(Refusal::Stale { .. }) => {
+            "check `sanctum cluster status`, then repeat the command"
+        }
+        AskError::Refused(_) => "fix the reported problem, then repeat the command",
         AskError::Failed(_) | AskError::Form => {
-            "see whether most voters are there: sanctum cluster status"
+            "check that the cluster has quorum with `sanctum cluster status`"
         }
     }
 }

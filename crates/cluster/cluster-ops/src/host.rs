@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use crate::error::Error;
 
 /// What the log says where a node cannot be one.
-const NO_PART: &str = "this host does not take part in its cluster; it tries again";
+const NO_PART: &str = "this node cannot participate in its cluster; retrying";
 
 /// This host's part in clusters. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl ClusterHost {
             Err(why) => {
                 tracing::error!(
                     why,
-                    "this host has no part in clusters; its LUNs are served"
+                    "clustering is disabled on this host; its LUNs are still served"
                 );
                 lost = Some(why);
                 // Nobody is to know it by what it is until then.
@@ -312,7 +312,7 @@ impl ClusterHost {
                 }
                 match Node::open(options.clone()).await {
                     Ok(Some(again)) => {
-                        tracing::info!("this node starts anew");
+                        tracing::info!("restarted the cluster service on this node");
                         *inner.node.write() = Some(again.clone());
                         if let Some(trouble) = inner.trouble.write().take() {
                             let note = Note::new(Event::DatabaseFailing, again.name(), &trouble);
@@ -363,7 +363,7 @@ async fn identify_itself(data: &Path) -> Result<(Trust, Witness), String> {
 /// Nobody here would end what runs when others take it over.
 async fn end_all(options: &Options) {
     if let Err(error) = Node::end_all(options).await {
-        tracing::error!(%error, "restart this host: others take over what runs here");
+        tracing::error!(%error, "cannot stop this node's roles, which other nodes will take over; reboot this host");
     }
 }
 

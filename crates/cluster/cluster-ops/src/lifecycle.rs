@@ -66,7 +66,7 @@ pub async fn create(
         first = Some(host.found(&cluster).await?);
         Ok(String::new())
     };
-    let what = format!("made the cluster {} on {}", new.name, host.options().name);
+    let what = format!("create cluster {} on {}", new.name, host.options().name);
     let created = progress.step(what, work).await;
     created.map_err(|error| Error::NotCreated(error.reason))?;
     let node = first.ok_or(Error::NotANode)?;
@@ -77,11 +77,11 @@ pub async fn create(
         witness::join(&node, guest, progress).await;
     } else if guests.len() == 1 {
         progress.advise(
-            "without a witness one of the two nodes decides, and its loss stops the cluster: sanctum cluster \
-             witness set",
+            "add a witness with `sanctum cluster witness set`: without one, only one of the two nodes has a vote, \
+             and the cluster stops if that node fails",
         );
     }
-    progress.advise("give it a disk: sanctum cluster disk add");
+    progress.advise("add a cluster disk with `sanctum cluster disk add`");
     Ok(())
 }
 
@@ -101,7 +101,7 @@ pub async fn destroy(
         return Err(Error::RolesRunning(running));
     }
     // A failure is in the report, and does not keep the cluster.
-    let _ = progress.step("ended all roles", stop_roles(&node)).await;
+    let _ = progress.step("stop all roles", stop_roles(&node)).await;
     let own = host.trust().fingerprint().to_string();
     let (name, members, sans) = look(&node, |state| {
         let sans = state.disks.values().filter_map(|disk| disk.gate.clone());
@@ -110,18 +110,18 @@ pub async fn destroy(
     });
     for (member, place) in &members {
         if !dismiss(&node, member, place, progress).await {
-            progress.advise(format!("on {member}: sanctum cluster forget"));
+            progress.advise(format!("run `sanctum cluster forget` on {member}"));
         }
     }
     leave(
         host,
-        &format!("ended the cluster {name} on this host"),
+        &format!("remove cluster {name} from this host"),
         progress,
     )
     .await;
     for san in sans {
         progress.advise(format!(
-            "on {san}, to use the cluster's LUNs otherwise: sanctum device release"
+            "to reuse the cluster's LUNs, run `sanctum device release` on {san}"
         ));
     }
     Ok(name)
@@ -146,8 +146,8 @@ async fn stop_roles(node: &Node) -> Result<String, StepError> {
     match timeout(node::limits::CALL_TIME_MAX, stopped).await {
         Ok(()) => Ok(String::new()),
         Err(_) => Err(StepError::new(
-            "not all of them have ended",
-            "see what is left of them",
+            "some roles did not stop in time",
+            "check each node for leftover processes, mounts and addresses",
         )),
     }
 }
@@ -173,9 +173,9 @@ pub async fn force_quorum(
         Ok(String::new())
     };
     // A failure is in the report.
-    let _ = progress.step("made this node decide alone", work).await;
+    let _ = progress.step("force quorum on this node", work).await;
     progress.advise(
-        "hosts of the other side must forget the cluster and join anew: sanctum cluster forget",
+        "run `sanctum cluster forget` on each of the other nodes, then add them again with `sanctum cluster node add`",
     );
     Ok(())
 }

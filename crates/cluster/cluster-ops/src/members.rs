@@ -110,7 +110,7 @@ pub(crate) async fn dismiss(
             .await?;
         Ok(String::new())
     };
-    let what = format!("told {name} that it is no member any more");
+    let what = format!("notify {name} of its removal");
     progress.step(what, work).await.is_ok()
 }
 

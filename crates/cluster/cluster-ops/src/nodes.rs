@@ -27,10 +27,10 @@ pub async fn add(
 /// Makes a contacted host a node.
 pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) {
     let name = &guest.introduction.name;
-    let work = async { Ok(format!("it is node {}", admit::node(node, guest).await?)) };
-    if let Err(error) = progress.step(format!("took {name} in"), work).await {
+    let work = async { Ok(format!("node ID {}", admit::node(node, guest).await?)) };
+    if let Err(error) = progress.step(format!("add node {name}"), work).await {
         progress.advise(format!(
-            "make a new token on {name}, then: sanctum cluster node add"
+            "run `sanctum host token --for join` on {name}, then `sanctum cluster node add` with the new token"
         ));
         node.member()
             .tell(Note::new(Event::NodeRefused, name, &error.reason));
@@ -55,17 +55,17 @@ pub async fn evict(
         return Err(Error::NodeDown(name.to_owned()));
     }
     node.member().ask(Command::RemoveNode { node: id }).await?;
-    progress.done(format!("put {name} out"));
+    progress.done(format!("evict node {name}"));
     let is_own = place.host == host.trust().fingerprint();
     // A node that is down cannot be notified. That is not a failed step.
     let has_left = match is_up && wait_until_not_voter(&node, voter).await {
-        true if is_own => leave(host, "ended its own part", progress).await,
+        true if is_own => leave(host, "remove the cluster from this host", progress).await,
         true => dismiss(&node, name, &place, progress).await,
         false => false,
     };
     if !has_left {
         progress.advise(format!(
-            "on {name}, when it is back: sanctum cluster forget"
+            "run `sanctum cluster forget` on {name} when it is back"
         ));
     }
     Ok(())

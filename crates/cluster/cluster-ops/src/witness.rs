@@ -36,7 +36,7 @@ pub async fn remove(host: &ClusterHost, progress: &mut Progress) -> Result<Strin
     });
     let (witness, demotion) = witness.ok_or(Error::NoWitness)?;
     node.member().ask(demotion).await?;
-    progress.done(format!("{} is the witness no more", witness.name));
+    progress.done(format!("remove witness {}", witness.name));
     retire(&node, &witness, progress).await?;
     Ok(witness.name)
 }
@@ -47,10 +47,10 @@ pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) ->
         admit::witness(node, guest).await?;
         Ok(String::new())
     };
-    let what = format!("made {} the witness", guest.introduction.name);
+    let what = format!("set {} as the witness", guest.introduction.name);
     let is_set = progress.step(what, work).await.is_ok();
     if !is_set {
-        progress.advise("set a witness: sanctum cluster witness set");
+        progress.advise("set a witness with `sanctum cluster witness set`");
     }
     is_set
 }
@@ -66,7 +66,7 @@ async fn retire(node: &Node, witness: &Helper, progress: &mut Progress) -> Resul
     if !is_free || !dismiss(node, name, &place, progress).await {
         let cluster = look(node, |state| state.settings.name.clone());
         progress.advise(format!(
-            "on {name}, when it is back: sanctum cluster forget --witness-of {cluster}"
+            "run `sanctum cluster forget --witness-of {cluster}` on {name} when it is back"
         ));
     }
     Ok(())

@@ -65,7 +65,7 @@ async fn a_cluster_is_created_gets_a_disk_and_is_destroyed() {
         .unwrap();
     assert_eq!(
         Vec::from_iter(observed.try_iter()),
-        ["made the cluster blue on node1"]
+        ["create cluster blue on node1"]
     );
     assert!(!creating.report().has_failure(), "{creating:?}");
 
@@ -115,7 +115,9 @@ async fn nothing_is_created_with_an_unusable_token() {
     let error = created.unwrap_err();
     assert!(matches!(error, Error::WrongPurpose { .. }), "{error:?}");
     assert!(
-        error.next_step().ends_with("--for join"),
+        error
+            .next_step()
+            .contains("`sanctum host token --for join`"),
         "{}",
         error.next_step()
     );

@@ -197,7 +197,7 @@ impl Agent {
     fn tell(&mut self, actions: &mut Vec<Action>) {
         for (place, unit) in &mut self.units {
             if let Some((event, why)) = unit.again.take() {
-                let detail = format!("{}: {why}; it is started again there", place.resource);
+                let detail = format!("{}: {why}; restarting it on the same node", place.resource);
                 let note = Note::new(event, &place.role, &detail);
                 actions.push(Action::Say(Box::new(Command::Note { note })));
             }

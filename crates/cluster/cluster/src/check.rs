@@ -32,8 +32,7 @@ pub(crate) fn name(name: &str) -> Checked {
         .is_some_and(|c| c.is_ascii_alphanumeric());
     if !first || name.len() > limits::NAME_BYTES_MAX || !name.chars().all(good) {
         let why = format!(
-            "a name has 1 to {} letters, digits, hyphens, underscores or dots, and begins with a letter \
-             or digit",
+            "invalid name: use 1 to {} letters, digits, hyphens, underscores or dots, starting with a letter or digit",
             limits::NAME_BYTES_MAX
         );
         return Err(senseless(&format!("{name:?}"), why));
@@ -44,7 +43,7 @@ pub(crate) fn name(name: &str) -> Checked {
 pub(crate) fn size(about: &str, definition: &impl Serialize) -> Checked {
     let bytes = serde_json::to_vec(definition).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > limits::DEFINITION_BYTES_MAX {
-        return Err(senseless(about, "its definition is too long"));
+        return Err(senseless(about, "the definition is too large: shorten it"));
     }
     Ok(())
 }
@@ -56,7 +55,7 @@ pub(crate) fn role(state: &State, own: &str, role: &Role) -> Checked {
     if role.resources.is_empty() {
         return Err(senseless(
             own,
-            "it has no resources: add an address, a disk or a program",
+            "the role has no resources: add an address, a disk or a program",
         ));
     }
     if role.resources.len() > limits::RESOURCES_MAX {
@@ -81,7 +80,7 @@ pub(crate) fn role(state: &State, own: &str, role: &Role) -> Checked {
     order(own, role)?;
     let machine = |resource: &&Resource| matches!(resource.kind, Kind::Machine { .. });
     if role.resources.values().filter(machine).count() > 1 {
-        let why = "a role has one virtual machine: others get roles of their own";
+        let why = "a role can contain only one VM: create a separate role for each VM";
         return Err(senseless(own, why));
     }
     beside_others(state, own, role)
@@ -92,7 +91,7 @@ fn after(state: &State, own: &str, role: &Role) -> Checked {
     let is_late = role.delay.is_some_and(|delay| delay > limits::DELAY_MAX);
     if is_late || role.delay.is_some() && role.after.is_empty() {
         let why = format!(
-            "a delay counts from the start of the roles that come first (`after`), and has {} seconds at most",
+            "`start-delay` requires `start-after` and must be at most {} seconds",
             limits::DELAY_MAX
         );
         return Err(senseless(own, why));
@@ -101,7 +100,7 @@ fn after(state: &State, own: &str, role: &Role) -> Checked {
     let mut seen = BTreeSet::new();
     while let Some(name) = first.pop() {
         if name == own {
-            let why = "it would wait for itself: see which roles come first (`after`)";
+            let why = "`start-after` forms a cycle, so the role would wait for itself: remove one of the dependencies";
             return Err(senseless(own, why));
         }
         let Some(standing) = state.roles.get(name) else {
@@ -119,14 +118,17 @@ fn after(state: &State, own: &str, role: &Role) -> Checked {
 
 fn threshold(about: &str, threshold: Threshold) -> Checked {
     if threshold.seconds == 0 || threshold.seconds > limits::PERIOD_MAX {
-        let why = format!("a period has 1 to {} seconds", limits::PERIOD_MAX);
+        let why = format!(
+            "the period of `max-restarts` and `max-failovers` must be between 1 and {} seconds",
+            limits::PERIOD_MAX
+        );
         return Err(senseless(about, why));
     }
     // No more failures than these are remembered.
     let is_bound = threshold.count != u32::MAX;
     if is_bound && threshold.count as usize >= limits::FAILURES_MAX {
         let why = format!(
-            "it may fail {} times in a period at most, or without end ({})",
+            "the count of `max-restarts` and `max-failovers` must be at most {}, or {} for no limit",
             limits::FAILURES_MAX - 1,
             u32::MAX
         );
@@ -143,11 +145,17 @@ fn resource(state: &State, own: &str, role: &Role, each: &str) -> Checked {
     };
     threshold(&about, resource.restarts)?;
     if !(1..=limits::PATIENCE_MAX).contains(&resource.patience) {
-        let why = format!("its patience is 1 to {} seconds", limits::PATIENCE_MAX);
+        let why = format!(
+            "`timeout` must be between 1 and {} seconds",
+            limits::PATIENCE_MAX
+        );
         return Err(senseless(&about, why));
     }
     if !(1..=limits::WATCH_MAX).contains(&resource.watch) {
-        let why = format!("it is looked at each 1 to {} seconds", limits::WATCH_MAX);
+        let why = format!(
+            "`monitor-interval` must be between 1 and {} seconds",
+            limits::WATCH_MAX
+        );
         return Err(senseless(&about, why));
     }
     let needs = role.needs_of(each);
@@ -155,12 +163,15 @@ fn resource(state: &State, own: &str, role: &Role, each: &str) -> Checked {
         if !role.resources.contains_key(needed) {
             return Err(senseless(
                 &about,
-                format!("it needs {needed}, which the role has not"),
+                format!("`depends-on` names {needed}, which is not a resource of this role"),
             ));
         }
     }
     if needs.iter().any(Vec::is_empty) {
-        return Err(senseless(&about, "one of its needs is an empty list"));
+        return Err(senseless(
+            &about,
+            "`depends-on` contains an empty list: remove the list, or name a resource in it",
+        ));
     }
     kind(state, &about, role, &resource.kind)
 }
@@ -180,22 +191,25 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
         }
         Kind::FileSystem { on, mount, .. } => {
             if !is_disk(on) {
-                return Err(senseless(about, format!("{on} is no disk")));
+                return Err(senseless(
+                    about,
+                    format!("{on} is not a disk resource of this role"),
+                ));
             }
             if !mount.is_absolute() || mount.parent().is_none() {
                 return Err(senseless(
                     about,
-                    "the folder to mount at is to be named by its whole path",
+                    "the mount point must be an absolute path other than /",
                 ));
             }
         }
         Kind::Program { program, .. } if !program.is_absolute() => {
-            return Err(senseless(about, "a program is named by its whole path"));
+            return Err(senseless(about, "the program must be an absolute path"));
         }
         Kind::Program { .. } if kind.stands_on().iter().any(|name| !is_disk(name)) => {
             return Err(senseless(
                 about,
-                "{disk:NAME} names a disk resource of the role",
+                "{disk:NAME} must name a disk resource of this role",
             ));
         }
         Kind::Agent {
@@ -205,10 +219,16 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
             name(agent)?;
         }
         Kind::Share { path, .. } if !path.is_absolute() => {
-            return Err(senseless(about, "a folder is named by its whole path"));
+            return Err(senseless(
+                about,
+                "the shared directory must be an absolute path",
+            ));
         }
         Kind::Name { on, .. } if !is_address(on) => {
-            return Err(senseless(about, format!("{on} is no address")));
+            return Err(senseless(
+                about,
+                format!("{on} is not an address resource of this role"),
+            ));
         }
         Kind::Name { key: Some(key), .. } if !state.secrets.contains_key(key) => {
             return Err(Refusal::Unknown {
@@ -219,7 +239,10 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
         Kind::Machine { machine } => {
             machine.check().map_err(|why| senseless(about, why))?;
             if let Some(other) = machine.disks().find(|disk| !is_disk(disk)) {
-                return Err(senseless(about, format!("{other} is no disk")));
+                return Err(senseless(
+                    about,
+                    format!("{other} is not a disk resource of this role"),
+                ));
             }
             virtual_disks(about, role, kind)?;
             shared_disks(state, about, role, machine)?;
@@ -243,7 +266,7 @@ fn virtual_disks(about: &str, role: &Role, own: &Kind) -> Checked {
     match other {
         Some((name, _)) => Err(senseless(
             about,
-            format!("{name} uses one of its disks, too"),
+            format!("resource {name} also uses one of the VM's disks: give each its own disk"),
         )),
         None => Ok(()),
     }
@@ -255,7 +278,7 @@ fn shared_disks(state: &State, about: &str, role: &Role, machine: &Machine) -> C
     let mut drives = machine.drives.iter();
     if let Some(drive) = drives.find(|drive| drive.reservations && drive.bus != Bus::Virtio) {
         let why = format!(
-            "a guest that keeps reservations on {} reaches it by virtio",
+            "disk {} has `reservations` enabled, which requires the virtio bus",
             drive.on
         );
         return Err(senseless(about, why));
@@ -270,14 +293,15 @@ fn shared_disks(state: &State, about: &str, role: &Role, machine: &Machine) -> C
     for (name, disk) in kept {
         if disk.gate.is_none() {
             let why = format!(
-                "a guest keeps reservations on disks of Sanctum's SANs alone, and {name} was added without one (--san)"
+                "guest reservations require a Sanctum SAN, but disk {name} was added without `--san`"
             );
             return Err(senseless(about, why));
         }
         // QEMU would log in as the node: whoever breaks out of the guest could write all of the cluster's disks there.
         if disk.guests.is_none() {
             let why = format!(
-                "its SAN has no account for guests that keep reservations on {name}: add the disk once more (sanctum cluster disk add --san)"
+                "the SAN has no CHAP account for guest reservations on disk {name}: add the disk again with \
+                 `sanctum cluster disk add --san`"
             );
             return Err(senseless(about, why));
         }
@@ -290,13 +314,16 @@ fn role_address(state: &State, about: &str, address: std::net::IpAddr, prefix: u
     let full = if address.is_ipv4() { 32 } else { 128 };
     let usable = !address.is_unspecified() && !address.is_loopback() && !address.is_multicast();
     if !usable || prefix == 0 || prefix > full {
-        return Err(senseless(about, "no host can have this address"));
+        return Err(senseless(
+            about,
+            "invalid address or prefix length: use a unicast address such as 10.0.0.50/24",
+        ));
     }
     let mut networks = state.networks.iter();
     let network = networks.find(|network| network.subnet.contains(&address));
     if let Some(network) = network.filter(|network| network.role != NetworkRole::Client) {
         let why = format!(
-            "{} is not for clients: choose an address elsewhere",
+            "{} is not a client network: choose an address in a client network (see `sanctum cluster network list`)",
             network.subnet
         );
         return Err(senseless(about, why));
@@ -319,7 +346,10 @@ fn order(own: &str, role: &Role) -> Checked {
             return match circle.is_empty() {
                 true => Ok(()),
                 false => {
-                    let why = format!("these need each other in a circle: {}", circle.join(", "));
+                    let why = format!(
+                        "circular dependency between resources {}: correct `depends-on`",
+                        circle.join(", ")
+                    );
                     Err(senseless(own, why))
                 }
             };
@@ -365,7 +395,10 @@ fn beside_others(state: &State, own: &str, role: &Role) -> Checked {
         {
             return Err(senseless(
                 &format!("{own}/{name}"),
-                format!("{} is there twice", thing.1),
+                format!(
+                    "{} is used by two resources of this role: remove one of them",
+                    thing.1
+                ),
             ));
         }
     }
@@ -386,37 +419,35 @@ fn only_one(kind: &Kind) -> Option<(u8, String)> {
 
 /// The rules for moves of virtual machines.
 pub(crate) fn moves(moves: &Moves) -> Checked {
-    let refused = |why: String| Err(senseless("moves of virtual machines", why));
+    let refused = |why: String| Err(senseless("migration settings", why));
     let within = |count: u8, most: u8| (1..=most).contains(&count);
     let way = &moves.way;
     if !within(moves.at_once, limits::MOVES_OF_NODE_MAX) {
         let most = limits::MOVES_OF_NODE_MAX;
-        return refused(format!("a node has a part in 1 to {most} at a time"));
+        return refused(format!("`--max-per-node` must be between 1 and {most}"));
     }
     if !within(moves.in_all, limits::MOVES_MAX) {
         let most = limits::MOVES_MAX;
-        return refused(format!("there are 1 to {most} at a time in the cluster"));
+        return refused(format!("`--max-total` must be between 1 and {most}"));
     }
     if !within(way.connections, limits::CONNECTIONS_MAX) {
         let most = limits::CONNECTIONS_MAX;
-        return refused(format!(
-            "a machine's memory goes over 1 to {most} connections"
-        ));
+        return refused(format!("`--connections` must be between 1 and {most}"));
     }
     if way.rate != 0 && !limits::MOVE_RATES.contains(&way.rate) {
         let [least, most] = [limits::MOVE_RATES.start(), limits::MOVE_RATES.end()];
         let (least, most) = (least >> 20, most >> 20);
         return refused(format!(
-            "each may take {least} to {most} MiB a second, or as much as it can (0)"
+            "`--bandwidth` must be between {least} and {most} MiB/s, or 0 for no limit"
         ));
     }
     if way.differences && way.connections > 1 {
-        let why =
-            "QEMU finds differences on one connection alone: choose that, or several connections";
+        let why = "XBZRLE requires a single connection: use `--connections 1` or `--xbzrle off`";
         return refused(why.to_owned());
     }
     if way.post_copy {
-        let why = "post-copy is asked for with a single move (`sanctum vm move --post-copy`): it puts the guest at risk";
+        let why = "post-copy can lose the guest, so it cannot be the default: request it for one migration with `sanctum vm \
+         migrate --post-copy`";
         return refused(why.to_owned());
     }
     Ok(())
@@ -425,8 +456,7 @@ pub(crate) fn moves(moves: &Moves) -> Checked {
 /// Whether a role may be changed by people: the cluster's own address follows its settings.
 pub(crate) fn not_core(name: &str) -> Checked {
     if name == CORE {
-        let why =
-            "it carries the cluster's own addresses: change those with `sanctum cluster address`";
+        let why = "this built-in role holds the cluster addresses: change them with `sanctum cluster set --address`";
         return Err(senseless(name, why));
     }
     Ok(())

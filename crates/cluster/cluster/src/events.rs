@@ -72,7 +72,7 @@ impl Event {
 pub struct Note {
     /// Its number in the catalogue.
     pub number: u16,
-    /// What it is about.
+    /// Current phase.
     pub about: String,
     /// What is particular to it.
     #[serde(default)]
@@ -147,130 +147,134 @@ macro_rules! catalogue {
 // 1xx nodes, 2xx quorum and witness, 3xx roles, 4xx disks, 5xx networks, 6xx database and upgrade,
 // 7xx what administrators changed.
 catalogue! {
-    NodeJoined = 100, "node-joined", Info, "The node takes part.",
-        "It started, or came back.", "";
-    NodeLost = 101, "node-lost", Critical, "The node was lost; others take its roles over.",
-        "No network heard it: it crashed, hangs, or is cut off.",
-        "Look at the node's power, console and cables; then run `sanctum cluster validate`.";
-    NodeRebooted = 102, "node-rebooted", Warning, "The node was started anew.",
-        "Its roles ended with it.", "Look into the node's log for the reason.";
-    NodeQuarantined = 104, "node-quarantined", Error, "The node gets no roles for a while, unless no other node can have them.",
-        "It was lost too often within an hour.",
-        "Mend the cause, then run `sanctum cluster node resume`.";
-    QuarantineOver = 105, "quarantine-over", Info, "The node gets roles again.",
-        "Its quarantine is over, or somebody ended it.", "";
-    NodeRefused = 106, "node-refused", Error, "A host could not join.",
-        "Its identity, token or release does not fit.",
-        "Make a new join token on the host and compare the releases.";
-    LinkLost = 107, "link-lost", Warning, "Two nodes do not hear each other on any network.",
-        "The networks between them are broken, or a firewall is in the way.",
+    NodeJoined = 100, "node-joined", Info, "The node joined the cluster.",
+        "The node started or became reachable again.", "";
+    NodeLost = 101, "node-lost", Critical, "The node is down; its roles fail over to other nodes.",
+        "No heartbeat arrived on any network: the node crashed, hung or lost its network.",
+        "Check the node's power, console and cables, then run `sanctum cluster validate`.";
+    NodeRebooted = 102, "node-rebooted", Warning, "The node rebooted.",
+        "The node came back from a reboot or crash, which stopped its roles.", "If the reboot was not planned, check the node's system log for the cause.";
+    NodeQuarantined = 104, "node-quarantined", Error, "The node is quarantined and takes only roles that no other node can run.",
+        "The node went down too often within an hour.",
+        "Fix the cause, then run `sanctum cluster node resume NODE`.";
+    QuarantineOver = 105, "quarantine-over", Info, "The node left quarantine and takes roles again.",
+        "The quarantine expired, or an administrator resumed the node.", "";
+    NodeRefused = 106, "node-refused", Error, "A host could not join the cluster.",
+        "The host's identity, token or release was not accepted.",
+        "Check that the host runs the cluster's release, and create a new token there with `sanctum host token \
+         --for join`.";
+    LinkLost = 107, "link-lost", Warning, "Two nodes lost each other's heartbeats on all networks.",
+        "The networks between the nodes are down, or a firewall blocks the heartbeats.",
         "Run `sanctum cluster validate --only network`.";
-    LinkBack = 108, "link-back", Info, "Two nodes hear each other again.", "", "";
-    NodeRemoved = 109, "node-removed", Info, "The node is no member any more.",
-        "An administrator put it out.", "";
-    QuorumLost = 200, "quorum-lost", Critical, "The node had no quorum for a while, and has stopped its roles.",
-        "It did not reach most voters, or stood still.",
-        "Look at its networks, its load, and the witness; then run `sanctum cluster validate`.";
-    QuorumForced = 202, "quorum-forced", Critical, "The quorum was forced.",
-        "An administrator made this node go on alone.",
-        "Nodes of the other side must join anew, with empty stores.";
-    TwoSides = 204, "two-sides", Critical, "Two parts of the cluster have gone on apart.",
-        "A quorum was forced while the other side lived.",
-        "Remove the nodes of the side that was not forced, and let them join anew.";
-    WitnessLost = 210, "witness-lost", Warning, "The witness does not answer.",
-        "Its host or the network to it is down. One more loss may stop the cluster.",
-        "Look at the host of the witness.";
-    WitnessBack = 211, "witness-back", Info, "The witness answers again.", "", "";
-    WitnessFailing = 212, "witness-failing", Error, "The witness cannot keep its state.",
-        "Its store cannot be written.", "Look at the disk of the host that has it.";
-    RoleStarted = 300, "role-started", Info, "The role is being started.", "", "";
-    RoleMoved = 301, "role-moved", Info, "The role leaves its node.", "", "";
+    LinkBack = 108, "link-back", Info, "Heartbeats between two nodes were restored.", "", "";
+    NodeRemoved = 109, "node-removed", Info, "The node was evicted from the cluster.",
+        "An administrator evicted the node.", "";
+    QuorumLost = 200, "quorum-lost", Critical, "The node lost quorum and stopped its roles.",
+        "The node could not reach a majority of the voters, or it hung.",
+        "Check the node's networks and load, and the witness, then run `sanctum cluster validate`.";
+    QuorumForced = 202, "quorum-forced", Critical, "Quorum was forced.",
+        "An administrator forced this node to continue without the other voters.",
+        "Run `sanctum cluster forget` on each of the other nodes, then add them again with `sanctum cluster node add`.";
+    TwoSides = 204, "two-sides", Critical, "Split brain: two partitions of the cluster ran independently.",
+        "Quorum was forced while the other partition was still running.",
+        "Run `sanctum cluster forget` on the nodes where quorum was not forced, then add them again with `sanctum \
+         cluster node add`.";
+    WitnessLost = 210, "witness-lost", Warning, "The witness is unreachable.",
+        "The witness host or the network to it is down. One more failure may cost the cluster its quorum.",
+        "Check the witness host and its network, or replace the witness with `sanctum cluster witness set`.";
+    WitnessBack = 211, "witness-back", Info, "The witness is reachable again.", "", "";
+    WitnessFailing = 212, "witness-failing", Error, "The witness cannot save the cluster state.",
+        "The cluster database on the witness cannot be written, or has exceeded its size limit.", "Check the disk and free space on the witness host, then run `sanctum cluster witness set` again.";
+    RoleStarted = 300, "role-started", Info, "The role is starting.", "", "";
+    RoleMoved = 301, "role-moved", Info, "The role is moving to another node.", "", "";
     RoleStopped = 302, "role-stopped", Info, "The role was stopped.", "", "";
-    ResourceFailed = 303, "resource-failed", Error, "A resource failed.",
-        "It ended, or does not do its work.", "Read the detail and the log of its node.";
-    RoleGivenUp = 304, "role-given-up", Critical, "The role is not moved any more.",
-        "It failed too often within its period.",
-        "Mend the resource that failed, then run `sanctum cluster role start`.";
-    RoleHomeless = 305, "role-homeless", Error, "No node can have the role.",
-        "Its possible nodes are down or paused, or have no room for its virtual machine.",
-        "Mend what the detail says of each node, or allow others.";
-    ResourceStuck = 306, "resource-stuck", Critical, "A resource cannot be ended.",
-        "It did not end by force either. The role is not started elsewhere while this may still run.",
-        "Restart the node; or make sure that nothing of the role runs there and run \
-         `sanctum cluster role absolve`.";
-    RoleAbsolved = 307, "role-absolved", Warning, "Somebody vouched that nothing of the role runs.",
-        "An administrator ended the wait for a node.", "";
-    DrainWaits = 308, "drain-waits", Warning, "The role cannot leave the node that is drained.",
-        "No other node can have it now.", "Mend what the detail says of each node, or stop the role.";
-    FailureTested = 309, "failure-tested", Info, "Somebody asked for a failure of a resource.",
-        "To see what happens.", "";
-    MachineMoved = 310, "machine-moved", Info, "A virtual machine has moved while it ran.", "", "";
-    MachineStays = 311, "machine-stays", Warning, "A virtual machine could not move; it runs on where it is.",
-        "The other node could not take it, or the network between them is too slow or broken.",
-        "Read the detail; a node that is drained tries again by itself.";
-    MovesReadable = 312, "moves-readable", Warning, "Virtual machines move without encryption from now on.",
-        "An administrator has turned it off: whoever can listen between the nodes can read the memory of guests.",
-        "Let only nodes into the network for migration, or run `sanctum vm moves --encrypted on`.";
-    MachineLeaves = 315, "machine-leaves", Info, "A virtual machine begins to move while it runs.",
-        "Somebody has asked for that, or its node is drained.", "";
-    ClockBehind = 316, "clock-behind", Warning, "The clock of a guest may be behind.",
-        "The guest stood still while its machine moved or was off, and its agent has not set the clock.",
-        "Set the clock in the guest, or let the guest ask a time server.";
-    MachineOff = 317, "machine-off", Info, "A virtual machine was shut down by its guest; it stays off.",
-        "Somebody has shut down the system in it.", "To have it run again: `sanctum vm start`.";
-    MemoryNotKept = 318, "memory-not-kept", Warning, "The memory of a virtual machine could not be kept; it was shut down.",
-        "The disk for that is too small, has something else on it, or does not answer.",
-        "Read the detail, and mend the disk that `memory-on` names in its definition.";
-    RoomShort = 320, "room-short", Warning, "The loss of one node would leave virtual machines without a place.",
-        "The other nodes have too little memory, or nothing that could run them.",
-        "Add memory or a node, or stop what is not needed.";
-    RoomBack = 321, "room-back", Info, "Any one node may be lost again: the others have room for its virtual machines.", "", "";
-    DiskMissing = 400, "disk-missing", Error, "A cluster disk cannot be found.",
-        "Its SAN is down, or does not show it to the node any more.",
+    ResourceFailed = 303, "resource-failed", Error, "A resource of the role failed.",
+        "The resource did not start, stopped unexpectedly or failed its health check.", "Check `sanctum cluster role show ROLE` and `sanctum cluster log`.";
+    RoleGivenUp = 304, "role-given-up", Critical, "The role failed and will not be restarted automatically.",
+        "The role exceeded its failover limit (`max-failovers`).",
+        "Fix the failed resource, then run `sanctum cluster role start ROLE`.";
+    RoleHomeless = 305, "role-homeless", Error, "No node can run the role.",
+        "The role's possible owners are down or paused, or lack something that the role requires.",
+        "Fix the problem that `sanctum cluster role show ROLE` lists for each node, or add possible owners.";
+    ResourceStuck = 306, "resource-stuck", Critical, "A resource of the role cannot be stopped.",
+        "A forced stop also failed. The role does not start on another node while the resource may still be running.",
+        "Reboot the node. Or verify that the role is stopped there, then run `sanctum cluster role confirm-fenced \
+         ROLE`.";
+    RoleAbsolved = 307, "role-absolved", Warning, "An administrator confirmed that the role is stopped on its failed node.",
+        "The cluster no longer waits for that node before it starts the role elsewhere.", "";
+    DrainWaits = 308, "drain-waits", Warning, "The role cannot move off the draining node.",
+        "No other node can run the role now.", "Fix the problem listed for each node, or stop the role with `sanctum cluster role stop ROLE`.";
+    FailureTested = 309, "failure-tested", Info, "An administrator simulated a resource failure.",
+        "The failure is a test of restart and failover.", "";
+    MachineMoved = 310, "machine-moved", Info, "The live migration of the VM completed.", "", "";
+    MachineStays = 311, "machine-stays", Warning, "The live migration did not complete; the VM keeps running on its node.",
+        "The migration was canceled, the destination could not run the VM, or the network is too slow or down.",
+        "Fix the reported cause, then run `sanctum vm migrate VM` again. A draining node retries automatically.";
+    MovesReadable = 312, "moves-readable", Warning, "Live migrations are no longer encrypted.",
+        "An administrator disabled encryption. Anyone who can capture traffic between the nodes can read guest memory.",
+        "Restrict the migration network to the nodes, or run `sanctum vm migration-settings --encrypted on`.";
+    MachineLeaves = 315, "machine-leaves", Info, "A live migration of the VM started.",
+        "An administrator requested the migration, or the cluster is moving the VM off its node.", "";
+    ClockBehind = 316, "clock-behind", Warning, "The guest's clock may be behind.",
+        "The guest did not run during a migration or while its state was saved, and the guest agent did not set \
+         the clock.",
+        "Set the clock in the guest, or enable NTP there.";
+    MachineOff = 317, "machine-off", Info, "The guest shut down; the VM stays off.",
+        "The guest operating system powered off the VM.", "To start the VM again, run `sanctum vm start VM`.";
+    MemoryNotKept = 318, "memory-not-kept", Warning, "The VM's memory could not be saved, so the VM was shut down.",
+        "The state disk is too small, contains other data or does not respond.",
+        "Fix or replace the disk that `state-disk` names in the VM's definition.";
+    RoomShort = 320, "room-short", Warning, "The cluster lacks the capacity to fail over all VMs if one node fails.",
+        "The other nodes have too little free memory, or cannot run these VMs.",
+        "Add memory or a node, or stop VMs that are not needed.";
+    RoomBack = 321, "room-back", Info, "The cluster again has the capacity to fail over the VMs of any one node.", "", "";
+    DiskMissing = 400, "disk-missing", Error, "A cluster disk is unavailable.",
+        "The SAN is down, or no longer presents the LUN to the node.",
         "Run `sanctum cluster validate --only storage`.";
     MountFailed = 401, "mount-failed", Error, "A file system could not be mounted.",
-        "It is damaged, or the folder is in use.", "Read the detail; run `fsck` while the role is stopped.";
-    ReservationLost = 402, "reservation-lost", Critical, "A cluster disk was taken from its owner.",
+        "The file system is damaged, or the mount point is in use.", "Free the mount point, or stop the role and run `fsck`.";
+    ReservationLost = 402, "reservation-lost", Critical, "The owner lost its reservation on a cluster disk.",
         "Another host or tool preempted the reservation.",
-        "Find who has it: `sanctum cluster disk show`.";
+        "Find the reservation holder with `sanctum cluster disk show DISK`.";
     DiskDamaged = 403, "disk-damaged", Critical, "A file system is damaged.",
-        "Its check found errors that it did not mend.", "Stop the role, make a copy, run `fsck`.";
-    DiskWaits = 405, "disk-waits", Warning, "A cluster disk waits for its paths.",
-        "No portal of its SAN answers at the moment.", "Look at the SAN and the storage network.";
-    PathLost = 406, "path-lost", Warning, "A path of a cluster disk is lost; others carry on.",
-        "A portal or the network to it is down.", "Look at the storage network.";
-    PathsBack = 407, "paths-back", Info, "All portals of a cluster disk answer again.", "", "";
+        "The file system check found errors that it cannot repair automatically.", "Stop the role, back up the disk, then run `fsck`.";
+    DiskWaits = 405, "disk-waits", Warning, "All paths to a cluster disk are down; I/O is waiting.",
+        "No portal of the disk's SAN responds.", "Check the SAN and the storage network.";
+    PathLost = 406, "path-lost", Warning, "A path to a cluster disk is down; I/O continues on the other paths.",
+        "A portal or the network to it is down.", "Check the portal and the storage network.";
+    PathsBack = 407, "paths-back", Info, "All paths to a cluster disk are up again.", "", "";
     ProcessesKilled = 408, "processes-killed", Warning, "Processes were killed to unmount a role's file system.",
-        "They had files open there when the role had to stop.", "Make them part of the role, or end them before it moves.";
-    DiskLeftover = 409, "disk-leftover", Warning, "A node cannot take the role again: its disk is still in use there.",
-        "A bind mount, a container or a process still holds the disk.", "Unmount it or end the process on that node.";
+        "The processes had files open on the file system when the role stopped.", "Make the processes part of the role, or stop them before the role moves.";
+    DiskLeftover = 409, "disk-leftover", Warning, "The role cannot return to a node because its disk is still in use there.",
+        "A bind mount, a container or a process still holds the disk.", "On that node, remove the mount or stop the process that holds the disk.";
     FileSystemGrown = 410, "file-system-grown", Info, "A file system was grown to the size of its disk.", "", "";
     FileSystemNotGrown = 411, "file-system-not-grown", Warning, "A file system could not be grown to the size of its disk.",
-        "It is on a partition, or the tool failed.", "Follow the detail. Sanctum tries again when the size changes or the role starts.";
-    InterfaceFailed = 500, "interface-failed", Warning, "An interface of a node failed.",
-        "No carrier, or it was taken down.", "Look at cable and switch.";
-    NetworkSplit = 501, "network-split", Warning, "A network is split: some nodes do not hear others.",
-        "A switch or a cable between them failed.", "Run `sanctum cluster validate --only network`.";
-    NetworkBack = 503, "network-back", Info, "The network works again.", "", "";
-    AddressTaken = 504, "address-taken", Error, "An address of a role is used by another host.",
-        "Somebody else answers for it.", "Find that host by the hardware address in the detail.";
-    AddressFailed = 505, "address-failed", Error, "An address of a role could not be set.",
-        "No interface of the node is in its subnet.", "Compare the address with `sanctum cluster network list`.";
-    NameFailed = 506, "name-failed", Warning, "A name could not be registered.",
-        "The DNS server refused the update or did not answer.", "Check server and key of the resource.";
-    UplinkDown = 507, "uplink-down", Error, "A node has no link to a network that clients use.",
-        "A cable or switch failed. Its roles move to a node with a link, and stay if there is none.", "Check the cable and the switch port.";
-    UplinkUp = 508, "uplink-up", Info, "A node has a link to a client network again.", "", "";
-    DatabaseReplaced = 602, "database-replaced", Warning, "The node has a new store.",
-        "The old one was lost, or damaged.", "Look at the disk of the node's data directory.";
-    DatabaseFailing = 601, "database-failing", Critical, "A voter cannot write its store.",
-        "Its disk is full or fails.", "Look at the disk of the data directory.";
-    ReleaseMixed = 610, "release-mixed", Warning, "Members run different releases.",
-        "An upgrade is under way.", "Upgrade the others, then run `sanctum cluster upgrade`.";
-    LevelRaised = 611, "level-raised", Info, "The cluster uses what all its members can do now.",
-        "An upgrade was finished.", "";
+        "The file system is on a partition, or the resize tool failed.", "Extend the partition or fix the reported error. Sanctum tries again when the disk size changes or the \
+         role starts.";
+    InterfaceFailed = 500, "interface-failed", Warning, "A network interface of the node failed.",
+        "The interface has no carrier, is down or lost its address.", "Check the interface, the cable and the switch port.";
+    NetworkSplit = 501, "network-split", Warning, "A network is partitioned.",
+        "A switch or cable between the nodes failed.", "Run `sanctum cluster validate --only network`.";
+    NetworkBack = 503, "network-back", Info, "The network is up again.", "", "";
+    AddressTaken = 504, "address-taken", Error, "The role's IP address is in use by another host.",
+        "Another device on the network responds to the address.", "Find that device by the reported MAC address, and give the device or the role a different IP address.";
+    AddressFailed = 505, "address-failed", Error, "The role's IP address could not be assigned.",
+        "The node has no interface in the address's subnet.", "Compare the address with `sanctum cluster network list`.";
+    NameFailed = 506, "name-failed", Warning, "The role's DNS name could not be registered.",
+        "The DNS server refused the update or did not respond.", "Check the resource's DNS server and TSIG key.";
+    UplinkDown = 507, "uplink-down", Error, "The node lost its link to a client network.",
+        "A cable or switch failed. The node's roles move to a node with a link, if there is one.", "Check the cable and the switch port.";
+    UplinkUp = 508, "uplink-up", Info, "The node's link to a client network is up again.", "", "";
+    DatabaseReplaced = 602, "database-replaced", Warning, "The node rejoined with a new copy of the cluster database.",
+        "The previous copy was lost or damaged.", "Check the disk that holds the node's data directory.";
+    DatabaseFailing = 601, "database-failing", Critical, "A cluster member cannot write its copy of the cluster database.",
+        "The member's disk is full or failing.", "Check the disk that holds the member's data directory, and its free space.";
+    ReleaseMixed = 610, "release-mixed", Warning, "Cluster members run different releases.",
+        "A rolling upgrade is in progress.", "Upgrade the remaining members, then run `sanctum cluster upgrade`.";
+    LevelRaised = 611, "level-raised", Info, "The cluster's feature level was raised.",
+        "An administrator completed a rolling upgrade.", "";
     Founded = 700, "founded", Info, "The cluster was created.", "", "";
-    Changed = 701, "changed", Info, "An administrator changed the cluster.", "", "";
+    Changed = 701, "changed", Info, "The cluster configuration changed.", "", "";
 }
 
 #[cfg(test)]

@@ -7,44 +7,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::Millis;
 
-/// Something that is asked of a virtual machine where it runs. None of it changes what the cluster wants of its role.
+/// An operation on a running VM. It does not change the requested state of the VM's role.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "ask", deny_unknown_fields)]
 #[schemars(rename = "GuestAsk")]
 pub enum Ask {
-    /// How it is.
+    /// Get the VM's status.
     Look,
-    /// It stands still until it is resumed.
+    /// Pause the VM until it is resumed.
     Pause,
-    /// It goes on.
+    /// Resume a paused VM.
     Resume,
-    /// It starts anew, as if its reset button was pressed.
+    /// Reset the VM, like a hardware reset button.
     Reset,
-    /// Its power button is pressed: what that does is its guest's affair.
+    /// Press the ACPI power button. The guest decides how to react.
     PowerButton,
-    /// Its optical drive with this number opens. Its guest is asked to let go of the disk first, and has two seconds for that.
+    /// Eject the medium from a CD-ROM drive. The guest has two seconds to release it.
     Eject {
-        /// As in the machine's definition.
+        /// Number of the drive in the VM's definition.
         number: u8,
     },
-    /// The drive closes with its disk in it.
+    /// Insert the medium into a CD-ROM drive again.
     Insert {
-        /// As in the machine's definition.
+        /// Number of the drive in the VM's definition.
         number: u8,
     },
 }
 
-/// How a virtual machine is ended.
+/// How a VM is stopped.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestEnding")]
 pub enum Ending {
-    /// Its memory is kept on the disk that it has for that, and it goes on from there. Without one its guest is shut down.
+    /// Save the VM's memory to its state disk, and resume from it at the next start. A VM without a state disk is shut
+    /// down.
     #[default]
     Save,
-    /// Its guest is shut down; one that does not heed that is switched off in the end.
+    /// Shut the guest down. A guest that does not shut down within the stop timeout is powered off.
     ShutDown,
-    /// It is switched off at once: what its guest has not written to its disks is lost.
+    /// Power the VM off immediately. Data that the guest has not written to disk is lost.
     SwitchOff,
 }
 
@@ -56,113 +57,113 @@ impl Ending {
     }
 }
 
-/// Whether a virtual machine runs.
+/// Run state of a VM.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestState")]
 pub enum GuestState {
-    /// It does.
+    /// The VM is running.
     Running,
-    /// Somebody has paused it.
+    /// An administrator paused the VM.
     Paused,
-    /// It stands still for a moment: it moves, a disk of it does not answer, or its guest has just shut it down.
+    /// The VM is briefly suspended: it is migrating, a disk does not respond, or the guest has just shut down.
     Waits,
-    /// It cannot go on: its guest has given up, or QEMU has.
+    /// The guest or QEMU has crashed.
     Failed,
 }
 
-/// A virtual machine as it is now.
+/// Current status of a VM.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestView")]
 pub struct Guest {
-    /// Whether it runs.
+    /// Run state.
     pub state: GuestState,
-    /// The processor itself runs it (KVM); else QEMU does, some ten times slower.
+    /// Whether the VM uses KVM. Without KVM, QEMU emulates the CPU, which is about ten times slower.
     pub accelerated: bool,
-    /// The release of QEMU.
+    /// QEMU version.
     pub qemu: String,
-    /// Somebody is at its serial line, which one at a time can have.
+    /// Whether a client is connected to the serial console, which accepts one client at a time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub attended: bool,
-    /// What its guest says of itself, where an agent runs in it.
+    /// Information from the guest agent, if one is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inside: Option<Inside>,
-    /// How its move goes.
+    /// Progress of the current live migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
 }
 
-/// What a guest says of itself.
+/// Information reported by the guest agent.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", default)]
 #[schemars(rename = "GuestInside")]
 pub struct Inside {
-    /// The name that it gives itself.
+    /// Host name of the guest.
     pub name: String,
-    /// Its system.
+    /// Operating system of the guest.
     pub system: String,
-    /// Its addresses, but for those that every host has.
+    /// IP addresses of the guest, except loopback and link-local addresses.
     pub addresses: Vec<IpAddr>,
 }
 
-/// What a move is about now.
+/// Phase of a live migration.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestMovePhase")]
 pub enum Phase {
-    /// The other node gets ready.
+    /// The destination node is preparing.
     Preparing,
-    /// Memory is copied.
+    /// Memory is being copied.
     Copying,
-    /// The guest changes over.
+    /// The guest is switching over to the destination node.
     Switching,
 }
 
-/// How a move goes.
+/// Progress of a live migration.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestMove")]
 pub struct Progress {
-    /// The node that it goes to.
+    /// Destination node.
     pub to: String,
-    /// What it is about.
+    /// Current phase.
     pub phase: Phase,
-    /// For how many milliseconds it has been under way.
+    /// Elapsed time, in milliseconds.
     pub since: u64,
-    /// Bytes of memory that there are to copy in all.
+    /// Total memory to copy, in bytes.
     pub total: u64,
-    /// Bytes that are still to go.
+    /// Memory remaining, in bytes.
     pub left: u64,
-    /// Bytes that have gone; more than there are where the guest changes them meanwhile.
+    /// Bytes transferred. Can exceed the total, because pages that the guest changes are sent again.
     pub copied: u64,
-    /// Bytes a second that go.
+    /// Transfer rate, in bytes per second.
     pub rate: u64,
-    /// Bytes a second that the guest changes, as far as is known.
+    /// Estimated rate at which the guest dirties memory, in bytes per second.
     pub changes: u64,
-    /// By how many percent the guest is slowed down so that it can be copied.
+    /// vCPU throttling by auto-converge, in percent.
     pub slowed: u8,
-    /// In how many milliseconds it may be over; nothing where the guest changes more than can go.
+    /// Estimated time remaining, in milliseconds. Absent if the guest dirties memory faster than it is copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_in: Option<u64>,
 }
 
-/// How a virtual machine goes to another node while it runs. Both ends are told the same.
+/// Transfer options of a live migration. Source and destination use the same options.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
 #[schemars(rename = "MoveWay")]
 pub struct Way {
-    /// Bytes a second that it takes at most; 0: as fast as it goes.
+    /// Bandwidth limit, in bytes per second; 0 means no limit.
     pub rate: u64,
-    /// Connections that its memory goes over (QEMU's multifd), where it does not go after the guest.
+    /// Number of parallel connections (QEMU multifd). Post-copy always uses one.
     pub connections: u8,
-    /// With TLS, under a key for this move alone.
+    /// Encrypt the transfer with TLS, using a new key for each migration.
     pub encrypted: bool,
-    /// Of memory that changes while it is copied only the differences go (XBZRLE).
+    /// Use XBZRLE: send only the differences of pages that change during the copy.
     pub differences: bool,
-    /// The guest may be slowed down where its memory changes faster than it can be copied (auto-converge).
+    /// Use auto-converge: throttle a guest that dirties memory faster than it is copied.
     pub slows_down: bool,
-    /// The guest changes over before all its memory has (post-copy): only where that is asked for.
+    /// Use post-copy: switch the guest over before all of its memory is copied. Only on request.
     pub post_copy: bool,
 }
 
@@ -195,16 +196,16 @@ impl Way {
     }
 }
 
-/// The cluster's rules for moves of virtual machines.
+/// Live migration settings of the cluster.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
 #[schemars(rename = "MoveRules")]
 pub struct Moves {
-    /// Moves that a node has a part in at a time: machines that it gives, and machines that it gets.
+    /// Maximum number of concurrent migrations per node, incoming and outgoing together.
     pub at_once: u8,
-    /// Moves in the whole cluster at a time.
+    /// Maximum number of concurrent migrations in the cluster.
     pub in_all: u8,
-    /// How each goes. Post-copy is asked for with a single move, and never stands here.
+    /// Transfer options. Post-copy cannot be enabled here; request it for a single migration.
     pub way: Way,
 }
 
@@ -225,51 +226,51 @@ impl Moves {
     }
 }
 
-/// A move that has not begun.
+/// A queued live migration.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestWaits")]
 pub struct Waits {
-    /// The node that somebody has asked for; absent: any other one, because its own is drained.
+    /// Requested destination node. Absent if any other node will do, because the owner is draining.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// What it waits for.
+    /// Why the migration has not started.
     pub why: String,
 }
 
-/// A move that is over.
+/// A finished live migration.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Journey {
-    /// The role.
+    /// Name of the VM.
     pub role: String,
-    /// The node that it left.
+    /// Source node.
     pub from: String,
-    /// The node that it went to.
+    /// Destination node.
     pub to: String,
-    /// When it was over.
+    /// Time at which the migration ended.
     pub ended: Millis,
-    /// How many milliseconds it took in all.
+    /// Total duration, in milliseconds.
     pub took: u64,
-    /// Bytes that were copied.
+    /// Bytes transferred.
     pub copied: u64,
-    /// The network that its memory went over, by its subnet.
+    /// Subnet of the network that carried the migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
-    /// For how many milliseconds its guest stood still between the two QEMUs, as the first of them counts. One that cannot copy
-    /// a guest while it runs has it stand still from the beginning. A guest that was paused has none of these numbers.
+    /// Downtime in milliseconds, as measured by the source QEMU. If QEMU cannot copy a running guest, this includes the
+    /// whole copy. A paused VM has no downtime, blackout or pause values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stood: Option<u64>,
-    /// The same as the node saw it that the machine has left: until it had heard that the guest runs.
+    /// Network blackout in milliseconds: the time until the source node learned that the guest runs on the destination.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent: Option<u64>,
-    /// The longest time in the whole move in which its guest did not run: also where it was slowed down.
+    /// Longest pause of the guest during the migration, including throttling, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled: Option<u64>,
-    /// By how many milliseconds its guest's clock may be behind since, where no agent runs in it that could set it.
+    /// How far the guest's clock may be behind, in milliseconds, if no guest agent could set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<u64>,
-    /// Why it stayed, or did not arrive whole.
+    /// Why the migration failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
 }

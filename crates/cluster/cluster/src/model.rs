@@ -85,18 +85,18 @@ impl Settings {
     }
 }
 
-/// How soon a silent node is given up; [`consensus_types::Sensitivity`] with a name in files.
+/// Heartbeat timeout: how long a node can be silent before it is declared down.
 #[derive(
     Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Sensitivity {
-    /// For one rack.
+    /// About 1 s, for nodes in one rack.
     Fast,
-    /// A host may hang for a moment without losing its roles.
+    /// About 3 s, so that a node can hang briefly without losing its roles.
     #[default]
     Normal,
-    /// For nodes at different sites.
+    /// Relaxed: about 8 s, for nodes at different sites.
     Wide,
 }
 
@@ -156,16 +156,16 @@ pub struct Node {
     pub capacity: Option<Capacity>,
 }
 
-/// Whether a node takes roles.
+/// Whether a node takes new roles.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeWish {
-    /// It does.
+    /// The node takes roles.
     #[default]
     Active,
-    /// It keeps those that it has and takes no others.
+    /// The node keeps its roles and takes no new ones.
     Paused,
-    /// Its roles move away, then it is paused.
+    /// The node's roles move to other nodes, and it takes no new ones.
     Drained,
 }
 
@@ -212,18 +212,18 @@ impl Helper {
     }
 }
 
-/// What a network is for. Heartbeats go over all of them.
+/// Purpose of a network. Heartbeats use all networks.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NetworkRole {
-    /// Clients reach roles over it, and nodes each other.
+    /// Client access to roles, and cluster traffic.
     #[default]
     Client,
-    /// Nodes reach each other over it.
+    /// Cluster traffic between nodes.
     Cluster,
-    /// Nodes reach their SAN over it.
+    /// Storage traffic between nodes and SANs.
     Storage,
-    /// Memory of virtual machines moves over it.
+    /// Live migration traffic.
     Migration,
 }
 
@@ -312,18 +312,18 @@ pub struct Role {
     pub wish: Wish,
 }
 
-/// How soon a role is placed, compared with others.
+/// Priority of a role. Roles with a higher priority are placed first.
 #[derive(
     Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Priority {
-    /// After the others.
+    /// Placed after other roles.
     Low,
-    /// As most.
+    /// The default.
     #[default]
     Medium,
-    /// Before the others.
+    /// Placed before other roles.
     High,
 }
 
@@ -338,13 +338,13 @@ pub enum Wish {
     Offline,
 }
 
-/// So many within a time.
+/// A maximum count within a period.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Threshold {
-    /// How many are tolerated: fewer than [`FAILURES_MAX`](crate::limits::FAILURES_MAX), or all (`u32::MAX`).
+    /// Number of tolerated failures: fewer than [`FAILURES_MAX`](crate::limits::FAILURES_MAX), or `u32::MAX` for no limit.
     pub count: u32,
-    /// Within how many seconds.
+    /// Length of the period, in seconds.
     pub seconds: u32,
 }
 
@@ -358,40 +358,41 @@ impl Default for Threshold {
     }
 }
 
-/// When a role goes back to its preferred node.
+/// Failback policy: when a role returns to its preferred owner.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "when", deny_unknown_fields)]
 pub enum Failback {
-    /// When somebody moves it.
+    /// Never automatically.
     #[default]
     Never,
-    /// As soon as that node can have it.
+    /// As soon as the preferred owner can run the role.
     AtOnce,
-    /// Between two full hours of the day (UTC); over midnight where the first is the greater one.
+    /// Between two hours of the day (UTC). The window spans midnight if `from` is greater than `to`.
     Between {
-        /// From this hour on, 0 to 23.
+        /// Start hour, 0 to 23.
         from: u8,
-        /// Until this hour, 0 to 23.
+        /// End hour, 0 to 23.
         to: u8,
     },
 }
 
-/// One thing that a role is made of.
+/// A resource of a role.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resource {
-    /// What it is.
+    /// Resource type and its parameters.
     pub kind: Kind,
-    /// What has to run before it: each of these, where one of several is enough in an inner list.
+    /// Dependencies: resources that must run first. Every inner list must be satisfied, and one running resource
+    /// satisfies a list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Vec<String>>,
-    /// How often it is started again where it is before the role moves.
+    /// How often the resource is restarted on the same node before the role fails over.
     #[serde(default = "Resource::default_restarts")]
     pub restarts: Threshold,
-    /// How long a start or a stop may take, in seconds.
+    /// Start and stop timeout, in seconds.
     #[serde(default = "Resource::default_patience")]
     pub patience: u32,
-    /// How often it is looked at, in seconds.
+    /// Monitor interval, in seconds.
     #[serde(default = "Resource::default_watch")]
     pub watch: u32,
 }
@@ -433,89 +434,89 @@ impl Resource {
     }
 }
 
-/// What a resource is.
+/// Type of a resource, with its parameters.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "type", deny_unknown_fields)]
 #[schemars(rename = "ResourceKind")]
 pub enum Kind {
-    /// An address that clients know.
+    /// An IP address that moves with the role.
     Address {
-        /// The address.
+        /// IP address.
         #[serde(deserialize_with = "user_text::de::ip")]
         address: IpAddr,
-        /// Length of its network's prefix.
+        /// Prefix length of the subnet.
         prefix: u8,
     },
     /// A cluster disk.
     Disk {
-        /// Its name among the cluster's disks.
+        /// Name of the cluster disk.
         disk: String,
     },
-    /// A file system on a cluster disk, mounted.
+    /// A mounted file system on a cluster disk.
     FileSystem {
-        /// The resource of this role that is its disk.
+        /// Name of the disk resource in this role.
         on: String,
-        /// Where it is mounted; made when it is not there.
+        /// Mount point. Created if it does not exist.
         mount: PathBuf,
-        /// `ext4` or `xfs`; found out where it is not said.
+        /// `ext4` or `xfs`. Detected if omitted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         format: Option<String>,
-        /// Options of the mount.
+        /// Mount options.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         options: String,
     },
-    /// A unit of systemd.
+    /// A systemd unit.
     Unit {
-        /// Its name, such as `postgresql.service`.
+        /// Unit name, such as `postgresql.service`.
         unit: String,
     },
     /// An OCF resource agent, such as `heartbeat:nginx`.
     Agent {
-        /// Provider.
+        /// OCF provider, such as `heartbeat`.
         provider: String,
-        /// Name.
+        /// Agent name, such as `nginx`.
         agent: String,
-        /// Its parameters, without `OCF_RESKEY_`.
+        /// Agent parameters, without the `OCF_RESKEY_` prefix.
         #[serde(default)]
         parameters: BTreeMap<String, String>,
     },
-    /// A program that runs as long as the resource does.
+    /// A long-running program.
     Program {
-        /// The program, by its whole path. Root's, and writable by root alone.
+        /// Absolute path of the program. It must be owned by root and writable only by root.
         program: PathBuf,
-        /// Its arguments. `{disk:NAME}` stands for the block device of a disk resource.
+        /// Arguments. `{disk:NAME}` is replaced by the block device of that disk resource.
         #[serde(default)]
         arguments: Vec<String>,
-        /// What is run to see whether it does its work: with exit code 0.
+        /// Health check command. Exit code 0 means healthy.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         check: Vec<String>,
     },
-    /// A folder that clients reach over SMB.
+    /// An SMB share.
     Share {
-        /// The share's name.
+        /// Share name.
         name: String,
-        /// What is shared: a folder on a file system of this role.
+        /// Shared directory, on a file system of this role.
         path: PathBuf,
-        /// Users that may write; empty: everybody who signs in reads and writes.
+        /// Users with write access. If empty, all authenticated users can read and write.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         users: Vec<String>,
     },
-    /// A name in DNS, kept by dynamic updates.
+    /// A DNS name, registered by dynamic update (RFC 2136).
     Name {
-        /// The full name.
+        /// Fully qualified domain name.
         name: String,
-        /// The resource of this role that is its address.
+        /// Name of the address resource in this role.
         on: String,
-        /// The server that takes updates.
+        /// DNS server that accepts the updates.
         #[serde(deserialize_with = "user_text::de::socket::<53, _>")]
         server: SocketAddr,
-        /// Name of the TSIG key and of its sealed secret.
+        /// Name of the TSIG key, as stored with `sanctum cluster key set`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
     },
     /// A virtual machine.
     Machine {
-        /// What it has.
+        /// Hardware of the VM.
         machine: Box<Machine>,
     },
 }

@@ -56,7 +56,7 @@ pub struct Move {
     pub disks: Vec<Place>,
     /// The node that it leaves.
     pub from: NodeId,
-    /// The node that it goes to.
+    /// Destination node.
     pub to: NodeId,
     /// How it goes there. A service that was started anew after the hand-over knows no more, and has the default.
     pub way: Way,
@@ -93,7 +93,7 @@ pub struct Figures {
     pub stood: Option<u64>,
     /// The longest time, in milliseconds, in which it was kept from running so that it could be copied.
     pub slowed: u64,
-    /// Somebody has paused it.
+    /// An administrator paused the VM.
     pub paused: bool,
     /// An agent in it can set its clock.
     pub has_agent: bool,
@@ -219,7 +219,9 @@ impl Mover {
             (Work::Expect, Ok(figures)) => {
                 part.stage = match figures.landing {
                     Some(landing) => Stage::Ready(landing),
-                    None => Stage::Fails("nothing waits for it".to_owned()),
+                    None => {
+                        Stage::Fails("the destination did not open a migration port".to_owned())
+                    }
                 }
             }
             (Work::Send, Ok(figures)) => {
@@ -299,7 +301,7 @@ impl Mover {
             let stage = match (end, standing.moving.is_some()) {
                 // Its disks have gone with the service that had begun it.
                 (End::Comes, true) if self.found.iter().any(left) => {
-                    Stage::Fails("the service of the other node was started anew".to_owned())
+                    Stage::Fails("the service on the destination node restarted".to_owned())
                 }
                 (End::Comes, true) => Stage::Works(Work::Expect),
                 (End::Comes, false) | (End::Leaves, true) => Stage::Waits,
@@ -455,7 +457,7 @@ impl Part {
                 }
                 if self.until.is_some_and(|until| until <= now) {
                     self.until = None;
-                    let why = "it takes longer to copy than it would over the slowest network";
+                    let why = "copying the memory timed out";
                     self.stage = Stage::Fails(why.to_owned());
                 }
             }
@@ -469,7 +471,9 @@ impl Part {
                 }
                 if self.until.is_some_and(|until| until <= now) {
                     self.until = None;
-                    self.stage = Stage::Fails("its guest does not run there in time".to_owned());
+                    self.stage = Stage::Fails(
+                        "the guest did not resume on the destination node in time".to_owned(),
+                    );
                 }
                 let ends = at.is_some_and(|at| at.order == Order::Stop);
                 if ends && matches!(self.stage, Stage::Fails(_)) {

@@ -159,7 +159,7 @@ impl Draft<'_> {
             let there = self.state.nodes.get(&moving.to);
             if there.is_none_or(|node| node.life == Life::Down) {
                 let (name, epoch) = (name.to_owned(), moving.epoch);
-                let why = "the other node was lost".to_owned();
+                let why = "the destination node went down".to_owned();
                 self.decide(Command::Stay { name, epoch, why });
                 return;
             }
@@ -321,9 +321,9 @@ impl Draft<'_> {
         let failures = standing.failures_within(self.seen.now, moves);
         if failures > moves.count as usize {
             let last = self.state.last_failure(name);
-            let last = last.map(|detail| format!("; the last time: {detail}"));
+            let last = last.map(|detail| format!("; last failure: {detail}"));
             let why = format!(
-                "it failed {failures} times within {}{}",
+                "failed {failures} times within {}{}",
                 period(moves.seconds),
                 last.unwrap_or_default()
             );

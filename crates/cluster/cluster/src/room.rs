@@ -110,22 +110,22 @@ pub fn is_for_machines(bridge: &str) -> bool {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Obstacle {
     /// It is down.
-    #[error("it does not take part now")]
+    #[error("the node is down")]
     Down,
     /// It is paused or drained.
-    #[error("it takes no roles: `sanctum cluster node resume` changes that")]
+    #[error("the node is paused or drained (run `sanctum cluster node resume`)")]
     Paused,
     /// People have said so.
-    #[error("it is not among the role's possible nodes")]
+    #[error("the node is not a possible owner of the role")]
     Impossible,
     /// It has just come.
-    #[error("it has not told yet what it can give to virtual machines")]
+    #[error("the node has not reported its VM capacity yet")]
     Unknown,
     /// Nothing there runs machines.
-    #[error("it has no QEMU: apt-get install qemu-system-x86")]
+    #[error("QEMU is not installed (run `apt-get install qemu-system-x86`)")]
     Qemu,
     /// Its QEMU is too old, or much too new.
-    #[error("its QEMU {release} does not know {kind}")]
+    #[error("QEMU {release} does not support machine type {kind}")]
     Kind {
         /// Its release.
         release: String,
@@ -133,30 +133,30 @@ pub enum Obstacle {
         kind: String,
     },
     /// Its processor lacks something.
-    #[error("its processor cannot be a whole {0}")]
+    #[error("the CPU does not support CPU model {0}")]
     Model(String),
     /// Its processor lacks something that the machine is to have besides.
-    #[error("its processor has no {0}, which the machine is to have")]
+    #[error("the CPU lacks features that the VM requires: {0}")]
     Features(String),
     /// Nothing is there to start it with.
-    #[error("it has no UEFI for virtual machines: apt-get install ovmf")]
+    #[error("UEFI firmware is not installed (run `apt-get install ovmf`)")]
     Firmware,
     /// Its disks with reservations would be out of reach.
     #[error(
-        "its QEMU cannot log in to SANs, as disks with reservations need: apt-get install qemu-block-extra"
+        "QEMU lacks the iSCSI driver that guest reservations require (run `apt-get install qemu-block-extra`)"
     )]
     Initiator,
     /// It would be cut off.
-    #[error("it has no bridge {0}")]
+    #[error("bridge {0} does not exist")]
     Bridge(String),
     /// The role was there before, and something still holds its disk.
-    #[error("the role's disk is still in use there: {0}")]
+    #[error("the role's disk is still in use on the node: {0}")]
     Leftover(String),
     /// Clients would not reach it.
-    #[error("it has no link on {0}")]
+    #[error("no link on {0}")]
     Link(Uplink),
     /// The same: nobody would reach it under its addresses.
-    #[error("its {bridge} is in another network: {there}, and not {here}")]
+    #[error("bridge {bridge} is in network {there} instead of {here}")]
     Subnet {
         /// The bridge.
         bridge: String,
@@ -166,7 +166,7 @@ pub enum Obstacle {
         here: String,
     },
     /// Others have it.
-    #[error("{} of memory are free, {} needed", amount(*free), amount(*needed))]
+    #[error("not enough memory: {} free, {} required", amount(*free), amount(*needed))]
     Memory {
         /// What is left for machines, in MiB.
         free: u64,
@@ -175,7 +175,7 @@ pub enum Obstacle {
     },
     /// A guest that runs would not go on there.
     #[error(
-        "its processor is of {there}, and the machine runs on one of {here}: shut it down to change over (`sanctum vm move --shut-down`)"
+        "live migration from CPU vendor {here} to {there} is not possible (use `sanctum vm migrate --shutdown`)"
     )]
     Maker {
         /// Who made its own.
@@ -185,18 +185,17 @@ pub enum Obstacle {
     },
     /// The same.
     #[error(
-        "guests use the processor itself (KVM) on one of the two nodes only: shut it down to change over \
-         (`sanctum vm move --shut-down`)"
+        "live migration is not possible because only one of the two nodes has KVM (use `sanctum vm migrate --shutdown`)"
     )]
     Acceleration,
     /// What was kept of its memory is of no use there.
     #[error(
-        "the machine cannot go on there from its memory, which was made by another processor (its maker, or KVM on one of the two \
-         nodes only): have it shut down to change over; or take `memory-on` out of its definition, and it starts anew"
+        "the VM's saved state requires the same CPU vendor and KVM support (use `sanctum vm migrate --shutdown`, \
+         or remove `state-disk` to discard the state)"
     )]
     Misfit,
     /// People have said over which network machines move.
-    #[error("the network for migration does not connect it with the node that has the machine")]
+    #[error("the node shares no migration network with the VM's owner")]
     Network,
 }
 
@@ -608,7 +607,7 @@ impl State {
             let names = stranded.join(", ");
             (!stranded.is_empty()).then(|| {
                 format!(
-                    "without {} there is no place for {names}",
+                    "if {} fails, no node can run {names}",
                     self.node_name(*lost)
                 )
             })
@@ -699,7 +698,7 @@ impl State {
         if machine.hardware > Some(HARDWARE) {
             return Err(check::senseless(
                 name,
-                format!("the latest hardware revision is {HARDWARE}"),
+                format!("unknown `hardware` revision: the latest is {HARDWARE}"),
             ));
         }
         let qemus = || {
@@ -709,10 +708,10 @@ impl State {
         let nothing = |what: &str| {
             let why = match qemus().next() {
                 None => {
-                    "no node that may have it has QEMU: apt-get install qemu-system-x86".to_owned()
+                    "QEMU is not installed on any possible owner: run `apt-get install qemu-system-x86` on each node".to_owned()
                 }
                 Some(_) => format!(
-                    "the nodes that may have it have no {what} in common: name those that do (`possible`)"
+                    "the possible owners have no {what} in common: limit `possible-owners` to compatible nodes"
                 ),
             };
             check::senseless(name, why)
@@ -721,13 +720,13 @@ impl State {
             let kind = before
                 .map(|before| before.kind.clone())
                 .or_else(|| newest_kind(qemus()));
-            machine.kind = kind.ok_or_else(|| nothing("kind of machine"))?;
+            machine.kind = kind.ok_or_else(|| nothing("machine type"))?;
         }
         if machine.model == BASELINE {
             let model = before
                 .map(|before| before.model.clone())
                 .or_else(|| best_model(qemus()));
-            machine.model = model.ok_or_else(|| nothing("model of processors"))?;
+            machine.model = model.ok_or_else(|| nothing("CPU model"))?;
             for name in MITIGATIONS {
                 // Nodes below this feature level do not report that they lack these.
                 let common = latest.is_some()

@@ -269,7 +269,7 @@ impl State {
             *self = before;
             return Err(check::senseless(
                 &name,
-                "its database is full: remove what is not needed",
+                "the cluster database is full: delete unused roles, disks or keys",
             ));
         }
         Ok(answer)
@@ -290,12 +290,13 @@ impl State {
         if self.settings.name.is_empty() {
             return Err(Refusal::Unknown {
                 what: "cluster".to_owned(),
-                name: "here yet".to_owned(),
+                name: "database".to_owned(),
             });
         }
         // Whoever could not read it would have another state from here on.
         if command.level() > self.settings.feature_level {
-            let why = "not all members can do this yet: bring them to this release, then run `sanctum cluster upgrade`";
+            let why = "this feature requires a higher feature level: upgrade all members to this release, then run `sanctum \
+             cluster upgrade`";
             return Err(check::senseless(&self.settings.name, why));
         }
         match command {
@@ -359,7 +360,7 @@ impl State {
     fn each(&mut self, at: Millis, commands: &[Command]) -> Outcome {
         if commands.len() > limits::EACH_MAX {
             return Err(Refusal::TooMany {
-                what: "commands at once".to_owned(),
+                what: "commands in one request".to_owned(),
                 max: limits::EACH_MAX,
             });
         }
@@ -597,7 +598,7 @@ impl StateMachine for State {
     fn restore(&mut self, version: u32, image: &[u8]) -> Result<(), String> {
         if version != IMAGE {
             return Err(format!(
-                "the state is of version {version}; this release knows {IMAGE}"
+                "the cluster database has version {version}, but this release supports version {IMAGE}"
             ));
         }
         *self = serde_json::from_slice(image).map_err(|error| error.to_string())?;

@@ -72,8 +72,8 @@ impl State {
             return None;
         }
         let why = match standing.rests(now) {
-            _ if !standing.runs() => "it has yet to run where it is".to_owned(),
-            Some(left) => format!("the next try is in {} s", left.div_ceil(1000)),
+            _ if !standing.runs() => "waiting for the VM to start on its current node".to_owned(),
+            Some(left) => format!("next attempt in {} s", left.div_ceil(1000)),
             None => self.lacks(standing, (at.node, to)),
         };
         let to = to.map(|to| self.node_name(to));
@@ -89,12 +89,12 @@ impl State {
         let to = to.filter(is_free);
         match to.or_else(|| self.other_node(&taken, standing)) {
             Some(to) if Traffic::of(self).has_room(&self.settings.moves, [here, to]) => {
-                "it is about to begin".to_owned()
+                "about to start".to_owned()
             }
-            Some(_) => "others move first".to_owned(),
+            Some(_) => "queued behind other migrations".to_owned(),
             None => {
                 let why = self.obstacles_by(&taken, standing);
-                format!("no other node can have it now: {why}")
+                format!("no other node can run the role now: {why}")
             }
         }
     }

@@ -41,7 +41,9 @@ pub enum AdmitError {
     #[error(transparent)]
     Node(#[from] NodeError),
     /// The token is for something else.
-    #[error("this token is for `{made}`; make one for `{wanted}` on that host")]
+    #[error(
+        "this token was created for `{made}`: run `sanctum host token --for {wanted}` on that host"
+    )]
     Purpose {
         /// What it was made for.
         made: Purpose,
@@ -49,33 +51,37 @@ pub enum AdmitError {
         wanted: Purpose,
     },
     /// It is a node of a cluster.
-    #[error("{name} is a node of a cluster already: let it forget that one first")]
+    #[error(
+        "{name} is already a cluster node: evict it from that cluster, or run `sanctum cluster forget` on it"
+    )]
     Taken {
         /// Its label.
         name: String,
     },
     /// The cluster knows and needs another one by its name.
     #[error(
-        "the cluster knows another host by the name {name}: give this one another host name; where it replaces \
-         that one, take its disks and its vote from the cluster first"
+        "the cluster already has a different host named {name}: give the new host another name, or first remove \
+         the old host and its disks from the cluster"
     )]
     Namesake {
         /// Its label.
         name: String,
     },
     /// It votes for the cluster, or serves its disks.
-    #[error("{name} is the cluster's witness or a SAN of it, and cannot be a node, too")]
+    #[error(
+        "{name} is the cluster's witness or SAN and cannot also be a node: choose another host"
+    )]
     Helps {
         /// Its label.
         name: String,
     },
     /// What it says makes no sense.
-    #[error("the host's answer makes no sense: {0}")]
+    #[error("invalid response while adding the host: {0}")]
     Answer(&'static str),
     /// The witness would be lost together with a node.
     #[error(
-        "{name} is a node of this cluster: a witness there is lost together with it. Choose a host that \
-         is no node, normally the SAN"
+        "{name} is a node of this cluster and cannot also be its witness: choose a host outside the cluster, \
+         usually the SAN"
     )]
     OnMember {
         /// Its label.
@@ -133,7 +139,7 @@ impl Guest {
             return Err(AdmitError::Namesake { name: own.clone() });
         }
         let key = bytes(&self.introduction.public_key);
-        let key = key.ok_or(AdmitError::Answer("its key cannot be read"))?;
+        let key = key.ok_or(AdmitError::Answer("the host's public key is malformed"))?;
         // The witness stays one where it serves a disk, too.
         let office = match self.purpose {
             Purpose::Join | Purpose::Witness => Office::Voter,
@@ -206,7 +212,7 @@ pub async fn node(node: &Node, guest: &Guest) -> Result<NodeId, AdmitError> {
     });
     match node.member().ask(Command::AddNode { node: host }).await? {
         Answer::Node { node } => Ok(node),
-        _ => Err(AdmitError::Answer("the cluster gave it no number")),
+        _ => Err(AdmitError::Answer("the cluster did not assign a node ID")),
     }
 }
 

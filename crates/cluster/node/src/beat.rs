@@ -43,13 +43,13 @@ pub struct Beat {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BeatError {
     /// Too short, too long, or of another version.
-    #[error("it is no heartbeat of this release")]
+    #[error("invalid heartbeat length or version")]
     Form,
     /// Sealed with another key: another cluster's, or nobody's.
-    #[error("it is not sealed by this cluster")]
+    #[error("the heartbeat is not authenticated with this cluster's key")]
     Seal,
     /// The seal holds and the contents make no sense.
-    #[error("its contents make no sense")]
+    #[error("malformed heartbeat")]
     Contents,
 }
 

@@ -88,7 +88,8 @@ impl Node {
     ) -> Result<UnixStream, GuestError> {
         let own = self.id();
         let place = self.inner.look(|state| machine_at(state, own?, epoch));
-        let place = place.ok_or_else(|| GuestError::Nowhere(format!("machine {}", epoch.0)))?;
+        let place =
+            place.ok_or_else(|| GuestError::Nowhere(format!("the VM with epoch {}", epoch.0)))?;
         let connected = self.host.connect(&place, to).await;
         connected.map_err(|trouble| match trouble {
             Trouble::InUse(_) => GuestError::Taken(trouble.to_string()),

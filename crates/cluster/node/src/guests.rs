@@ -22,13 +22,13 @@ use crate::wire::AskGuest;
 #[serde(rename_all = "kebab-case")]
 pub enum GuestError {
     /// There is no such machine, or it runs nowhere.
-    #[error("{0} runs on no node now")]
+    #[error("{0} is not running")]
     Nowhere(String),
     /// It is on its way, and what is asked for would be lost or be in the way.
-    #[error("{0} is moving to another node: ask again when it is there")]
+    #[error("{0} is being migrated: try again when the migration has finished")]
     Moves(String),
     /// The node that has it does not answer. It may have been done.
-    #[error("the node that it runs on does not answer: {0}")]
+    #[error("the VM's owner node did not respond: {0}")]
     Silent(String),
     /// Somebody else has what only one can have.
     #[error("{0}")]
@@ -111,7 +111,7 @@ impl Node {
         let noted = timeout(limits::PAUSE_NOTED, self.inner.member.ask(command)).await;
         if !matches!(noted, Ok(Ok(_))) {
             // Whoever looks at the machine next has it noted.
-            tracing::debug!(?noted, "a pause was not noted");
+            tracing::debug!(?noted, "cannot record the VM's pause state");
         }
     }
 }

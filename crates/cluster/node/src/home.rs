@@ -19,7 +19,7 @@ pub enum HomeError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A folder cannot be listed or removed.
-    #[error("{} cannot be used: {source}", path.display())]
+    #[error("cannot access {}: {source}", path.display())]
     Folder {
         /// Which.
         path: PathBuf,
@@ -27,7 +27,7 @@ pub enum HomeError {
         source: std::io::Error,
     },
     /// Its notes make no sense.
-    #[error("{} is damaged: let this host forget the cluster, and join again", .0.display())]
+    #[error("{} is damaged: run `sanctum cluster forget` on this host, then add it to the cluster again", .0.display())]
     Damaged(PathBuf),
 }
 

@@ -44,17 +44,17 @@ pub(crate) async fn carry_out(
         Job::Start => {
             let comes = inner.look(|state| comes(state, &place));
             host.await_arrival(&place, comes).await?;
-            tracing::debug!(%place, comes, "nothing of it is on its way");
+            tracing::debug!(%place, comes, "no incoming migration is pending");
             if !comes {
                 crate::reach::await_san(&inner, &place).await;
             }
             let (orders, gate) = orders(&inner, &place)?;
             let is_machine = matches!(orders.kind, Kind::Machine { .. });
             admit(&inner, gate, &orders).await?;
-            tracing::debug!(%place, "its SAN lets this node have it");
+            tracing::debug!(%place, "the SAN granted this node access");
             if is_machine {
                 all_has_come(&inner, &place, orders.patience).await?;
-                tracing::debug!(%place, "the node that it comes from has nothing of it left");
+                tracing::debug!(%place, "the source node has released the VM");
             }
             stay_paused(&inner, &host, &place)?;
             host.start(orders).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn carry_out(
             if let Some(patience) = patience(&inner, &place)
                 && let Err(error) = host.allow(&place, patience)
             {
-                tracing::warn!(%place, %error, "it has as much time to stop as it had when it was started");
+                tracing::warn!(%place, %error, "cannot apply the new stop timeout; using the previous one");
             }
             let_follow(&inner, &host, &place).await;
             call_off(&inner, &host, &place).await;
@@ -100,7 +100,7 @@ async fn all_has_come(inner: &Inner, place: &Place, patience: Duration) -> Resul
         loop {
             if !is_here(inner, &place.role, place.epoch) {
                 // It was taken back meanwhile, and runs on there.
-                return Err(failed("it is not this node's any more"));
+                return Err(failed("this node no longer owns the VM"));
             }
             if inner.look(|state| state.is_whole(place)) {
                 return Ok(());
@@ -108,7 +108,7 @@ async fn all_has_come(inner: &Inner, place: &Place, patience: Duration) -> Resul
             changes.changed().await.map_err(failed)?;
         }
     };
-    let why = "the node that it comes from does not say that all of it has gone";
+    let why = "the source node did not confirm the end of the migration";
     timeout(patience, waits).await.map_err(|_| failed(why))?
 }
 
@@ -125,12 +125,12 @@ fn stay_paused(inner: &Inner, host: &Host, place: &Place) -> Result<(), Trouble>
 async fn set_clock(inner: &Inner, host: &Host, place: &Place) {
     match host.after_move(place, crate::clock).await {
         Ok(Some(late)) => {
-            tracing::info!(%place, late, "the guest's clock is set; it was behind by milliseconds")
+            tracing::info!(%place, late, "set the guest's clock, which was behind by `late` milliseconds")
         }
         // The node that it has left has told people.
-        Ok(None) => tracing::debug!(%place, "no agent sets the guest's clock"),
+        Ok(None) => tracing::debug!(%place, "no guest agent is available to set the guest's clock"),
         Err(error) => {
-            tracing::warn!(%place, %error, "the guest's clock is not set");
+            tracing::warn!(%place, %error, "cannot set the guest's clock");
             if let Trouble::Guest(error) = error {
                 let note = Note::new(Code::ClockBehind, &place.role, &error.to_string());
                 inner.member.tell(note);
@@ -155,7 +155,7 @@ async fn let_follow(inner: &Inner, host: &Host, place: &Place) {
     let is_lost = async { while now() == Some(there) && changes.changed().await.is_ok() {} };
     tokio::select! {
         followed = host.followed(place) => if let Err(error) = followed {
-            tracing::warn!(%place, %error, "what is left of a machine here does not follow it");
+            tracing::warn!(%place, %error, "cannot send the VM's remaining memory (post-copy)");
         },
         () = is_lost => {}
     }
@@ -178,7 +178,7 @@ async fn call_off(inner: &Inner, host: &Host, place: &Place) {
         && stays() == Some(true)
         && let Err(error) = host.keep(place).await
     {
-        tracing::warn!(%place, %error, "the move of a machine that is to end is not called off");
+        tracing::warn!(%place, %error, "cannot cancel the migration of a stopping VM");
     }
 }
 
@@ -205,7 +205,7 @@ async fn rest(inner: &Inner, host: &Host, place: &Place) {
     if let Some((kind, moves)) = found
         && let Err(error) = host.rest(place, &kind, moves).await
     {
-        tracing::warn!(%place, %error, "the memory of a machine is not kept: it is shut down");
+        tracing::warn!(%place, %error, "cannot save the VM's memory; shutting the VM down instead");
         let note = Note::new(Code::MemoryNotKept, &place.role, &error.to_string());
         inner.member.tell(note);
     }
@@ -266,9 +266,11 @@ pub(crate) fn orders(
         Some((resource, disk, gate, secret, nodes, make, kept))
     });
     let (resource, disk, gate, secret, nodes, make, (since, disks)) =
-        found.ok_or_else(|| failed("it is not defined any more"))?;
+        found.ok_or_else(|| failed("the resource was deleted from the role"))?;
     let secret = secret.map(|(name, sealed)| opened(inner, &name, &sealed));
-    let node = inner.id().ok_or_else(|| failed("this host is no node"))?;
+    let node = inner
+        .id()
+        .ok_or_else(|| failed("this host is not a cluster node"))?;
     let disk = disk.map(|disk| disk_orders(inner, place, disk, node));
     let orders = Orders {
         place: place.clone(),
@@ -347,8 +349,8 @@ fn disk_orders(
         return Err(Failed {
             lasting: true,
             ..failed(
-                "its SAN has no account for guests that keep reservations on it: add the disk once more \
-                 (sanctum cluster disk add --san)",
+                "the SAN has no CHAP account for guest reservations on this disk: add the disk again with `sanctum \
+                 cluster disk add --san`",
             )
         });
     }
@@ -402,7 +404,7 @@ async fn admit(inner: &Inner, san: Option<Whereabouts>, orders: &Orders) -> Resu
         return match again {
             None => Ok(()),
             Some(_) => Err(failed(
-                "its SAN cannot tell whether its machine has run on another node",
+                "the disk's SAN cannot confirm that the VM has not run on another node",
             )),
         };
     };

@@ -69,7 +69,7 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
             .call(&place, &path, &lost.host, inner.timing.silence / 2)
             .await;
         let Ok(HeardOf { term: at, ago }) = asked else {
-            tracing::debug!(%id, "it does not say when it heard the last leader");
+            tracing::debug!(%id, "a voter did not report its last contact with the previous leader");
             return elected;
         };
         // In an earlier term it would still follow that one.
@@ -128,7 +128,7 @@ async fn lead(inner: &Arc<Inner>, term: u64, since: Since) {
             let asked = inner.member.decide(term, decided).await;
             pending = matches!(asked, Err(AskError::Failed(_)));
             if let Err(error) = &asked {
-                tracing::info!(%error, "a plan was not carried out");
+                tracing::info!(%error, "cannot commit placement decisions");
             }
         }
         if members.is_empty() {
@@ -245,7 +245,7 @@ async fn tend_members(inner: Arc<Inner>) {
         }
     };
     if let Err(error) = done {
-        tracing::info!(%error, "the members were not changed");
+        tracing::info!(%error, "cannot update the cluster membership");
         tokio::time::sleep(inner.timing.beat).await;
     }
 }

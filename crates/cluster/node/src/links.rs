@@ -67,10 +67,15 @@ impl std::str::FromStr for Place {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (host, addresses) = text.split_once('@').ok_or("it has no @")?;
-        let host = host.parse().map_err(|_| "it names no host".to_owned())?;
+        let (host, addresses) = text
+            .split_once('@')
+            .ok_or("invalid member address: the @ is missing")?;
+        let host = host
+            .parse()
+            .map_err(|_| "invalid member address: malformed host fingerprint".to_owned())?;
         let addresses: Result<Vec<SocketAddr>, _> = addresses.split(',').map(str::parse).collect();
-        let addresses = addresses.map_err(|_| "it has no address".to_owned())?;
+        let addresses =
+            addresses.map_err(|_| "no valid address is known for the host".to_owned())?;
         Ok(Self { host, addresses })
     }
 }
@@ -79,7 +84,7 @@ impl std::str::FromStr for Place {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CallError {
     /// Nothing was sent.
-    #[error("{place} cannot be reached: {why}")]
+    #[error("cannot reach {place}: {why}")]
     NotSent {
         /// Which host.
         place: String,
@@ -87,7 +92,7 @@ pub enum CallError {
         why: String,
     },
     /// It was sent, and no answer came.
-    #[error("{place} did not answer: {why}")]
+    #[error("{place} did not respond: {why}")]
     Lost {
         /// Which host.
         place: String,
@@ -95,7 +100,7 @@ pub enum CallError {
         why: String,
     },
     /// It said no.
-    #[error("{place} refused: {why}")]
+    #[error("{place} refused the request: {why}")]
     Refused {
         /// Which host.
         place: String,
@@ -326,7 +331,8 @@ impl Links {
             }
         }
         ways.best.store(first + 1, Ordering::Relaxed);
-        Err(last.unwrap_or_else(|| not_sent(place.told(), &"it has no address")))
+        Err(last
+            .unwrap_or_else(|| not_sent(place.told(), &"no valid address is known for the host")))
     }
 
     /// Asks for something that goes on: the connection is used for another protocol from then on.
@@ -341,7 +347,7 @@ impl Links {
     ) -> Result<Upgraded, CallError> {
         let ways = self.ways(place)?;
         let first = ways.best.load(Ordering::Relaxed);
-        let mut last = not_sent(place.told(), &"it has no address");
+        let mut last = not_sent(place.told(), &"no valid address is known for the host");
         for turn in 0..ways.ways.len() {
             let index = (first + turn) % ways.ways.len();
             let Some(way) = ways.ways.get(index) else {
@@ -356,7 +362,7 @@ impl Links {
             last = match timeout(limits::OPEN_TIME_MAX, asked).await {
                 Ok(Ok(answer)) => return taken_over(place, answer).await,
                 Ok(Err(error)) => not_sent(place.told(), &chain(&error)),
-                Err(_) => not_sent(place.told(), &"it does not answer"),
+                Err(_) => not_sent(place.told(), &"timed out"),
             };
         }
         Err(last)
@@ -400,7 +406,7 @@ async fn taken_over(place: &Place, answer: reqwest::Response) -> Result<Upgraded
 fn read<A: serde::de::DeserializeOwned>(place: String, answer: &[u8]) -> Result<A, CallError> {
     serde_json::from_slice(answer).map_err(|error| CallError::Lost {
         place,
-        why: format!("its answer is not of this release: {error}"),
+        why: format!("cannot parse the response, which may come from a different release: {error}"),
     })
 }
 
@@ -451,7 +457,7 @@ impl Copy {
         };
         let left = end.saturating_duration_since(Instant::now());
         match timeout(left, self.exchange()).await {
-            Err(_) => Err(lost("in time".to_owned())),
+            Err(_) => Err(lost("timed out".to_owned())),
             Ok(Err(error)) if error.is_connect() || error.is_builder() => {
                 Err(not_sent(self.message.place.clone(), &chain(&error)))
             }

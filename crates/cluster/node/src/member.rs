@@ -27,7 +27,7 @@ pub enum AskError {
     #[error("{0}")]
     Failed(#[from] ProposeError),
     /// The answer is of another release.
-    #[error("the answer is of another release")]
+    #[error("cannot parse the leader's response: upgrade all members to the same release")]
     Form,
 }
 
@@ -35,13 +35,13 @@ pub enum AskError {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum MessageRefused {
     /// Whoever sends it is no member, or not any more.
-    #[error("this host is no member of the cluster (any more)")]
+    #[error("the sender is not a member of the cluster")]
     Stranger,
     /// The leader has given the sender up, and hears it again in a moment.
-    #[error("the cluster is about to do without this host")]
+    #[error("the cluster is marking the sender as down")]
     GivenUp,
     /// The work broke off.
-    #[error("the voter has ended")]
+    #[error("the cluster database service has stopped")]
     Ended,
 }
 
@@ -250,7 +250,7 @@ async fn tell_all(member: Weak<Inner>) {
         };
         let member = Member { inner };
         if let Err(AskError::Failed(error)) = member.ask(Command::Note { note }).await {
-            tracing::debug!(%error, "an event waits for a quorum");
+            tracing::debug!(%error, "cannot record an event without quorum; will retry");
             drop(member);
             sleep(limits::TEND).await;
             continue;

@@ -103,7 +103,7 @@ fn begin(
         match &result {
             Ok(_) => tracing::debug!(role = each.role, ?work, "done"),
             Err(why) => {
-                tracing::warn!(role = each.role, ?work, why, "a part of a move failed");
+                tracing::warn!(role = each.role, ?work, why, "a live migration step failed");
             }
         }
         let _ = news.send(News::Ended(key, work, result)).await;
@@ -181,7 +181,7 @@ fn failed(error: &dyn std::fmt::Display) -> Failed {
 
 async fn expect(inner: &Inner, host: &Host, each: &Move) -> Result<Landing, Failed> {
     let address = inner.look(|state| address(state, each.to, each.from));
-    let why = "no network over which machines may move is common to both nodes";
+    let why = "the two nodes share no network that allows migration: check `sanctum cluster network list`";
     let address = address.ok_or_else(|| failed(&why))?;
     let key = each.way.encrypted.then(new_key).transpose();
     let key = key.map_err(|error| failed(&error))?;
@@ -214,10 +214,10 @@ fn new_key() -> Result<String, Unspecified> {
 fn has_key(way: &Way, landing: &Landing) -> Result<bool, &'static str> {
     match (way.encrypted, !landing.key.is_empty()) {
         (true, false) => Err(
-            "its memory is to travel encrypted, and the other node has given no key: run the same release on both",
+            "the migration must be encrypted, but the destination sent no key: run the same release on both nodes",
         ),
         (false, true) => Err(
-            "its memory is to travel without encryption, and the other node has given a key: run the same release on both",
+            "migration encryption is off, but the destination sent a key: run the same release on both nodes",
         ),
         (encrypted, _) => Ok(encrypted),
     }
@@ -261,7 +261,10 @@ fn address(state: &State, own: NodeId, other: NodeId) -> Option<IpAddr> {
 
 /// Sends a machine to the node that waits for it.
 async fn send(inner: &Inner, host: &Host, each: &Move) -> Result<Figures, String> {
-    let landing = each.landing.as_ref().ok_or("nobody waits for it")?;
+    let landing = each
+        .landing
+        .as_ref()
+        .ok_or("the destination did not open a migration port")?;
     let key = match has_key(&each.way, landing)? {
         true => {
             let key = inner.keyring.open(&each.role, &landing.key);
@@ -285,7 +288,8 @@ async fn send(inner: &Inner, host: &Host, each: &Move) -> Result<Figures, String
     let sent = host.send(&each.here, landing.address, way, key, tell).await;
     let sent = sent.map_err(|error| error.to_string())?;
     if sent.paused && inner.look(|state| state.settings.feature_level < cluster::MOVES) {
-        let why = "it is paused: resume it, or run `sanctum cluster upgrade` once all members have this release";
+        let why = "this feature level cannot migrate a paused VM: resume the VM, or upgrade all members and run `sanctum \
+         cluster upgrade`";
         return Err(why.to_owned());
     }
     Ok(Figures {

@@ -73,7 +73,11 @@ impl Networks {
             // One that was lost is given up long before, and that is told.
             let long = silent.is_some_and(|time| time > 3 * bound);
             if long && takes_part && self.apart.insert(node) {
-                self.tell(Code::LinkLost, &both, "others hear both");
+                self.tell(
+                    Code::LinkLost,
+                    &both,
+                    "other members still reach both nodes",
+                );
             }
             // Whatever it starts with when it is back, it takes a moment.
             let ways = self
@@ -93,8 +97,8 @@ impl Networks {
             };
             let ends = format!("{} and {}", path.ends.0.ip(), path.ends.1.ip());
             let detail = match code {
-                Code::NetworkBack => format!("{both} hear each other there again"),
-                _ => format!("{both} do not hear each other there"),
+                Code::NetworkBack => format!("heartbeats between {both} were restored"),
+                _ => format!("no heartbeats between {both} on this network"),
             };
             self.tell(code, &ends, &detail);
         }
@@ -132,7 +136,7 @@ impl Networks {
                 self.tell(Code::InterfaceFailed, own, &trouble);
             }
         } else if self.broken.remove(&address) {
-            let detail = format!("{own} has {address} again");
+            let detail = format!("address {address} on {own} is up again");
             self.tell(Code::NetworkBack, &address.to_string(), &detail);
         }
     }
@@ -145,13 +149,13 @@ fn trouble(address: IpAddr, interfaces: &[Interface]) -> Option<String> {
         addresses.any(|one| one.addr() == address)
     };
     let Some(interface) = interfaces.iter().find(has) else {
-        return Some(format!("no interface has {address}"));
+        return Some(format!("no interface has address {address}"));
     };
     let name = &interface.name;
     match (interface.up, interface.carrier) {
         (true, true) => None,
-        (true, false) => Some(format!("{name}, which has {address}, has no carrier")),
-        (false, _) => Some(format!("{name}, which has {address}, is switched off")),
+        (true, false) => Some(format!("{name} ({address}) has no carrier")),
+        (false, _) => Some(format!("{name} ({address}) is down")),
     }
 }
 
@@ -189,9 +193,9 @@ mod tests {
             .map(|note| (note.number, note.detail.as_str()))
             .collect();
         let wanted = [
-            (500, "eth0, which has 10.0.0.1, has no carrier"),
+            (500, "eth0 (10.0.0.1) has no carrier"),
             (503, "a has 10.0.0.1 again"),
-            (500, "no interface has 10.0.0.1"),
+            (500, "no interface has address 10.0.0.1"),
         ];
         assert_eq!(told, wanted);
     }

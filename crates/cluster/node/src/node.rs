@@ -98,13 +98,13 @@ pub enum NodeError {
     #[error(transparent)]
     Net(#[from] net::NetError),
     /// The other side sent something senseless.
-    #[error("the invitation makes no sense: {0}")]
+    #[error("cannot join the cluster: {0}")]
     Invitation(&'static str),
     /// It runs something for the cluster.
-    #[error("what it runs for the cluster cannot be ended: {0}")]
+    #[error("cannot stop the cluster resources on this host: {0}")]
     Runs(String),
     /// It is one already.
-    #[error("this host is a node of the cluster {0} already")]
+    #[error("this host is already a node of cluster {0}")]
     Taken(String),
 }
 
@@ -245,15 +245,18 @@ impl Node {
     /// [`NodeError`]
     pub async fn join(options: Options, invitation: Join) -> Result<Self, NodeError> {
         refuse_second(&options)?;
-        let keyring = invitation
-            .keyring
-            .ok_or(NodeError::Invitation("it has no keyring"))?;
+        let keyring = invitation.keyring.ok_or(NodeError::Invitation(
+            "the join request contains no cluster keys",
+        ))?;
         let keyring = Keyring::from_bytes(&keyring.0)?;
         let engine = u128::from_str_radix(&invitation.engine, 16);
-        let engine = engine.map_err(|_| NodeError::Invitation("it names no cluster"))?;
+        let engine = engine
+            .map_err(|_| NodeError::Invitation("the join request contains no valid cluster ID"))?;
         let cluster = invitation.membership.cluster.clone();
         if !is_identity(&cluster) {
-            return Err(NodeError::Invitation("it names no cluster"));
+            return Err(NodeError::Invitation(
+                "the join request contains no valid cluster ID",
+            ));
         }
         let identity = Identity {
             cluster: ClusterId(engine),
@@ -280,7 +283,7 @@ impl Node {
     /// [`NodeError`]
     pub async fn reform(options: Options) -> Result<Self, NodeError> {
         let home = Home::all(&options.directory)?.into_iter().next();
-        let home = home.ok_or(NodeError::Invitation("this host is no node"))?;
+        let home = home.ok_or(NodeError::Invitation("this host is not a cluster node"))?;
         let keyring = home.keyring()?;
         let identity = Identity {
             cluster: ClusterId::random(),
@@ -298,7 +301,7 @@ impl Node {
         let mut changes = node.inner.member.voter().watch();
         let noted = async { while node.id().is_none() && changes.changed().await.is_ok() {} };
         if timeout(limits::CALL_TIME_MAX, noted).await.is_err() {
-            tracing::warn!("the forced quorum is not noted yet");
+            tracing::warn!("the forced quorum is not yet recorded in the cluster database");
         }
         Ok(node)
     }
@@ -585,7 +588,7 @@ impl Inner {
         }
         let voter = voter.id();
         if let Err(error) = self.member.ask(Command::Reform { host, voter }).await {
-            tracing::info!(%error, "the forced quorum is not noted yet");
+            tracing::info!(%error, "the forced quorum is not yet recorded in the cluster database");
         }
     }
 

@@ -78,7 +78,7 @@ pub(crate) async fn see_san(
             return Ok(());
         }
         return Err(failed(
-            "this node does not reach the SAN any more, and others do",
+            "this node lost all paths to the SAN, but other nodes can reach it",
         ));
     }
     // A portal that accepts connections proves little: the SAN may hang, or refuse this node.
@@ -200,11 +200,11 @@ fn tell_paths(
     let node = &inner.options.name;
     let note = match silent.len() {
         0 if told.is_none() => return,
-        0 => Note::new(Code::PathsBack, disk, &format!("seen from {node}")),
+        0 => Note::new(Code::PathsBack, disk, &format!("checked from {node}")),
         count => {
             let waits = count == all.len();
             let portals: Vec<String> = silent.iter().map(ToString::to_string).collect();
-            let detail = format!("{node} does not reach {}", portals.join(", "));
+            let detail = format!("{node} cannot reach {}", portals.join(", "));
             let code = if waits {
                 Code::DiskWaits
             } else {

@@ -197,7 +197,7 @@ impl Runner {
         let before = self.confirmed.replace(asked);
         let gap = before.map(|before| asked.saturating_duration_since(before));
         if let Some(gap) = gap.filter(|gap| *gap > self.inner.timing.lease) {
-            let detail = format!("for {} s", gap.as_secs());
+            let detail = format!("no quorum for {} s", gap.as_secs());
             let note = Note::new(Code::QuorumLost, &self.inner.options.name, &detail);
             self.inner.member.tell(note);
         }
@@ -216,7 +216,7 @@ impl Runner {
             .renew(lease, |place| entitled.contains(place))
             .await
         {
-            tracing::warn!(%place, %trouble, "an address was not renewed");
+            tracing::warn!(%place, %trouble, "cannot renew the lease of an IP address");
             let mut failed = Failed::from(trouble);
             // It was set once: what hinders that is not the reason.
             failed.event.get_or_insert(Code::ResourceFailed);
@@ -274,7 +274,7 @@ async fn say(inner: Arc<Inner>, mut said: mpsc::Receiver<Command>) {
         // Whatever comes of it, the agent says again what the state does not show.
         let asked = timeout(2 * inner.timing.silence, inner.member.ask(command)).await;
         if !matches!(asked, Ok(Ok(_))) {
-            tracing::debug!(?asked, "a report was not taken");
+            tracing::debug!(?asked, "cannot commit a status report");
         }
     }
 }
@@ -298,7 +298,7 @@ async fn find_out(inner: Arc<Inner>, host: Host) {
             match found {
                 Ok(capacity) => *inner.capacity.lock() = Some(capacity),
                 Err(error) => {
-                    tracing::warn!(%error, "what virtual machines can have here is not known");
+                    tracing::warn!(%error, "cannot determine this node's VM capacity");
                     if failures >= limits::CAPACITY_TRIES {
                         *inner.capacity.lock() = Some(vm::capacity::of_host(None));
                     }

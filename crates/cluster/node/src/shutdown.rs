@@ -22,7 +22,7 @@ impl Node {
             .await
             .is_err()
         {
-            tracing::error!("the host shuts down although roles have not stopped");
+            tracing::error!("shutting down although some roles have not stopped");
         }
     }
 }
@@ -32,7 +32,7 @@ async fn drain(inner: &Inner, node: NodeId) {
     if let Some(before) = before.filter(|wish| *wish != NodeWish::Drained)
         && let Err(error) = inner.home.set_wish_after_boot(Some(before))
     {
-        tracing::warn!(%error, "this node stays drained after its next start");
+        tracing::warn!(%error, "this node will stay drained after it boots; run `sanctum cluster node resume` then");
     }
     let began = crate::now();
     let (mut last_quorum, mut last_move): (Instant, Instant) = (began, began);
@@ -132,6 +132,6 @@ pub(crate) async fn resume(inner: Arc<Inner>, node: NodeId) {
         sleep(limits::SHUTDOWN_POLL).await;
     }
     if let Err(error) = inner.home.set_wish_after_boot(None) {
-        tracing::warn!(%error, "this node will also be resumed after its next start");
+        tracing::warn!(%error, "cannot clear the resume marker; this node will also be resumed after its next start");
     }
 }

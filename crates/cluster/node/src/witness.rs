@@ -48,7 +48,7 @@ impl Witness {
         };
         for home in Home::all(directory)? {
             if let Err(error) = witness.go_on(&home).await {
-                tracing::error!(cluster = home.cluster, %error, "no vote for a cluster");
+                tracing::error!(cluster = home.cluster, %error, "this witness cannot vote for a cluster");
             }
         }
         Ok(witness)
@@ -90,11 +90,11 @@ impl Witness {
                 },
                 () = outgrown(&store) => {
                     // Others have the disk, too. It stays so until somebody has looked.
-                    tracing::error!(cluster = home.cluster, "a cluster needs too much room: it has no vote here");
-                    let why = "its store needs more room than one cluster may have";
+                    tracing::error!(cluster = home.cluster, "a cluster's database exceeds the size limit; this witness no longer votes for it");
+                    let why = "the cluster database exceeds the size limit on the witness";
                     let note = failing(&member, why);
                     let told = member.ask(Command::Note { note }).await;
-                    tracing::debug!(?told, "the cluster hears of it");
+                    tracing::debug!(?told, "reported the witness failure to the cluster");
                     member.stop().await;
                     return;
                 }
@@ -105,7 +105,11 @@ impl Witness {
             };
             while is_ours() {
                 if let Some(why) = &why {
-                    tracing::error!(cluster = home.cluster, why, "no vote for a cluster");
+                    tracing::error!(
+                        cluster = home.cluster,
+                        why,
+                        "this witness cannot vote for a cluster"
+                    );
                 }
                 member.clone().stop().await;
                 sleep(std::mem::replace(&mut pause, limits::TRY_AGAIN)).await;
@@ -141,13 +145,16 @@ impl Witness {
     pub async fn join(&self, invitation: Join) -> Result<Joined, NodeError> {
         let cluster = invitation.membership.cluster.clone();
         let engine = u128::from_str_radix(&invitation.engine, 16);
-        let engine = engine.map_err(|_| NodeError::Invitation("it names no cluster"))?;
+        let engine = engine
+            .map_err(|_| NodeError::Invitation("the join request contains no valid cluster ID"))?;
         if !crate::node::is_identity(&cluster) {
-            return Err(NodeError::Invitation("it names no cluster"));
+            return Err(NodeError::Invitation(
+                "the join request contains no valid cluster ID",
+            ));
         }
         if self.voters.lock().len() >= limits::CLUSTERS_MAX {
             return Err(NodeError::Invitation(
-                "this host votes for as many clusters as it can",
+                "this host is already the witness of the maximum number of clusters",
             ));
         }
         self.trust.check(&invitation.membership)?;
@@ -246,7 +253,7 @@ async fn introduce(member: &Member) -> Infallible {
         });
         if let Some(command) = news {
             let told = member.ask(command).await;
-            tracing::debug!(?told, "the cluster hears of another release of its witness");
+            tracing::debug!(?told, "reported the witness's new release to the cluster");
         }
         sleep(limits::TRY_AGAIN).await;
     }

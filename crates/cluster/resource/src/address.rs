@@ -26,7 +26,10 @@ impl Address {
         let address = self.address;
         let wanted = IpNet::new(address, self.prefix);
         let wanted = wanted.map_err(|_| {
-            Trouble::Senseless(format!("{address} cannot have a prefix of {}", self.prefix))
+            Trouble::Senseless(format!(
+                "invalid prefix length {} for address {address}",
+                self.prefix
+            ))
         })?;
         if let Err(NetError::NotHeld(_)) = host.net.check(address).await
             && let Some(by) = self.probe(host).await?
@@ -112,7 +115,7 @@ pub(crate) async fn renew(
         .renew(&addresses, lease)
         .await
         .unwrap_or_else(|error| {
-            tracing::warn!(%error, "addresses were not renewed");
+            tracing::warn!(%error, "cannot renew the leases of IP addresses");
             Vec::new()
         });
     let place = |address| {
@@ -126,7 +129,7 @@ pub(crate) async fn renew(
             NetError::NotHeld(_) => Some((place(address)?, error.into())),
             // The next try may still be in time. Where none is, the address ends.
             error => {
-                tracing::warn!(%address, %error, "an address was not renewed");
+                tracing::warn!(%address, %error, "cannot renew the lease of an IP address");
                 None
             }
         });

@@ -131,7 +131,7 @@ impl Agent<'_> {
             .join(self.agent);
         if !Path::new(ROOT).is_dir() {
             return Err(Trouble::Missing {
-                tool: "the OCF resource agents",
+                tool: "the OCF resource agent collection",
                 package: PACKAGE,
             });
         }
@@ -222,13 +222,13 @@ const FEATURES: &str = "3.16.2";
 
 fn meaning(code: i32) -> &'static str {
     match code {
-        2 => "its parameters are wrong",
-        3 => "it has no such action",
-        4 => "it lacks rights",
-        5 => "what it needs is not installed on this host",
-        6 => "its configuration is wrong",
-        NOT_RUNNING => "it does not run",
-        _ => "it failed",
+        2 => "invalid parameters",
+        3 => "action not implemented",
+        4 => "permission denied",
+        5 => "required software is not installed on this node",
+        6 => "invalid configuration",
+        NOT_RUNNING => "not running",
+        _ => "failed",
     }
 }
 

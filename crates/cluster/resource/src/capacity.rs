@@ -19,7 +19,9 @@ impl Shared {
         qemu: &Path,
     ) -> Result<(Accelerator, Vec<u32>), Trouble> {
         let Some(groups) = trial::kvm_groups() else {
-            tracing::info!("/dev/kvm is missing or has no group, so virtual machines are emulated");
+            tracing::info!(
+                "/dev/kvm is missing or has no group of its own, so VMs run emulated without KVM"
+            );
             return Ok((Accelerator::Tcg, Vec::new()));
         };
         let directory = self.directory.join("machines");

@@ -170,8 +170,9 @@ impl From<Refusal> for Trouble {
 fn claim(orders: &Orders) -> Result<(Claim, Secrets), Trouble> {
     let place = &orders.place;
     let more = orders.disk.as_ref();
-    let more =
-        more.ok_or_else(|| Trouble::Senseless(format!("{place} does not say which disk it is")))?;
+    let more = more.ok_or_else(|| {
+        Trouble::Senseless(format!("resource {place} does not specify a cluster disk"))
+    })?;
     let disk = &more.disk;
     let secret = more.chap_secret.as_ref();
     let secrets = Secrets {
@@ -244,8 +245,8 @@ async fn take_seen(seen: Seen, orders: &Orders, disks: &Disks) -> Result<PathBuf
 
 pub(crate) fn not_ours(place: &Place) -> Trouble {
     Trouble::Disk {
-        what: format!("no majority of the cluster says that {place} is still this node's"),
-        next_step: "nothing: it is tried again where the cluster wants it".to_owned(),
+        what: format!("this node cannot confirm with a quorum that it still owns {place}"),
+        next_step: "the cluster retries automatically on the role's owner".to_owned(),
         lasting: false,
         taken: false,
     }

@@ -89,7 +89,9 @@ impl Name<'_> {
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c))
             {
-                let why = format!("the secret of the key {key} is not in Base64");
+                let why = format!(
+                    "the secret of TSIG key {key} is not valid Base64: set it again with `sanctum cluster key set`"
+                );
                 return Err(Trouble::Senseless(why));
             }
             // A text that grows leaves copies behind.
@@ -111,7 +113,9 @@ const fn kind(address: IpAddr) -> &'static str {
 fn plain(name: &str) -> Result<(), Trouble> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || !name.chars().all(plain) {
-        return Err(Trouble::Senseless(format!("{name:?} is no name for DNS")));
+        return Err(Trouble::Senseless(format!(
+            "invalid DNS name {name:?}: use letters, digits, hyphens, underscores and dots"
+        )));
     }
     Ok(())
 }

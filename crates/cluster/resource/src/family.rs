@@ -65,9 +65,9 @@ impl Process {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
         let status = waitid(WaitId::PidFd(descriptor.as_fd()), options).ok()??;
         Some(match (status.exit_status(), status.terminating_signal()) {
-            (Some(code), _) => format!("it ended with exit code {code}"),
-            (_, Some(signal)) => format!("it was ended by signal {signal}"),
-            _ => "it ended".to_owned(),
+            (Some(code), _) => format!("the process exited with code {code}"),
+            (_, Some(signal)) => format!("the process was killed by signal {signal}"),
+            _ => "the process exited".to_owned(),
         })
     }
 
@@ -98,7 +98,7 @@ impl Families {
         let cgroup = own_cgroup(notes);
         if cgroup.is_none() {
             tracing::info!(
-                "no control groups here: processes of roles are known by their environment"
+                "cgroups are unavailable; tracking the processes of roles by an environment variable"
             );
         }
         Self {
@@ -178,7 +178,7 @@ impl Family {
         ];
         for (name, bound) in bounds {
             if let Err(error) = fs::write(own.join(name), bound) {
-                tracing::debug!(name, %error, "a family has no such bound");
+                tracing::debug!(name, %error, "cannot set a cgroup limit");
             }
         }
     }

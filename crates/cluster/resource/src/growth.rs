@@ -50,7 +50,7 @@ impl Growth {
                 Ok(Some(bytes)) => notes.add(Note::new(
                     Code::FileSystemGrown,
                     &role,
-                    &format!("{at} has {} MiB", bytes >> 20),
+                    &format!("{at} is now {} MiB", bytes >> 20),
                 )),
                 Ok(None) => {}
                 Err(trouble) => notes.add(Note::new(
@@ -62,7 +62,7 @@ impl Growth {
             if unused > limits::PARTITION_SLACK_BYTES {
                 let disk = mounted.disk.display();
                 let detail = format!(
-                    "{at} is on a partition. Extend it on the role's node: growpart {disk} 1"
+                    "{at} is on a partition. Extend it on the role's owner with `growpart {disk} 1`"
                 );
                 notes.add(Note::new(Code::FileSystemNotGrown, &role, &detail));
             }

@@ -42,7 +42,7 @@ impl Host {
         let bound = limits::ASK_TIME;
         let asked = timeout(bound, carry_out(host, one, ask)).await;
         let (mut guest, has_agent) = asked.map_err(|_| {
-            let what = "what its QEMU was asked for".to_owned();
+            let what = "the request to QEMU".to_owned();
             Trouble::Late { what, bound }
         })??;
         // Whoever looks at the machine next does not wait for the agent.
@@ -64,7 +64,10 @@ impl Host {
         let directory = guest.directory(&self.0);
         let connected = match to {
             Connector::Screen if !guest.machine.screen => {
-                let what = format!("{} was made without a screen", place.role);
+                let what = format!(
+                    "{} has no graphical console: enable it with `sanctum vm set --graphics`, or use `sanctum vm serial`",
+                    place.role
+                );
                 return Err(Trouble::Senseless(what));
             }
             Connector::Screen => console::screen(&directory).await,
@@ -78,7 +81,7 @@ impl Host {
         let what = format!("the {} of {}", to.name(), place.role);
         connected.map_err(|error| match error {
             ConsoleError::Unreachable(error) => {
-                Trouble::Senseless(format!("{what} does not answer: {error}"))
+                Trouble::Senseless(format!("cannot connect to {what}: {error}"))
             }
             ConsoleError::InUse => Trouble::InUse(what),
             ConsoleError::Monitor(error) => error.into(),
@@ -116,7 +119,7 @@ impl Host {
                 // Whoever would let it run meanwhile waits until it is off.
                 let _turn = self.0.asking.acquire(place).await?;
                 let rests = timeout(bound, guest.rest(&self.0, moves)).await;
-                let what = "keeping its memory".to_owned();
+                let what = "saving the VM's memory".to_owned();
                 rests.map_err(|_| Trouble::Late { what, bound })?
             }
             _ => Ok(()),
@@ -208,7 +211,7 @@ async fn inside(host: &Shared, one: One<'_>) -> Option<Inside> {
     let asked = timeout(vm::limits::AGENT_TIME, asks).await;
     let asked = asked.unwrap_or(Err(Trouble::Guest(AgentError::Silent)));
     if let Err(error) = &asked {
-        tracing::debug!(place = %one.place, %error, "a guest says nothing of itself");
+        tracing::debug!(place = %one.place, %error, "the guest agent did not respond");
     }
     asked.ok()
 }

@@ -51,8 +51,8 @@ impl fmt::Debug for Options {
 pub enum HostError {
     /// What was noted about running resources cannot be read, so they could not be ended.
     #[error(
-        "what runs here is not known, for {} cannot be used: {source}. Make room in /run, or restart this \
-         host",
+        "cannot determine which resources run on this node: cannot access {}: {source}. Free space in /run, or \
+         reboot this host",
         path.display()
     )]
     Files {
@@ -270,16 +270,16 @@ impl Host {
     pub async fn look(&self, place: &Place, thorough: bool) -> Result<(), Trouble> {
         let record = self.0.records.get(place);
         let record = record.ok_or_else(|| Trouble::Gone {
-            said: "nobody has started it".to_owned(),
+            said: "it was not started on this node".to_owned(),
         })?;
         let bound = record.orders.patience;
         let looked = timeout(bound, self.0.look(&record.orders, thorough)).await;
-        let looked = looked.unwrap_or_else(|_| Err(late("a look at", place, bound)));
+        let looked = looked.unwrap_or_else(|_| Err(late("the health check of", place, bound)));
         let uses_disks = !matches!(record.orders.kind, Kind::Disk { .. } | Kind::Address { .. });
         match looked {
             // Checks hang with the disk, and so would a restart. The resource is judged when the SAN is back.
             Err(trouble) if uses_disks && self.0.disks.stall(place) => {
-                tracing::info!(%place, %trouble, "check ignored: the role's disk waits for its SAN");
+                tracing::info!(%place, %trouble, "ignoring a failed health check while the role's disk waits for its SAN");
                 Ok(())
             }
             looked => looked,

@@ -20,7 +20,7 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 pub(crate) fn add(path: &Path, line: &str) {
     let written = open(path).and_then(|mut file| writeln!(file, "{line}"));
     if let Err(error) = written {
-        tracing::debug!(path = %path.display(), %error, "a log cannot be written");
+        tracing::debug!(path = %path.display(), %error, "cannot write a resource log");
     }
 }
 

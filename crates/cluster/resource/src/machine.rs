@@ -337,14 +337,14 @@ impl<'a> Guest<'a> {
             RunState::Running if thorough && stand == Stand::Whole => {
                 let (directory, disks) = (self.directory(host), self.served());
                 if let Err(error) = growth::tell(&mut monitor, &directory, &disks).await {
-                    tracing::debug!(place = %self.place, %error, "whether its disks have grown is not known");
+                    tracing::debug!(place = %self.place, %error, "cannot check whether the VM's disks have grown");
                 }
                 return Ok(());
             }
             RunState::IoError if !paused => return Ok(monitor.go_on().await?),
             RunState::Shutdown => return Err(Trouble::Off),
-            RunState::GuestPanicked => "the guest's kernel has panicked",
-            RunState::InternalError => "QEMU cannot go on: see the role's log",
+            RunState::GuestPanicked => "the guest kernel panicked",
+            RunState::InternalError => "QEMU reported an internal error; check the role's log",
             _ => return Ok(()),
         };
         let said = said.to_owned();
@@ -417,7 +417,7 @@ impl<'a> Guest<'a> {
     /// Gets UEFI ready for it.
     async fn uefi(self, host: &Shared, directory: &Path, arrives: bool) -> Result<Uefi, Trouble> {
         let files = Files::find().ok_or(Trouble::Missing {
-            tool: "UEFI for virtual machines",
+            tool: "UEFI firmware for VMs",
             package: "ovmf",
         })?;
         let variables = self.machine.variables.as_ref();
@@ -430,7 +430,8 @@ impl<'a> Guest<'a> {
     pub(crate) fn optical(self, number: u8) -> Result<u8, Trouble> {
         let mut drives = self.machine.drives.iter();
         let is_it = drives.any(|drive| drive.number == number && drive.bus == Bus::Optical);
-        let why = || format!("it has no optical drive with the number {number}");
+        let why =
+            || format!("the VM has no CD-ROM drive with number {number}: check `sanctum vm show`");
         is_it
             .then_some(number)
             .ok_or_else(|| Trouble::Senseless(why()))
@@ -450,7 +451,7 @@ impl<'a> Guest<'a> {
                 .any(|one| one.name == tap && one.master.is_none())
                 && let Err(error) = ip(&["link", "set", &tap, "master", &card.bridge, "up"]).await
             {
-                tracing::warn!(place = %self.place, %error, "a NIC is not connected to its bridge");
+                tracing::warn!(place = %self.place, %error, "cannot reconnect a NIC to its bridge");
             }
         }
     }
@@ -505,6 +506,6 @@ async fn ip(words: &[&str]) -> Result<(), Trouble> {
 }
 
 fn unusable(path: &Path, error: &io::Error) -> Trouble {
-    let what = format!("{} cannot be used", path.display());
+    let what = format!("cannot access {}", path.display());
     Trouble::Record(io::Error::new(error.kind(), format!("{what}: {error}")))
 }

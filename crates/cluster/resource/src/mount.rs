@@ -67,7 +67,7 @@ impl Mount<'_> {
             "xfs" => ("mkfs.xfs", "xfsprogs"),
             _ => ("mkfs.ext4", "e2fsprogs"),
         };
-        tracing::info!(place = %self.place, format, "nothing is on the disk: a file system is made");
+        tracing::info!(place = %self.place, format, "creating a file system on the empty disk");
         let tool = Tool::new(tool, package)?.arg("-q").arg(device);
         tool.run(self.patience).await?;
         Ok(())
@@ -115,7 +115,7 @@ impl Mount<'_> {
         if force(self.at, &device, limits::FLUSH_TIME).await {
             return Ok(());
         }
-        tracing::warn!(place = %self.place, "its disk is cut, for the file system does not end");
+        tracing::warn!(place = %self.place, "cannot unmount the file system; disconnecting its disk");
         let disk = Place {
             resource: self.on.to_owned(),
             ..self.place.clone()
@@ -135,7 +135,7 @@ impl Mount<'_> {
             .into_iter()
             .find(|mount| is(mount, self.at, &device));
         let mount = mount.ok_or_else(|| Trouble::Gone {
-            said: format!("nothing of it is mounted at {}", self.at.display()),
+            said: format!("the file system is not mounted at {}", self.at.display()),
         })?;
         // The kernel's words for what it has given up.
         let given_up = ["ro", "emergency_ro", "shutdown"];
@@ -192,7 +192,7 @@ async fn find(disk: &Path, format: Option<&str>) -> Result<(PathBuf, String), Tr
     let seen = tokio::task::spawn_blocking(look).await;
     let seen = seen.map_err(|error| Trouble::Senseless(error.to_string()))?;
     let seen = seen.map_err(|error| Trouble::Tool {
-        tool: "a look at the disk".to_owned(),
+        tool: "reading the disk".to_owned(),
         said: error.to_string(),
     })?;
     let (device, contents) = match seen.partitions.as_slice() {
@@ -218,7 +218,7 @@ fn is_empty(device: &Path) -> Result<bool, Trouble> {
     let mut begin = vec![0; limits::EMPTY_BYTES];
     let read = File::open(device).and_then(|mut disk| disk.read_exact(&mut begin));
     read.map_err(|error| Trouble::Tool {
-        tool: "a look at the disk".to_owned(),
+        tool: "reading the disk".to_owned(),
         said: error.to_string(),
     })?;
     Ok(begin.iter().all(|byte| *byte == 0))
@@ -232,7 +232,7 @@ fn prepare(at: &Path) -> Result<(), Trouble> {
         .is_none_or(|at| at.contains(|c: char| c.is_whitespace() || c == '\\'))
     {
         let why = format!(
-            "{}: no spaces in the names of folders to mount at",
+            "invalid mount point {}: use a path without spaces or backslashes",
             at.display()
         );
         return Err(Trouble::Senseless(why));
@@ -246,13 +246,13 @@ fn prepare(at: &Path) -> Result<(), Trouble> {
     let made = fs::create_dir_all(at);
     made.map_err(|error| Trouble::Untrusted {
         path: at.to_owned(),
-        why: format!("it cannot be made: {error}"),
+        why: format!("cannot create the directory: {error}"),
     })?;
     // Else somebody could have it lie over a folder of the system.
     let parent = at.parent().unwrap_or(at);
     if trusted::folder(parent)? != parent || at.is_symlink() {
         let why = format!(
-            "{} leads through a link: name the folder itself",
+            "mount point {} contains a symbolic link: use the real path",
             at.display()
         );
         return Err(Trouble::Senseless(why));

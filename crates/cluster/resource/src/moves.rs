@@ -80,11 +80,11 @@ impl Host {
         let guest = guest(&machine)?;
         let seen = async {
             try_join_all(disks.iter().map(see)).await?;
-            tracing::debug!(place = %machine.place, "its disks are there");
+            tracing::debug!(place = %machine.place, "attached the disks of the incoming VM");
             Ok(())
         };
         guest.launch(host, true, seen).await?;
-        tracing::debug!(place = %machine.place, "its QEMU is there");
+        tracing::debug!(place = %machine.place, "started QEMU for the incoming VM");
         let key = lay(host, guest, key)?;
         let mut monitor = guest.monitor(host, sockets::MOVES).await?;
         let _grant = match way.post_copy {
@@ -206,7 +206,8 @@ impl Host {
             }
         }
         if comes && !(arrived && disk::is_ready(&self.0, place).await) {
-            let said = "what waited for its machine here has ended".to_owned();
+            let said =
+                "the QEMU process or a disk prepared for the incoming VM has stopped".to_owned();
             return Err(Trouble::Gone { said });
         }
         Ok(())
@@ -323,7 +324,7 @@ pub(crate) fn guest(orders: &Orders) -> Result<Guest<'_>, Trouble> {
     let machine: &Machine = match &orders.kind {
         Kind::Machine { machine } => machine,
         _ => {
-            let what = format!("{} is no virtual machine", orders.place);
+            let what = format!("{} is not a VM", orders.place);
             return Err(Trouble::Senseless(what));
         }
     };

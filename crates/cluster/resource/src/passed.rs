@@ -49,7 +49,10 @@ impl<'a> Passed<'a> {
         let disk = &self.disk.disk;
         let portal = disk.portals.first().copied();
         let portal = portal.ok_or_else(|| {
-            Trouble::Senseless(format!("{} does not say where its SAN is", self.place))
+            Trouble::Senseless(format!(
+                "the disk of {} has no portal: add the disk again with `sanctum cluster disk add`",
+                self.place
+            ))
         })?;
         let note = StoredLogin {
             login: vm::Passed {

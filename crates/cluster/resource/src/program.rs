@@ -69,7 +69,9 @@ fn filled(host: &Shared, place: &Place, arguments: &[String]) -> Result<Vec<Stri
         let mut rest = argument.as_str();
         while let Some((before, after)) = rest.split_once("{disk:") {
             let (name, after) = after.split_once('}').ok_or_else(|| {
-                Trouble::Senseless(format!("{argument}: a bracket is not closed"))
+                Trouble::Senseless(format!(
+                    "invalid argument {argument}: the closing brace is missing"
+                ))
             })?;
             filled += before;
             filled += &host.records.device(place, name)?.to_string_lossy();

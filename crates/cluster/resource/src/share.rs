@@ -58,7 +58,7 @@ impl Share<'_> {
         let records = host.records.of_role(self.place);
         let listens = addresses(&records);
         if listens.is_empty() {
-            return Err(Trouble::NotHere("an address of this role".to_owned()));
+            return Err(Trouble::NotHere("an IP address of the role".to_owned()));
         }
         let kept = kept(&records, self.path)?;
         let turn = host.shares.lock().await;
@@ -110,7 +110,7 @@ impl Share<'_> {
         program::alive(host, self.place)?;
         let listens = addresses(&host.records.of_role(self.place));
         if thorough && !answers(&listens).await {
-            let said = "its server takes no connections".to_owned();
+            let said = "the SMB server does not accept connections".to_owned();
             return Err(Trouble::Gone { said });
         }
         Ok(())
@@ -128,7 +128,7 @@ impl Share<'_> {
             .find(|word| !plain(word) || word.is_empty())
         {
             let why =
-                format!("{word:?} is no name for a share or a user: letters, digits, - _ . $");
+                format!("invalid share or user name {word:?}: use letters, digits and - _ . $");
             return Err(Trouble::Senseless(why));
         }
         let path = self
@@ -137,7 +137,9 @@ impl Share<'_> {
             .filter(|path| !path.contains(['%', '"', '\n', '\r']));
         let path = path.ok_or_else(|| {
             let path = self.path.display();
-            Trouble::Senseless(format!("Samba cannot share a folder that is called {path}"))
+            Trouble::Senseless(format!(
+                "Samba cannot share {path}: use a path without percent signs, quotes or line breaks"
+            ))
         })?;
         let writers = match self.users {
             [] => "read only = no".to_owned(),
@@ -260,7 +262,10 @@ fn kept(records: &[Record], path: &Path) -> Result<PathBuf, Trouble> {
         around.max_by_key(|mount| mount.components().count())
     };
     let mount = below(path).ok_or_else(|| {
-        let why = format!("{} is on no file system of this role", path.display());
+        let why = format!(
+            "cannot share {}: it is not on a file system of this role",
+            path.display()
+        );
         Trouble::Senseless(why)
     })?;
     let elsewhere = records.iter().any(|record| match &record.orders.kind {
@@ -268,7 +273,7 @@ fn kept(records: &[Record], path: &Path) -> Result<PathBuf, Trouble> {
         _ => false,
     });
     if elsewhere {
-        let why = "the shares of one role lie on one file system: make another role for the others";
+        let why = "all shares of a role must be on the same file system: create a separate role for the other shares";
         return Err(Trouble::Senseless(why.to_owned()));
     }
     let kept = mount.join(KEPT);

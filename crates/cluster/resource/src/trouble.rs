@@ -18,7 +18,7 @@ use vm::queue::Busy;
 #[non_exhaustive]
 pub enum Trouble {
     /// It took too long.
-    #[error("{what} did not end within {} s", bound.as_secs())]
+    #[error("{what} timed out after {} s", bound.as_secs())]
     Late {
         /// What was waited for.
         what: String,
@@ -26,18 +26,18 @@ pub enum Trouble {
         bound: Duration,
     },
     /// It does not run, and should.
-    #[error("it does not run{}", more(said))]
+    #[error("the resource is not running{}", more(said))]
     Gone {
         /// What it said last.
         said: String,
     },
     /// Something of the same role that it needs is not there.
-    #[error("{0}, which it needs, is not here")]
+    #[error("{0} is required, but is not running on this node")]
     NotHere(String),
     /// Processes live on after they were killed.
     #[error(
-        "{processes} did not end within {} s after being killed: they wait for a disk or the network. If \
-         that does not come back, restart this host",
+        "{processes} did not exit within {} s of being killed, probably because of blocked disk or network I/O. If \
+         the I/O does not recover, reboot this host",
         bound.as_secs()
     )]
     Alive {
@@ -47,7 +47,7 @@ pub enum Trouble {
         bound: Duration,
     },
     /// A tool of the system is not there.
-    #[error("{tool} is missing: on each node, apt-get install {package}")]
+    #[error("{tool} is not installed: run `apt-get install {package}` on each node")]
     Missing {
         /// Which.
         tool: &'static str,
@@ -55,7 +55,7 @@ pub enum Trouble {
         package: &'static str,
     },
     /// A program could not be run.
-    #[error("{program} cannot be run: {source}")]
+    #[error("cannot run {program}: {source}")]
     Run {
         /// Which.
         program: String,
@@ -71,7 +71,7 @@ pub enum Trouble {
         said: String,
     },
     /// A file that would get root's rights.
-    #[error("{} is not used: {why}. Keep it where root alone can write", path.display())]
+    #[error("cannot use {}: {why}. Use a path that only root can modify", path.display())]
     Untrusted {
         /// The file.
         path: PathBuf,
@@ -82,13 +82,13 @@ pub enum Trouble {
     #[error("{0}")]
     Senseless(String),
     /// Somebody else has what only one can have.
-    #[error("somebody else uses {0}")]
+    #[error("{0} is in use by another client")]
     InUse(String),
     /// A virtual machine is on its way.
-    #[error("it is moving to another node: ask again when it is there")]
+    #[error("the VM is being migrated: try again when the migration has finished")]
     Moves,
     /// The notes about what runs cannot be written.
-    #[error("what runs here cannot be noted: {0}. See whether /run is full")]
+    #[error("cannot record the state of a resource: {0}. Check the free space in /run")]
     Record(#[source] io::Error),
 
     /// A virtual machine's QEMU.
@@ -108,15 +108,17 @@ pub enum Trouble {
     Guest(#[from] vm::AgentError),
 
     /// Too many people ask a virtual machine something, or one of them takes long.
-    #[error("others are asking it something at the moment: ask again in some seconds")]
+    #[error("the VM is busy with other requests: try again in a few seconds")]
     Crowded,
 
     /// The guest of a virtual machine has shut it down: nothing has failed, and it is to stay off.
-    #[error("its guest has shut it down")]
+    #[error("the guest shut down the VM")]
     Off,
 
     /// A guest cannot change over to this node before all of its memory has.
-    #[error("post-copy is not possible there: {0}. It can move without")]
+    #[error(
+        "the destination node does not support post-copy: {0}. Alternatively, migrate without `--post-copy`"
+    )]
     PostCopy(#[from] PostCopyError),
 
     /// A virtual machine did not move.
@@ -124,12 +126,12 @@ pub enum Trouble {
     Move(#[from] vm::moves::MoveError),
 
     /// There is no lease that an address could have.
-    #[error("no majority of the cluster lets this node have addresses")]
+    #[error("cannot assign the IP address: this node has no quorum")]
     NoLease,
     /// Somebody else has the address.
     #[error(
-        "{address} is used by {by} in the same network: find that device (`ip neighbour`, the switch's \
-         table), and give one of them another address"
+        "{address} is already in use by {by}: find that device with `ip neigh` or in the switch's MAC table, and \
+         give it or the role a different address"
     )]
     Duplicate {
         /// The address.
@@ -155,7 +157,7 @@ pub enum Trouble {
     },
     /// There is nothing on a disk that could be mounted.
     #[error(
-        "{} holds {holds}; wanted is {wanted}, on the disk itself or on its only partition",
+        "{} contains {holds}, but the role requires {wanted} on the whole disk or its only partition",
         device.display()
     )]
     NoFileSystem {
@@ -168,8 +170,8 @@ pub enum Trouble {
     },
     /// A file system needs a person.
     #[error(
-        "the file system on {} is damaged, and not by itself to be repaired: {said}. With the role \
-         stopped and the disk attached, run `e2fsck -f`", device.display()
+        "the file system on {} is damaged and cannot be repaired automatically: {said}. Stop the role, attach the \
+         disk and run `e2fsck -f`", device.display()
     )]
     Damaged {
         /// Its device.
@@ -178,7 +180,7 @@ pub enum Trouble {
         said: String,
     },
     /// Something else is mounted there.
-    #[error("{what} is mounted at {}: unmount it, or choose another folder", at.display())]
+    #[error("{what} is already mounted at {}: unmount it, or choose another mount point", at.display())]
     Occupied {
         /// Where.
         at: PathBuf,
@@ -186,7 +188,7 @@ pub enum Trouble {
         what: String,
     },
     /// A file system takes no writes any more.
-    #[error("the file system at {} does not take writes any more: see the kernel's log", .0.display())]
+    #[error("the file system at {} has become read-only: check the kernel log with `dmesg`", .0.display())]
     ReadOnly(PathBuf),
     /// Somebody uses a file system.
     #[error("{} is in use by {users}", at.display())]
@@ -213,11 +215,11 @@ pub enum Trouble {
     },
     /// There is no systemd.
     #[error(
-        "this host does not run systemd, so it has no units: use a program or an agent instead"
+        "cannot manage a systemd unit: this node does not run systemd. Use a program or an OCF agent instead"
     )]
     NoSystemd,
     /// A unit does not run.
-    #[error("{unit} is {state}: see `journalctl -u {unit}` on this node")]
+    #[error("{unit} is {state}: check `journalctl -u {unit}` on the role's owner")]
     Unit {
         /// Its name.
         unit: String,
@@ -227,10 +229,10 @@ pub enum Trouble {
         lasting: bool,
     },
     /// A user that a share names is not known here.
-    #[error("there is no user {0} on this host: make it on each node with `useradd --system {0}`")]
+    #[error("user {0} does not exist on this node: run `useradd --system {0}` on each node")]
     NoUser(String),
     /// A name has another address in DNS.
-    #[error("{server} says that {name} is {found}, not {wanted}")]
+    #[error("DNS server {server} resolves {name} to {found} instead of {wanted}")]
     OtherName {
         /// The server.
         server: std::net::SocketAddr,

@@ -21,7 +21,7 @@ const EXECUTABLE: u32 = 0o111;
 pub(crate) fn program(path: &Path) -> Result<(), Trouble> {
     match fs::metadata(resolve(path)?) {
         Ok(data) if data.is_file() && data.mode() & EXECUTABLE != 0 => Ok(()),
-        _ => Err(refused(path, "it is no program")),
+        _ => Err(refused(path, "it is not an executable file")),
     }
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn program(path: &Path) -> Result<(), Trouble> {
 pub(crate) fn folder(path: &Path) -> Result<PathBuf, Trouble> {
     let found = resolve(path)?;
     if !found.is_dir() {
-        return Err(refused(path, "it is no folder"));
+        return Err(refused(path, "it is not a directory"));
     }
     Ok(found)
 }
@@ -50,7 +50,7 @@ fn resolve(path: &Path) -> Result<PathBuf, Trouble> {
             let to = fs::read_link(&at)
                 .ok()
                 .filter(|_| links <= limits::LINKS_MAX);
-            let to = to.ok_or_else(|| refused(path, "it leads through too many links"))?;
+            let to = to.ok_or_else(|| refused(path, "too many levels of symbolic links"))?;
             at.pop();
             if to.is_absolute() {
                 at = PathBuf::from("/");
@@ -60,7 +60,7 @@ fn resolve(path: &Path) -> Result<PathBuf, Trouble> {
                 .rev()
                 .for_each(|step| ahead.push_front(step));
         } else if data.uid() != ROOT || data.mode() & OTHERS_WRITE != 0 {
-            let why = format!("others than root can change {}", at.display());
+            let why = format!("{} is writable by users other than root", at.display());
             return Err(refused(path, &why));
         }
         match ahead.pop_front() {
@@ -103,9 +103,9 @@ mod tests {
         symlink("/bin/sh", &link).unwrap();
         // The folder of temporary files is everybody's.
         for (path, why) in [
-            (link.as_path(), "others than root"),
-            (Path::new("/etc/passwd"), "no program"),
-            (Path::new("/usr/bin"), "no program"),
+            (link.as_path(), "users other than root"),
+            (Path::new("/etc/passwd"), "not an executable file"),
+            (Path::new("/usr/bin"), "not an executable file"),
             (Path::new("/usr/bin/no-such-program"), "No such file"),
         ] {
             let refused = program(path).unwrap_err().to_string();

@@ -86,7 +86,7 @@ impl Unit<'_> {
         let plain = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
         if self.unit.is_empty() || !self.unit.chars().all(plain) {
             return Err(Trouble::Senseless(format!(
-                "{:?} is no name of a unit",
+                "invalid systemd unit name {:?}",
                 self.unit
             )));
         }

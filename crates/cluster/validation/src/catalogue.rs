@@ -70,120 +70,120 @@ use Rule::{Doctor, Ours};
 
 tests! {
     Inventory "hosts" "Hosts" Hosts Ours(inventory::hosts),
-        "listed machines, systems and releases";
+        "listed hardware, operating systems and releases";
     Inventory "interfaces" "Network interfaces" Hosts Ours(inventory::interfaces),
         "listed interfaces with their addresses";
-    Inventory "local-disks" "Disks of the hosts" Hosts Ours(inventory::disks),
-        "listed block devices and what uses them";
+    Inventory "local-disks" "Local disks" Hosts Ours(inventory::disks),
+        "listed block devices and their use";
     Inventory "initiators" "Initiators" Hosts Ours(inventory::initiators),
-        "listed the names by which storage knows the hosts";
+        "listed the initiator names of each host";
     Inventory "services" "Services" Hosts Ours(inventory::services),
-        "listed the services that run";
+        "listed running services";
     Inventory "packages" "Packages" Hosts Ours(inventory::packages),
-        "listed versions of what a cluster works with";
+        "listed the versions of packages that the cluster uses";
 
-    System "answers" "Hosts answer" Hosts Ours(system::answers),
-        "asked every host for what is known of it";
-    System "identity" "Hosts are told apart" Hosts Ours(system::identity),
-        "compared names, identities and initiator names";
+    System "answers" "Host reachability" Hosts Ours(system::answers),
+        "requested the inventory of each host";
+    System "identity" "Unique host identities" Hosts Ours(system::identity),
+        "compared host names, host keys and initiator names";
     System "releases" "Releases" Hosts Ours(system::releases),
         "compared versions of Sanctum, kernels and distributions";
-    System "time" "Clocks agree" Compared Ours(system::time),
-        "asked every host for its clock several times and took the quickest answer";
-    System "clock" "Clocks are kept right" Hosts Doctor,
-        "asked each host who keeps its clock right";
-    System "names" "Names lead to the hosts" Compared Ours(system::names),
-        "let every host look up the names of all";
+    System "time" "Clock skew" Compared Ours(system::time),
+        "sampled each host's clock several times and used the fastest response";
+    System "clock" "Time synchronization" Hosts Doctor,
+        "checked the time synchronization service on each host";
+    System "names" "Name resolution" Compared Ours(system::names),
+        "resolved the names of all hosts on each host";
     System "kernel" "Kernels" Hosts Doctor,
-        "looked at each host's kernel";
+        "checked each host's kernel";
     System "memory" "Memory" Hosts Doctor,
-        "looked at each host's memory";
-    System "programs" "Programs" Hosts Ours(system::programs),
-        "looked for the programs that make disks and file systems usable";
+        "checked each host's memory";
+    System "programs" "Required programs" Hosts Ours(system::programs),
+        "checked for the required disk and file system tools";
     System "block-device" "LUNs as block devices" Hosts Doctor,
-        "looked for a way from a LUN to a block device on each host";
+        "checked that each host can attach a LUN as a block device";
     System "failed-services" "Failed services" Hosts Ours(system::services),
-        "asked each host's system for services that have failed, and for other cluster managers";
+        "checked each host for failed services and other cluster managers";
 
     Network "networks" "Networks" Hosts Ours(network::networks),
-        "compared the networks that each host is in";
-    Network "separation" "More than one way" Hosts Ours(network::separation),
-        "looked at what carries each network";
-    Network "prefixes" "Networks mean the same everywhere" Hosts Ours(network::prefixes),
-        "compared prefixes and packet sizes of interfaces in one network";
-    Network "address-sources" "Addresses stay" Hosts Ours(network::sources),
-        "looked for addresses that end by themselves";
-    Network "same-segment" "One interface a network" Hosts Doctor,
-        "looked for hosts with two interfaces in one network";
-    Network "duplicate-address" "Addresses used once" Hosts Doctor,
-        "asked on every network who else has the hosts' addresses";
+        "compared the subnets of all hosts";
+    Network "separation" "Network redundancy" Hosts Ours(network::separation),
+        "checked the physical interfaces of each network";
+    Network "prefixes" "Prefix length and MTU" Hosts Ours(network::prefixes),
+        "compared the prefix lengths and MTUs of the interfaces in each network";
+    Network "address-sources" "Static addresses" Hosts Ours(network::sources),
+        "checked for addresses assigned by DHCP";
+    Network "same-segment" "One interface per subnet" Hosts Doctor,
+        "checked for hosts with two interfaces in the same subnet";
+    Network "duplicate-address" "Duplicate addresses" Hosts Doctor,
+        "probed each network for other devices that use the hosts' addresses";
     Network "bond" "Bonds" Hosts Doctor,
-        "looked at the members of bonds";
+        "checked the members of each bond";
     Network "firewall" "Firewalls" Hosts Doctor,
-        "read the rules for the port by which hosts speak with each other";
-    Network "communication" "Hosts reach each other" Ways Ours(network::communication),
-        "sent packets from every host to every other one, over every network they share";
-    Network "packet-size" "Packets arrive whole" Ways Ours(network::packet_size),
-        "sent the largest packets of each interface, which must not be fragmented";
-    Network "machine-port" "Ports for machines" Ways Ours(network::machine_port),
-        "connected from every host to every other one, over every network they share";
+        "checked the firewall rules for the cluster port";
+    Network "communication" "Network connectivity" Ways Ours(network::communication),
+        "sent packets between all hosts on every shared network";
+    Network "packet-size" "Path MTU" Ways Ours(network::packet_size),
+        "sent unfragmented packets of each interface's MTU";
+    Network "machine-port" "Cluster port" Ways Ours(network::machine_port),
+        "opened TCP connections between all hosts on every shared network";
 
-    Storage "space" "Space for data" Hosts Doctor,
-        "looked at the file system of each data directory";
-    Storage "disk-speed" "Speed of data directories" Hosts Doctor,
-        "wrote 8 MiB and some small synced blocks into a file without a name, on each host";
+    Storage "space" "Data directory space" Hosts Doctor,
+        "checked the free space of each data directory";
+    Storage "disk-speed" "Data directory speed" Hosts Doctor,
+        "wrote 8 MiB and several small synchronous blocks to a temporary file on each host";
     Storage "potential-disks" "Potential cluster disks" Units Ours(disks::potential),
-        "let every host log in to the targets and list their units";
-    Storage "disk-identity" "Identity of disks" Units Ours(disks::identity),
+        "logged in to the targets from each host and listed their LUNs";
+    Storage "disk-identity" "Disk identifiers" Units Ours(disks::identity),
         "read the identification page (VPD 83h) of each disk";
-    Storage "disk-paths" "Paths to disks" Units Ours(disks::paths),
+    Storage "disk-paths" "Multipath" Units Ours(disks::paths),
         "logged in to each portal of each target, from every host";
-    Storage "disk-latency" "Time of disks" Reads Ours(disks::latency),
-        "read 100 blocks all over each disk, from every host";
+    Storage "disk-latency" "Disk latency" Reads Ours(disks::latency),
+        "read 100 blocks across each disk from every host";
     Storage "persistent-reservations" "Persistent reservations" Trials Ours(disks::reservations),
-        "used each action that a cluster needs, with two hosts";
-    Storage "disk-arbitration" "Arbitration" Trials Ours(disks::arbitration),
-        "let each host win each disk, while the others try to get it";
-    Storage "multiple-arbitration" "Arbitration of all at once" Trials Ours(disks::race),
-        "let all hosts reserve each disk at the same time";
-    Storage "disk-failover" "Failover of disks" Trials Ours(disks::failover),
-        "moved each disk from host to host; each read what the last owner wrote, and wrote itself";
-    Storage "simultaneous-failover" "Failover of all disks at once" Trials Ours(disks::at_once),
+        "tested each reservation command that the cluster requires, with two hosts";
+    Storage "disk-arbitration" "Disk arbitration" Trials Ours(disks::arbitration),
+        "reserved each disk from each host while the other hosts tried to take it";
+    Storage "multiple-arbitration" "Simultaneous arbitration" Trials Ours(disks::race),
+        "reserved each disk from all hosts at the same time";
+    Storage "disk-failover" "Disk failover" Trials Ours(disks::failover),
+        "moved each disk from host to host; each host verified the previous owner's data and wrote its own";
+    Storage "simultaneous-failover" "Simultaneous disk failover" Trials Ours(disks::at_once),
         "moved all disks from one host to another at the same time";
 
     VirtualMachines "qemu" "QEMU" Hosts Ours(machines::qemu),
-        "asked QEMU on each host which machines it knows";
+        "listed the machine types that QEMU supports on each host";
     VirtualMachines "virtualization" "Virtualization" Hosts Ours(machines::virtualization),
-        "had each host's processor run a guest of a few instructions";
-    VirtualMachines "processors" "Processors" Hosts Ours(machines::processors),
-        "compared vendors, features, and the models that guests can have";
-    VirtualMachines "migration-network" "Network for moves" Hosts Ours(machines::migration_network),
-        "compared the nodes' addresses with the cluster's networks for migration";
-    VirtualMachines "move-ports" "Ports for moves" Ways Ours(machines::move_ports),
-        "connected from every host to every other one, at a port by which virtual machines come";
-    VirtualMachines "move-firewall" "Firewalls and moves" Hosts Doctor,
-        "read the rules for the ports by which virtual machines come";
+        "ran a minimal KVM guest on each host";
+    VirtualMachines "processors" "CPUs" Hosts Ours(machines::processors),
+        "compared CPU vendors, features and supported CPU models";
+    VirtualMachines "migration-network" "Migration network" Hosts Ours(machines::migration_network),
+        "compared the nodes' addresses with the cluster's migration networks";
+    VirtualMachines "move-ports" "Migration ports" Ways Ours(machines::move_ports),
+        "connected to a live migration port between all hosts";
+    VirtualMachines "move-firewall" "Migration firewall rules" Hosts Doctor,
+        "checked the firewall rules for the live migration ports";
     VirtualMachines "bridges" "Bridges" Hosts Ours(machines::bridges),
-        "compared the networks of bridges that have one name";
-    VirtualMachines "machine-memory" "Room for a lost node's machines" Hosts Ours(machines::memory),
-        "tried for each node where its virtual machines would go";
-    VirtualMachines "machine-parts" "What machines ask for" Hosts Ours(machines::parts),
-        "looked for what not every virtual machine needs, and compared each machine with the nodes that may have it";
+        "compared the subnets of bridges with the same name";
+    VirtualMachines "machine-memory" "VM failover capacity" Hosts Ours(machines::memory),
+        "simulated the failover of each node's VMs";
+    VirtualMachines "machine-parts" "VM requirements" Hosts Ours(machines::parts),
+        "checked optional VM packages, and compared each VM's requirements with its possible owners";
 
-    Cluster "single-failure" "Independence of SAN and witness" Units Ours(cluster::independence),
-        "compared the addresses of portals and witness with those of the nodes";
-    Cluster "quorum" "Votes" Hosts Ours(cluster::quorum),
-        "counted the votes and what may fail";
+    Cluster "single-failure" "SAN and witness independence" Units Ours(cluster::independence),
+        "compared the portal and witness addresses with the node addresses";
+    Cluster "quorum" "Quorum" Hosts Ours(cluster::quorum),
+        "counted the votes and the failures that the cluster tolerates";
     Cluster "cluster-nodes" "Nodes" Hosts Ours(cluster::nodes),
         "read the state of each node";
     Cluster "cluster-roles" "Roles" Hosts Ours(cluster::roles),
         "read the state of each role";
-    Cluster "cluster-networks" "Networks of the cluster" Hosts Ours(cluster::networks),
-        "compared the cluster's networks with those that nodes have";
-    Cluster "cluster-disks" "Disks of the cluster" Units Ours(cluster::disks),
-        "looked for each cluster disk from every node";
+    Cluster "cluster-networks" "Cluster networks" Hosts Ours(cluster::networks),
+        "compared the cluster's networks with each node's subnets";
+    Cluster "cluster-disks" "Cluster disks" Units Ours(cluster::disks),
+        "checked that every node can access each cluster disk";
     Cluster "feature-level" "Feature level" Hosts Ours(cluster::feature_level),
-        "compared what the nodes' releases can do with what the cluster uses";
-    Cluster "timing" "Times" Ways Ours(cluster::timing),
-        "compared measured times of networks and disks with the cluster's";
+        "compared the cluster's feature level with the levels that the nodes support";
+    Cluster "timing" "Heartbeat timeout" Ways Ours(cluster::timing),
+        "compared the measured network and disk latency with the heartbeat timeout";
 }

@@ -133,7 +133,7 @@ async fn stay(host: &dyn Host) -> Infallible {
 fn strange(answer: &Answer) -> String {
     let text = format!("{answer:?}");
     let kind = text.split('(').next().unwrap_or_default();
-    format!("it answered something else ({kind}): is it of another release?")
+    format!("unexpected response ({kind}): the host may run a different release")
 }
 
 impl Run<'_> {
@@ -143,25 +143,25 @@ impl Run<'_> {
             match need {
                 Need::Hosts => {
                     self.say(format!(
-                        "asking {} what they are",
+                        "collecting the inventory of {}",
                         count(hosts.len(), "host")
                     ));
                     self.look(hosts).await;
                 }
                 Need::Compared => {
-                    self.say("comparing clocks and names");
+                    self.say("checking clocks and name resolution");
                     self.compare().await;
                 }
                 Need::Ways => {
-                    self.say("trying every way between the hosts");
+                    self.say("testing the network paths between the hosts");
                     self.try_ways().await;
                 }
                 Need::Units => {
-                    self.say("looking for disks from every host");
+                    self.say("discovering disks from each host");
                     self.find_units().await;
                 }
                 Need::Reads => {
-                    self.say("measuring disks");
+                    self.say("measuring disk latency");
                     self.measure_disks().await;
                 }
                 Need::Trials => self.try_disks().await,
@@ -277,7 +277,7 @@ impl Run<'_> {
                         from: self.evidence.hosts[*from].name().to_owned(),
                         to: self.evidence.hosts[*to].name().to_owned(),
                         at,
-                        way: Err("it was not tried".to_owned()),
+                        way: Err("the path was not tested".to_owned()),
                     };
                     asked.entry(*from).or_default().push((seen, way));
                 }
@@ -352,7 +352,7 @@ async fn clock(host: &dyn Host, begun: Instant) -> Result<(i64, u64), String> {
             best = Some((base, within));
         }
     }
-    best.ok_or_else(|| "it was not asked".to_owned())
+    best.ok_or_else(|| "not queried".to_owned())
 }
 
 fn report(plan: &Plan, evidence: &Evidence) -> Report {
@@ -397,15 +397,15 @@ fn summary(findings: &[Finding], exists: bool) -> String {
         of(Verdict::NotRun),
     );
     let mut text = match (failed.is_empty(), exists) {
-        (true, false) => "These hosts can become a cluster.",
-        (true, true) => "The cluster is sound.",
-        (false, false) => "These hosts should not become a cluster yet.",
-        (false, true) => "The cluster is not safe as it is.",
+        (true, false) => "These hosts are ready to form a cluster.",
+        (true, true) => "The cluster passed validation.",
+        (false, false) => "These hosts are not ready to form a cluster.",
+        (false, true) => "The cluster failed validation.",
     }
     .to_owned();
     for (what, titles) in [
         ("Failed", failed),
-        ("Could be better", warned),
+        ("Warnings", warned),
         ("Not tested", left),
     ] {
         if !titles.is_empty() {
@@ -435,14 +435,14 @@ mod tests {
     fn a_report_says_what_it_comes_to() {
         let fine = reported(|_| {});
         assert_eq!(fine.title, "Validation of node1, node2 and node3");
-        assert_eq!(fine.summary, "These hosts can become a cluster.");
+        assert_eq!(fine.summary, "These hosts are ready to form a cluster.");
         let broken = reported(|site| {
             site.clocks[1].ahead_us = Ok(120_000_000);
             site.silent
                 .push(("node4".to_owned(), "no answer".to_owned()));
         });
-        let wanted = "These hosts should not become a cluster yet. Failed: Hosts answer. Could be \
-                      better: Clocks agree.";
+        let wanted = "These hosts are not ready to form a cluster. Failed: Host reachability. \
+                      Warnings: Clock skew.";
         assert_eq!(broken.summary, wanted);
         let page = broken.html();
         assert!(page.contains("<a href=\"#time\">") && page.contains("id=\"time\""));

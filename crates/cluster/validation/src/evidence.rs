@@ -195,7 +195,10 @@ pub(crate) fn candidates(evidence: &Evidence) -> Vec<Candidate> {
                 known.portals.insert(portal.address);
                 known.hosts.insert(seen.host.clone());
                 if known.unit != *unit {
-                    let who = format!("{} sees another disk there than others do", seen.host);
+                    let who = format!(
+                        "{} sees a different disk at this LUN than the other hosts",
+                        seen.host
+                    );
                     other.insert(place, who);
                 }
             }
@@ -226,40 +229,40 @@ pub(crate) fn seen_targets(
 fn against(evidence: &Evidence, one: &Candidate, all: &[Candidate]) -> Option<String> {
     let unit = &one.unit;
     if unit.device_type != 0 {
-        return Some("it is no disk".to_owned());
+        return Some("the LUN is not a disk".to_owned());
     }
     if unit.size == 0 || unit.block == 0 {
-        return Some("it does not tell its size".to_owned());
+        return Some("the LUN does not report its size".to_owned());
     }
     let disks = evidence.cluster.iter().flat_map(|cluster| &cluster.disks);
     if let Some((name, _)) = disks
         .into_iter()
         .find(|(_, disk)| disk.identity == unit.identity)
     {
-        return Some(format!("it is the cluster's disk {name} already"));
+        return Some(format!("already cluster disk {name}"));
     }
     let missing = evidence.hosts.iter().map(HostFacts::name);
     let missing: Vec<&str> = missing.filter(|name| !one.hosts.contains(*name)).collect();
     if !missing.is_empty() {
-        return Some(format!("{} cannot see it", missing.join(" and ")));
+        return Some(format!("not visible to {}", missing.join(" and ")));
     }
     let twin = all.iter().find(|other| {
         other.unit.identity == unit.identity
             && (&other.target, other.unit.lun) != (&one.target, unit.lun)
     });
     if let Some(twin) = twin {
-        return Some(format!("{} has the same identity", twin.name()));
+        return Some(format!("{} has the same identifier", twin.name()));
     }
     evidence.hosts.iter().find_map(|host| {
         let used = used(host, &unit.identity)?;
-        Some(format!("{} uses it: {used}", host.name()))
+        Some(format!("in use on {}: {used}", host.name()))
     })
 }
 
 /// What a host uses a disk for.
 fn used(host: &HostFacts, identity: &str) -> Option<String> {
     if host.about.disks.iter().any(|disk| disk == identity) {
-        return Some("it is attached there".to_owned());
+        return Some("attached by Sanctum".to_owned());
     }
     let mut disks = host.disks.get()?.iter();
     let disk = disks.find(|disk| disk.identity == identity && !disk.used.is_empty())?;

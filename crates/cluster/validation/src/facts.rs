@@ -96,7 +96,10 @@ pub struct Service {
 
 impl HostFacts {
     fn untold() -> Fact<Capacity> {
-        Fact::unknown("asking QEMU", "its release does not tell")
+        Fact::unknown(
+            "querying QEMU",
+            "the host's release does not report VM capacity",
+        )
     }
 
     /// The name that reports use.

@@ -28,7 +28,7 @@ use disk::Disk;
 #[non_exhaustive]
 pub enum Trouble {
     /// More than one request may have.
-    #[error("{what}: {max} at most")]
+    #[error("too many {what}: the limit is {max}")]
     TooMany {
         /// Of what.
         what: &'static str,
@@ -36,16 +36,16 @@ pub enum Trouble {
         max: usize,
     },
     /// It took too long.
-    #[error("it was not done within {} s", .0.as_secs())]
+    #[error("the test timed out after {} s", .0.as_secs())]
     Late(Duration),
     /// Somebody else has registered with the disk.
-    #[error("the disk belongs to somebody else: registered with {0}")]
+    #[error("the disk is in use by another host: it has the registered keys {0}")]
     Strangers(String),
     /// The disk is in use on this host.
     #[error("the disk is in use on this host")]
     InUse,
     /// Another run of tests has it.
-    #[error("another validation is testing the disk; wait for its end")]
+    #[error("another validation is testing the disk: try again when it has finished")]
     Busy,
     /// It could not be done.
     #[error("{0}")]

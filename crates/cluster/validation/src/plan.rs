@@ -34,7 +34,7 @@ pub struct Choice {
 
 /// A name that no test and no category has.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("there is no test or category `{name}`; there are: {}", names().join(", "))]
+#[error("unknown test or category `{name}`: use one of {}", names().join(", "))]
 pub struct UnknownTest {
     /// The name.
     pub name: String,

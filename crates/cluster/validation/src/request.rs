@@ -271,20 +271,20 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Look => "asks who is registered",
+            Self::Look => "reads the registrations",
             Self::Time => "reads",
             Self::Register => "registers (REGISTER)",
-            Self::Unregister => "gives its registration back (REGISTER with key 0)",
+            Self::Unregister => "unregisters (REGISTER with key 0)",
             Self::Reserve => "reserves (RESERVE)",
-            Self::Release => "gives the reservation back (RELEASE)",
-            Self::Preempt { abort: false, .. } => "takes over (PREEMPT)",
-            Self::Preempt { abort: true, .. } => "takes over (PREEMPT AND ABORT)",
-            Self::Clear => "removes everything (CLEAR)",
+            Self::Release => "releases the reservation (RELEASE)",
+            Self::Preempt { abort: false, .. } => "preempts (PREEMPT)",
+            Self::Preempt { abort: true, .. } => "preempts (PREEMPT AND ABORT)",
+            Self::Clear => "clears all registrations (CLEAR)",
             Self::MayRead => "tries to read",
             Self::MayWrite => "tries to write",
             Self::Mark { .. } => "writes",
-            Self::ReadMark => "reads what the last owner wrote",
-            Self::Wipe => "makes the blocks empty again",
+            Self::ReadMark => "reads the previous owner's data",
+            Self::Wipe => "erases the test data",
         })
     }
 }

@@ -64,11 +64,11 @@ fn by_doctor(test: &Test, evidence: &Evidence, seen: &[Facts]) -> Vec<Finding> {
                 let host = one.host.clone().unwrap_or_default();
                 [host, one.subject.clone(), one.saw.clone()]
             });
-            let shown = table(["Host", "", "What was seen"], rows);
+            let shown = table(["Host", "", "Result"], rows);
             let all = if findings.is_empty() {
-                "as it should be"
+                "no problems found"
             } else {
-                "fine elsewhere"
+                "no other problems found"
             };
             findings.push(self::finding(test, Seen::ok(all).show(shown)));
         }
@@ -107,7 +107,7 @@ fn judged_table<const N: usize>(
 pub(crate) fn list<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
     let names: Vec<T> = names.into_iter().collect();
     match names.as_slice() {
-        [] => "nobody".to_owned(),
+        [] => "none".to_owned(),
         [one] => one.as_ref().to_owned(),
         [first @ .., last] => {
             let first: Vec<&str> = first.iter().map(AsRef::as_ref).collect();

@@ -38,7 +38,7 @@ impl<'de> Deserialize<'de> for Secret {
         // The usual message repeats what it found.
         let text = String::deserialize(deserializer);
         text.map(Self::new)
-            .map_err(|_| D::Error::custom("a secret is a text in quotes"))
+            .map_err(|_| D::Error::custom("the secret must be a quoted string"))
     }
 }
 

@@ -7,18 +7,19 @@ use crate::store::StoreError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The store failed. What it holds then is not known.
-    #[error("the voter's store failed: {0}")]
+    #[error("the cluster database failed: {0}")]
     Store(String),
     /// Peers remember newer changes of the store than it has itself.
     #[error(
-        "the voter's store was restored or copied: remove it, make a new one and join the cluster"
+        "this member's cluster database was restored from a backup or copied: remove the member, run `sanctum \
+         cluster forget` on it, and add it again"
     )]
     Restored,
     /// The state machine or the engine panicked, or the engine gave up.
-    #[error("the voter ended by itself: {0}")]
+    #[error("the cluster database service stopped unexpectedly: {0}")]
     Engine(String),
     /// It was told to.
-    #[error("the voter was stopped")]
+    #[error("the cluster database service was stopped")]
     Stopped,
 }
 
@@ -29,7 +30,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The engine refused its settings, its log or its snapshot.
-    #[error("the voter cannot start: {0}")]
+    #[error("cannot start the cluster database service: {0}")]
     Engine(String),
 }
 
@@ -37,16 +38,20 @@ pub enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Longer than [`COMMAND_BYTES_MAX`](crate::limits::COMMAND_BYTES_MAX).
-    #[error("the command has {length} bytes, which is too long")]
+    #[error("the cluster command is too large ({length} bytes)")]
     TooLong {
         /// How long it is.
         length: usize,
     },
     /// Nobody took it. It has not been done and will not be.
-    #[error("no leader took the command: is there a quorum?")]
+    #[error(
+        "the change was not made: no cluster leader is available, which usually means that quorum is lost"
+    )]
     NotTaken,
     /// It was taken, and the answer was lost. It may have been done, may be done later, or never.
-    #[error("the command was taken and its answer lost: look whether it was done")]
+    #[error(
+        "the cluster leader did not confirm the change: check whether it was applied before you repeat it"
+    )]
     Unknown,
     /// This voter has ended its part. As for [`Unknown`](Self::Unknown).
     #[error(transparent)]
@@ -57,7 +62,7 @@ pub enum ProposeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader with a quorum was found in time.
-    #[error("no leader with a quorum answered: the present state is not known")]
+    #[error("cannot read the current cluster state: no leader with quorum responded")]
     NoQuorum,
     /// This voter has ended its part.
     #[error(transparent)]
@@ -68,19 +73,19 @@ pub enum ReadError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Only the leader changes members.
-    #[error("this voter does not lead: ask {}", match leader {
+    #[error("this member is not the cluster leader (current leader: {})", match leader {
         Some(leader) => leader.to_string(),
-        None => "again, there is no leader now".to_owned(),
+        None => "none".to_owned(),
     })]
     NotLeader {
         /// Who does, as far as is known.
         leader: Option<VoterId>,
     },
     /// Another change is not committed yet.
-    #[error("another change of the members is under way: wait for it")]
+    #[error("another membership change is in progress: try again when it has finished")]
     Changing,
     /// There is a cluster already.
-    #[error("this store belongs to a cluster already")]
+    #[error("this database already belongs to a cluster")]
     Founded,
     /// The members would not make a cluster.
     #[error("{what}")]
@@ -89,7 +94,9 @@ pub enum ChangeError {
         what: &'static str,
     },
     /// It was not committed in time. It may yet be.
-    #[error("the change was not committed in time: look at the members, and repeat it")]
+    #[error(
+        "the membership change timed out: check `sanctum cluster status`, and repeat the change if needed"
+    )]
     Unknown,
     /// This voter has ended its part.
     #[error(transparent)]

@@ -113,7 +113,10 @@ impl<M: StateMachine> RaftStateMachine<Types> for Driver<M> {
         let length = builder.image.bytes.len();
         if length > limits::SNAPSHOT_BYTES_MAX {
             // The log grows on: a nuisance that can be mended, unlike a voter that is gone.
-            tracing::error!(length, "the state is too large for a snapshot");
+            tracing::error!(
+                length,
+                "the cluster database is too large for a snapshot; its log keeps growing"
+            );
             return None;
         }
         Some(builder)
@@ -141,7 +144,9 @@ impl<M: StateMachine> RaftStateMachine<Types> for Driver<M> {
             let restored = state.machine.restore(image.version, &image.bytes);
             restored.map_err(|reason| {
                 let version = image.version;
-                io::Error::other(format!("cannot read state of version {version}: {reason}"))
+                io::Error::other(format!(
+                    "cannot read a cluster database snapshot of version {version}: {reason}"
+                ))
             })?;
             state.last = meta.last_log_id;
             state.membership = meta.last_membership.clone();

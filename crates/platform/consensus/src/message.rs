@@ -79,31 +79,34 @@ pub(crate) enum Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Refusal {
     /// It serves too many already.
-    #[error("it is busy")]
+    #[error("the member is busy")]
     Busy,
     /// It belongs to another cluster.
-    #[error("it belongs to another cluster")]
+    #[error("the member belongs to another cluster")]
     OtherCluster,
     /// The store that the message is for is gone; another one answers.
-    #[error("its store was replaced, {here} is there now: remove the old member")]
+    #[error("the member's database was replaced (new voter ID {here}): remove the old member")]
     Replaced {
         /// Who answers.
         here: VoterId,
     },
     /// The sender's store has lost changes that it had acknowledged, or runs twice.
-    #[error("our store went back in time or runs twice: remove it and join the cluster anew")]
+    #[error(
+        "this host's cluster database was restored from a backup or is in use twice: run `sanctum cluster forget` \
+     here, then add the host again"
+    )]
     Restored,
     /// The message could not be read or made no sense.
-    #[error("it could not read our message")]
+    #[error("the member could not parse the message")]
     Unreadable,
     /// It has stopped.
-    #[error("it has stopped")]
+    #[error("the member has stopped")]
     Stopped,
     /// It does not lead. What was asked has not been done and will not be.
-    #[error("it does not lead")]
+    #[error("the member is not the leader")]
     NotLeader,
     /// It began and cannot say how it ended.
-    #[error("it does not know whether that was done")]
+    #[error("the member does not know whether the request was applied")]
     Unknown,
 }
 
@@ -111,13 +114,15 @@ pub(crate) enum Refusal {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// Another release speaks.
-    #[error("the peer speaks version {found}, this release {VERSION}: upgrade one of the two")]
+    #[error(
+        "the peer uses protocol version {found}, but this release uses version {VERSION}: upgrade the older host"
+    )]
     Version {
         /// What it speaks.
         found: u16,
     },
     /// Not a message, or one past its bounds.
-    #[error("the message makes no sense ({what})")]
+    #[error("malformed consensus message (invalid {what})")]
     Unreadable {
         /// What was wrong.
         what: &'static str,
@@ -185,17 +190,17 @@ impl Request {
             Self::Snapshot(part) => (&part.vote, part.meta.last_log_id),
             Self::Transfer(request) => (request.from_leader(), request.last_log_id().copied()),
             Self::Propose(command) if command.len() > limits::COMMAND_BYTES_MAX => {
-                return Err(unreadable("length of a command"));
+                return Err(unreadable("command length"));
             }
             Self::Propose(_) | Self::Read | Self::Restored(_) => return Ok(()),
         };
         let last = last.map_or(0, |last| last.index.max(last.committed_leader_id().term));
         if vote.leader_id.term.max(last) > NUMBER_MAX {
-            return Err(unreadable("a number"));
+            return Err(unreadable("term or index"));
         }
         let candidate = matches!(self, Self::PreVote(_) | Self::Vote(_));
         if vote.leader_id.voted_for != from || vote.committed == candidate {
-            return Err(unreadable("a vote"));
+            return Err(unreadable("vote"));
         }
         match self {
             Self::Append { request, .. } => check_append(request),
@@ -210,10 +215,10 @@ fn check_append(request: &AppendEntriesRequest<Types>) -> Result<(), MessageErro
     for entry in &request.entries {
         let index = before.map_or(Some(0), |before| before.index.checked_add(1));
         if Some(entry.log_id.index) != index || Some(entry.log_id) <= before {
-            return Err(unreadable("order of entries"));
+            return Err(unreadable("entry order"));
         }
         if entry.log_id.committed_leader_id().term > request.vote.leader_id.term {
-            return Err(unreadable("an entry's term"));
+            return Err(unreadable("entry term"));
         }
         check_entry(entry)?;
         before = Some(entry.log_id);
@@ -233,7 +238,7 @@ fn check_entry(entry: &Entry) -> Result<(), MessageError> {
             .iter()
             .all(|voters| !voters.is_empty() && voters.iter().all(known))
         && membership.nodes().count() <= limits::MEMBERS_MAX;
-    sound.then_some(()).ok_or(unreadable("a membership"))
+    sound.then_some(()).ok_or(unreadable("membership"))
 }
 
 fn check_part(part: &Part) -> Result<(), MessageError> {
@@ -243,7 +248,5 @@ fn check_part(part: &Part) -> Result<(), MessageError> {
     let sound = part.length <= most
         && end.is_some_and(|end| end <= part.length)
         && (length > 0 || part.length == 0);
-    sound
-        .then_some(())
-        .ok_or(unreadable("a piece of a snapshot"))
+    sound.then_some(()).ok_or(unreadable("snapshot chunk"))
 }

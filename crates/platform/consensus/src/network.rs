@@ -46,17 +46,17 @@ pub trait Transport: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// It has certainly not arrived and never will: nothing was sent.
-    #[error("the message was not sent: {0}")]
+    #[error("{0}")]
     NotSent(String),
     /// It may have arrived, or may yet.
-    #[error("the answer was lost: {0}")]
+    #[error("{0}")]
     Lost(String),
 }
 
 /// Why a voter did not answer a question.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AskError {
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Late,
     #[error(transparent)]
     Unreachable(#[from] SendError),
@@ -257,7 +257,7 @@ impl Link {
     }
 
     fn unexpected(&self) -> RPCError<Types> {
-        let text = format!("{} answered something else", self.to);
+        let text = format!("unexpected response from {}", self.to);
         RPCError::Unreachable(Unreachable::from_string(text))
     }
 

@@ -31,7 +31,7 @@ impl<M: StateMachine> Voter<M> {
                 (header.from, served.unwrap_or_else(Answer::Refused))
             }
             Err(error) => {
-                tracing::debug!(%error, "a voter's message cannot be read");
+                tracing::debug!(%error, "cannot parse a consensus message");
                 (VoterId::default(), Answer::Refused(Refusal::Unreadable))
             }
         };
@@ -50,7 +50,7 @@ impl<M: StateMachine> Inner<M> {
         self.alive().map_err(|_| Refusal::Stopped)?;
         self.post.admit(header)?;
         request.check(header.from).map_err(|error| {
-            tracing::debug!(%error, from = %header.from, "a voter's message is refused");
+            tracing::debug!(%error, from = %header.from, "rejected a consensus message");
             Refusal::Unreadable
         })?;
         // Callers' requests may wait for long, and must not keep the engine's own from being

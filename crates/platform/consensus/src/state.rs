@@ -285,7 +285,7 @@ impl<M: StateMachine> Inner<M> {
     async fn finish_change(&self) {
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
         if let Err(error) = self.change(nothing, false).await {
-            tracing::warn!(%error, "a half change of the members is not finished yet");
+            tracing::warn!(%error, "cannot complete a pending membership change yet");
         }
     }
 
@@ -301,7 +301,7 @@ impl<M: StateMachine> Inner<M> {
             .find(|id| matched(id) >= metrics.last_log_index);
         let Some(next) = next else { return };
         if self.take_turn(self.post.timing.silence) {
-            tracing::info!(%next, "the witness hands over");
+            tracing::info!(%next, "the witness is transferring leadership");
             let _ = self.raft.trigger().transfer_leader(next).await;
         }
     }
@@ -327,7 +327,7 @@ impl<M: StateMachine> Inner<M> {
             }
         };
         if self.take_turn(pause) {
-            tracing::info!("the witness stands for election: nobody else can lead");
+            tracing::info!("the witness is starting an election because no other member can lead");
             let _ = self.raft.trigger().elect(true).await;
         }
     }

@@ -320,7 +320,7 @@ impl<M: StateMachine> Voter<M> {
         let members = self.members();
         let count = members.voters.len() + members.learners.len();
         if members.find(id).is_none() && count >= limits::MEMBERS_MAX {
-            let what = "the cluster has as many members as it can";
+            let what = "the cluster already has the maximum number of members";
             return Err(ChangeError::Senseless { what });
         }
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
@@ -337,13 +337,13 @@ impl<M: StateMachine> Voter<M> {
         let members = self.members();
         let senseless = |what| Err(ChangeError::Senseless { what });
         if voters.iter().any(|id| members.find(*id).is_none()) {
-            return senseless("only members become voters: add it as a learner first");
+            return senseless("a host must be added as a learner before it can vote");
         }
         if !voters
             .iter()
             .any(|id| members.find(*id).is_some_and(|member| !member.witness))
         {
-            return senseless("a cluster needs a voter that is no witness");
+            return senseless("a cluster needs at least one voter that is not a witness");
         }
         self.inner
             .change(ChangeMembers::ReplaceAllVoters(voters), false)
@@ -385,7 +385,7 @@ impl<M: StateMachine> Voter<M> {
         let members = self.members();
         let able = members.find(to).is_some_and(|member| !member.witness);
         if !able || !members.is_voter(to) || to == self.id() {
-            let what = "leadership goes to another voter that is no witness";
+            let what = "the new leader must be another voter that is not a witness";
             return Err(ChangeError::Senseless { what });
         }
         if self
@@ -395,7 +395,7 @@ impl<M: StateMachine> Voter<M> {
             .get(&to)
             .is_none_or(|lag| *lag > limits::ENTRIES_MAX)
         {
-            let what = "that voter is too far behind to lead: wait until it has caught up";
+            let what = "the new leader's log is too far behind: wait until it has caught up";
             return Err(ChangeError::Senseless { what });
         }
         let asked = self.inner.raft.trigger().transfer_leader(to).await;
@@ -419,7 +419,7 @@ impl<M: StateMachine> Voter<M> {
         let _ = timeout(limits::STOP_TIME_MAX, ended).await;
         let closed = timeout(limits::STOP_TIME_MAX, self.inner.post.store.close()).await;
         if closed.is_err() {
-            tracing::warn!("the disk does not answer: the voter's store is still open");
+            tracing::warn!("timed out closing the cluster database: the disk does not respond");
         }
         self.inner.tend().await;
     }
@@ -570,7 +570,7 @@ impl<M: StateMachine> Inner<M> {
                 | ChangeMembershipError::UncommittedLeaderLog(_),
             ) => ChangeError::Changing,
             ClientWriteError::ChangeMembershipError(_) => ChangeError::Senseless {
-                what: "these members make no cluster, or some are not known",
+                what: "the new membership is empty or contains unknown members",
             },
             ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_) => {
                 ChangeError::Unknown

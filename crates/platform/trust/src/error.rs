@@ -10,13 +10,13 @@ use crate::limits;
 #[non_exhaustive]
 pub enum TrustError {
     /// Somebody uses the name of a cluster that this host knows.
-    #[error("this host knows the cluster {cluster} by another authority")]
+    #[error("this host already knows cluster {cluster} with a different certificate authority")]
     OtherAuthority {
         /// Its identity.
         cluster: String,
     },
     /// A file cannot be read.
-    #[error("{} cannot be read: {source}", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -24,7 +24,7 @@ pub enum TrustError {
         source: io::Error,
     },
     /// A file cannot be written. It holds the old content or the new.
-    #[error("{} cannot be written: {source}", path.display())]
+    #[error("cannot write {}: {source}", path.display())]
     Write {
         /// The file.
         path: PathBuf,
@@ -33,8 +33,8 @@ pub enum TrustError {
     },
     /// Others than its owner may use a file.
     #[error(
-        "{} may be used by others than its owner (mode {mode:o}), so its keys may be known to them: \
-         `chmod 600` it, and where that is to be feared let this host join its clusters anew",
+        "key file {} is accessible to other users (mode {mode:o}): run `chmod 600` on it. If the keys may have \
+         leaked, add this host to its clusters again",
         path.display()
     )]
     TooOpen {
@@ -45,8 +45,7 @@ pub enum TrustError {
     },
     /// A file is not what it was when it was written.
     #[error(
-        "{} cannot be used: {why}. Take it from a backup, or remove it and let this host join its \
-         clusters anew",
+        "{} is damaged: {why}. Restore it from a backup, or delete it and add this host to its clusters again",
         path.display()
     )]
     Damaged {
@@ -56,7 +55,7 @@ pub enum TrustError {
         why: String,
     },
     /// A file of the administrator's cannot be used.
-    #[error("{} cannot be used: {why}", path.display())]
+    #[error("cannot use {}: {why}", path.display())]
     Unusable {
         /// The file.
         path: PathBuf,
@@ -65,14 +64,14 @@ pub enum TrustError {
     },
     /// No cluster can have this name.
     #[error(
-        "the name of a cluster has 1 to {} bytes and no control characters",
+        "invalid cluster name: use 1 to {} bytes without control characters",
         limits::CLUSTER_NAME_BYTES
     )]
     ClusterName,
     /// A membership that is not one of this host.
     #[error(
-        "the certificate for the cluster {cluster} is not for this host's key, or not by that \
-         cluster's authority"
+        "the certificate for cluster {cluster} does not match this host's key, or was not issued by the cluster's \
+         certificate authority"
     )]
     Certificate {
         /// The cluster.
@@ -80,28 +79,27 @@ pub enum TrustError {
     },
     /// There is no room for another membership.
     #[error(
-        "this host is a member of {} clusters, and of no more: choose another host, or remove it from \
-         one that is not used",
+        "this host already belongs to the maximum of {} clusters: choose another host, or remove this host from an \
+         unused cluster",
         limits::MEMBERSHIPS_MAX
     )]
     TooManyMemberships,
     /// A key of a kind that hosts do not have.
-    #[error("the other host's key cannot be certified: it is no P-256 key")]
+    #[error("cannot issue a certificate: the other host's key is not a P-256 key")]
     PublicKey,
     /// Bytes that are no keyring.
-    #[error("the cluster's keys cannot be read: {0}")]
+    #[error("cannot read the cluster keys: {0}")]
     Keyring(&'static str),
     /// A secret that was sealed with another key or under another name, or was changed.
     #[error(
-        "the secret {name} cannot be opened: it was sealed for another cluster or under another name, \
-         or was changed. Set it again"
+        "cannot decrypt secret {name}: it was modified, or encrypted for another cluster or name. Set the secret again"
     )]
     Sealed {
         /// Its name.
         name: String,
     },
     /// No random numbers, or no cipher.
-    #[error("the system's random numbers or cryptography fail: {0}")]
+    #[error("a cryptographic operation or the random number generator failed: {0}")]
     Crypto(String),
 }
 

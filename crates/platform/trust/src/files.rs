@@ -44,7 +44,7 @@ pub fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, TrustError> {
         return Err(TrustError::TooOpen { path, mode });
     }
     if about.len() > limits::FILE_BYTES_MAX {
-        return Err(damaged(path, &"it is longer than any that was written"));
+        return Err(damaged(path, &"the file is too large"));
     }
     let length = usize::try_from(about.len()).unwrap_or_default();
     let mut content = Zeroizing::new(Vec::with_capacity(length));

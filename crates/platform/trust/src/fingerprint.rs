@@ -14,7 +14,9 @@ pub struct Fingerprint([u8; 32]);
 
 /// A text is no fingerprint.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("a host's fingerprint has 64 hexadecimal digits; `sanctum host show` tells it there")]
+#[error(
+    "invalid host fingerprint: expected 64 hexadecimal digits, as printed by `sanctum host show` on that host"
+)]
 pub struct FingerprintError;
 
 impl Fingerprint {

@@ -107,10 +107,12 @@ impl Keyring {
     /// # Errors
     /// [`TrustError::Keyring`], and [`TrustError::Crypto`] for keys that are none.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, TrustError> {
-        let cut = || TrustError::Keyring("a part of them is missing");
+        let cut = || TrustError::Keyring("the data is truncated");
         let (version, parts) = bytes.split_first().ok_or_else(cut)?;
         if *version != VERSION {
-            return Err(TrustError::Keyring("another release has written them"));
+            return Err(TrustError::Keyring(
+                "they were written by an incompatible release",
+            ));
         }
         let parts = take_parts(parts).ok_or_else(cut)?;
         let [heartbeat, signer, sealing, cluster, key, certificate] = parts;

@@ -127,7 +127,7 @@ pub fn server_with(certificate: &Path, key: &Path) -> Result<ForPeople, TrustErr
         .map_err(|error| unusable(certificate, &error))?;
     let known_by = chain.first().and_then(bearer);
     let known_by =
-        known_by.ok_or_else(|| unusable(certificate, &"it holds no certificate in PEM"))?;
+        known_by.ok_or_else(|| unusable(certificate, &"the file contains no PEM certificate"))?;
     let own =
         PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| unusable(key, &error))?;
     let provider = rustls::crypto::aws_lc_rs::default_provider();

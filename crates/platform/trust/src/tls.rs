@@ -70,23 +70,23 @@ pub enum Caller {
 /// Why the other end is not the one that is wanted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Stranger {
-    #[error("its certificate cannot be read")]
+    #[error("the peer's certificate cannot be parsed")]
     Unreadable,
     #[error(
-        "the host {found} answers there, and {wanted} is wanted: the address belongs to another host \
-         now, or somebody is in between"
+        "the peer has fingerprint {found} instead of {wanted}: the address now belongs to another host, or the \
+         connection is being intercepted"
     )]
     Other {
         found: Fingerprint,
         wanted: Fingerprint,
     },
-    #[error("the host {0} answers there; nothing was sent to it")]
+    #[error("the peer has the unknown fingerprint {0}; no data was sent")]
     Unknown(Fingerprint),
-    #[error("it does not prove to be a member of the cluster {0}")]
+    #[error("the peer did not authenticate as a member of cluster {0}")]
     NoMember(String),
-    #[error("the host {0} answers there, and is no voter of the cluster")]
+    #[error("the peer with fingerprint {0} is not a node or witness of the cluster")]
     NoVoter(Fingerprint),
-    #[error("this host is no member of the cluster {0}")]
+    #[error("this host is not a member of cluster {0}")]
     NotHere(String),
 }
 
@@ -206,7 +206,7 @@ impl Peer {
 }
 
 pub(crate) fn only_tls13() -> Error {
-    Error::General("only TLS 1.3 is spoken".to_owned())
+    Error::General("only TLS 1.3 is supported".to_owned())
 }
 
 impl ServerCertVerifier for Peer {

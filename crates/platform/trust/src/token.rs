@@ -51,12 +51,12 @@ impl fmt::Display for Purpose {
 pub enum TokenError {
     /// It does not look like one.
     #[error(
-        "this is no token: one begins with `sanctum-join-`, or the like, and is made by `sanctum host \
-         token` on the host that is to be reached"
+        "invalid token: expected the output of `sanctum host token` on the other host, which starts with a prefix \
+         such as `sanctum-join-`"
     )]
     Foreign,
     /// It was one.
-    #[error("the token has a typing error, or a part of it is missing: copy the whole of it")]
+    #[error("the token is mistyped or incomplete: copy the whole token")]
     Damaged,
 }
 

@@ -18,11 +18,11 @@ use crate::token::{Purpose, Token};
 #[non_exhaustive]
 pub enum MakeError {
     /// Nobody could come with it.
-    #[error("other hosts cannot reach this one")]
+    #[error("cannot create a token: this host has no listen address for other hosts")]
     Nowhere,
     /// Too many wait.
     #[error(
-        "{} tokens wait to be used here; each ends {} minutes after it was made",
+        "cannot create a token: this host already has {} unused tokens, and each expires after {} minutes",
         limits::TOKENS_MAX,
         limits::TOKEN_TIME.as_secs() / 60
     )]
@@ -38,19 +38,19 @@ pub enum MakeError {
 pub enum Refused {
     /// No such token waits.
     #[error(
-        "the host does not know this token (any more): tokens end after {} minutes, and when the service \
-         there is started again. Make a new one there with `sanctum host token`",
+        "the token is unknown or expired: tokens expire after {} minutes and when sanctumd restarts. Create a new \
+         one with `sanctum host token` on that host",
         limits::TOKEN_TIME.as_secs() / 60
     )]
     Unknown,
     /// It was used.
     #[error(
-        "this token was used already. If it was not you, somebody else has read it: look on that host \
-         what was done, and make a new one there with `sanctum host token`"
+        "the token was already used: create a new one with `sanctum host token` on that host. If you did not use \
+         it, it has leaked: check `sanctum event list` there"
     )]
     Used,
     /// It is for something else.
-    #[error("this token is for `{made}`, and one for `{wanted}` is needed")]
+    #[error("this token was created for `{made}`, but a token for `{wanted}` is required")]
     Purpose {
         /// What it was made for.
         made: Purpose,
@@ -59,8 +59,7 @@ pub enum Refused {
     },
     /// Somebody is trying out tokens.
     #[error(
-        "the host has seen {} wrong tokens within a minute, and looks at none for as long: try again in \
-         a minute",
+        "the host received {} invalid tokens within a minute and is rejecting all tokens: try again in a minute",
         limits::GUESSES_MAX
     )]
     Guessing,

@@ -158,7 +158,7 @@ async fn another_host_at_the_address_is_no_replacement() {
     );
     for expected in [two.itself(), two.member("blue")] {
         let (refused, _) = meet(&one.trust, &expected, &three.trust).await;
-        let wanted = format!("{} is wanted", two.trust.fingerprint());
+        let wanted = format!("instead of {}", two.trust.fingerprint());
         assert!(refused.unwrap_err().contains(&wanted));
     }
 }
@@ -174,7 +174,7 @@ async fn a_foreign_authority_of_the_same_name_counts_for_nothing() {
     assert!(
         refused
             .unwrap_err()
-            .contains("prove to be a member of the cluster blue")
+            .contains("authenticate as a member of cluster blue")
     );
     // Eve does not care who answers, but cannot make herself a member there.
     let mut config = (*eve.trust.client_config(&one.itself())).clone();
@@ -210,7 +210,7 @@ async fn clusters_are_kept_apart() {
     assert!(
         refused
             .unwrap_err()
-            .contains("this host is no member of the cluster red")
+            .contains("this host is not a member of cluster red")
     );
 }
 

@@ -38,7 +38,7 @@ pub trait Command: Serialize {
 
 /// An answer that is none of its command's.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the answer to {command} cannot be read: {why}")]
+#[error("cannot parse the response to {command}: {why}")]
 pub struct Unexpected {
     /// The command.
     pub command: &'static str,

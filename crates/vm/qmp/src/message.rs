@@ -10,13 +10,13 @@ use crate::limits::LINE_BYTES_MAX;
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Malformed {
     /// See [`LINE_BYTES_MAX`].
-    #[error("a line is longer than {LINE_BYTES_MAX} bytes")]
+    #[error("a QMP message exceeds {LINE_BYTES_MAX} bytes")]
     TooLong,
     /// No JSON object.
-    #[error("a line is no message: {0}")]
+    #[error("malformed QMP message: {0}")]
     Json(String),
     /// Neither greeting, answer nor event.
-    #[error("a message is neither a greeting nor an answer nor an event")]
+    #[error("a QMP message is not a greeting, a response or an event")]
     Unknown,
 }
 

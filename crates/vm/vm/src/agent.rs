@@ -30,16 +30,16 @@ mod tests;
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// There is none, or it does not speak.
-    #[error("no agent answers in the guest within {} s", limits::AGENT_TIME.as_secs())]
+    #[error("the guest agent did not respond within {} s: check that qemu-guest-agent is running in the guest", limits::AGENT_TIME.as_secs())]
     Silent,
     /// The connection is gone.
-    #[error("the connection to the guest's agent has ended")]
+    #[error("the connection to the guest agent was closed")]
     Ended(#[source] io::Error),
     /// It says too much.
-    #[error("the guest's agent: {0}")]
+    #[error("invalid response from the guest agent: {0}")]
     Malformed(#[from] Malformed),
     /// It does not do that.
-    #[error("the guest's agent refuses {command}: {refusal}")]
+    #[error("the guest agent rejected {command}: {refusal}")]
     Refused {
         /// What.
         command: &'static str,
@@ -47,7 +47,7 @@ pub enum AgentError {
         refusal: Refusal,
     },
     /// It says something else.
-    #[error("the guest's agent: {0}")]
+    #[error("invalid response from the guest agent: {0}")]
     Unexpected(#[from] Unexpected),
 }
 

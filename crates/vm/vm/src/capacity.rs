@@ -121,7 +121,7 @@ pub async fn ask(program: &Path, accelerator: Accelerator) -> Result<Qemu, Monit
         Ok(found)
     };
     let bound = limits::ANSWER_TIME;
-    let what = "what it can do";
+    let what = "capability query";
     timeout(bound, asked)
         .await
         .unwrap_or(Err(MonitorError::Silent { what, bound }))

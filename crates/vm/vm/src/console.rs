@@ -26,8 +26,8 @@ impl Connector {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Screen => "screen",
-            Self::Serial => "serial line",
+            Self::Screen => "console",
+            Self::Serial => "serial console",
         }
     }
 }
@@ -36,10 +36,10 @@ impl Connector {
 #[derive(Debug, thiserror::Error)]
 pub enum ConsoleError {
     /// The console's socket does not accept the connection.
-    #[error("the console does not answer: {0}")]
+    #[error("cannot connect to the VM's console: {0}")]
     Unreachable(#[source] io::Error),
     /// Another client has the serial console.
-    #[error("the serial console is in use")]
+    #[error("the serial console is in use by another client")]
     InUse,
     /// QEMU's monitor failed.
     #[error(transparent)]

@@ -36,7 +36,7 @@ impl Disk {
         let mut fields = Fields(&greeting);
         let known = (fields.u64(), fields.u64()) == (Some(SERVER_MAGIC), Some(OPTION_MAGIC));
         if !known || fields.u16().is_none_or(|flags| flags & NO_ZEROES == 0) {
-            return Err(strange("it is no NBD server of ours"));
+            return Err(strange("unexpected NBD greeting"));
         }
         let mut words = Vec::new();
         // Flags as the server has them, in twice the bits.
@@ -72,7 +72,7 @@ impl Disk {
         let cookie = self.stream.read_u64().await?;
         match error {
             0 if magic == SIMPLE_MAGIC && cookie == self.count => Ok(()),
-            0 => Err(strange("it answers something else")),
+            0 => Err(strange("unexpected NBD reply")),
             error => Err(io::Error::from_raw_os_error(
                 i32::try_from(error).unwrap_or(5),
             )),

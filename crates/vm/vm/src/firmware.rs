@@ -39,7 +39,7 @@ pub struct Files {
 #[derive(Debug, thiserror::Error)]
 pub enum FirmwareError {
     /// A file of it cannot be read.
-    #[error("{} cannot be used: {source}", path.display())]
+    #[error("cannot access {}: {source}", path.display())]
     File {
         /// Which.
         path: PathBuf,
@@ -47,10 +47,12 @@ pub enum FirmwareError {
         source: io::Error,
     },
     /// The disk for variables does not answer.
-    #[error("the disk for its variables cannot be used: {0}")]
+    #[error("cannot access the EFI disk: {0}")]
     Disk(#[source] io::Error),
     /// It is too small.
-    #[error("the disk for its variables has {size} bytes, and {wanted} are needed")]
+    #[error(
+        "the EFI disk has {size} bytes, but {wanted} are required: enlarge it with `sanctum device resize` on the SAN"
+    )]
     Small {
         /// What it has.
         size: u64,
@@ -58,7 +60,7 @@ pub enum FirmwareError {
         wanted: u64,
     },
     /// It has something else on it.
-    #[error("the disk for its variables has something else on it: wipe it, or name another one")]
+    #[error("the EFI disk contains other data: wipe it, or set `efi-disk` to an empty disk")]
     Occupied,
 }
 

@@ -68,7 +68,7 @@ pub async fn shut_down(monitor: &mut Monitor, agent_socket: &Path) -> Result<(),
                 wake(monitor).await?;
                 monitor.ask(&PowerDown {}).await?;
             }
-            let what = "for its guest to shut down";
+            let what = "guest shutdown";
             monitor
                 .until(what, limits::POWER_BUTTON_INTERVAL, has_ended)
                 .await

@@ -91,16 +91,16 @@ async fn write(disk: &mut Disk, block: &[u8]) -> Result<(), MemoryError> {
 #[derive(Debug, thiserror::Error)]
 pub enum MemoryError {
     /// The disk does not answer.
-    #[error("the disk for its memory cannot be used: {0}")]
+    #[error("cannot access the state disk: {0}")]
     Disk(#[from] io::Error),
     /// It has something else on it.
-    #[error("the disk for its memory has something else on it: wipe it, or name another one")]
+    #[error("the state disk contains other data: wipe it, or set `state-disk` to an empty disk")]
     Occupied,
     /// QEMU does not do it.
     #[error(transparent)]
     Monitor(#[from] MonitorError),
     /// It failed.
-    #[error("{what} failed: {why}")]
+    #[error("QEMU command {what} failed: {why}")]
     Failed {
         /// What.
         what: &'static str,
@@ -109,12 +109,12 @@ pub enum MemoryError {
     },
     /// It does not fit.
     #[error(
-        "its memory does not fit to it ({0}): undo what has changed in its definition, or take `memory-on` out of it, and the \
-         machine starts anew"
+        "the saved state does not match the VM ({0}): undo the change to its definition, or remove `state-disk` to \
+         discard the state and boot the VM"
     )]
     Unfit(String),
     /// It takes too long.
-    #[error("{what} has not ended within {} s", bound.as_secs())]
+    #[error("QEMU command {what} timed out after {} s", bound.as_secs())]
     Late {
         /// What.
         what: &'static str,
@@ -196,7 +196,7 @@ pub async fn restore(
     match found {
         Some(found) if found == *whose => {}
         Some(found) if (&found.identity, found.since) == (&whose.identity, whose.since) => {
-            let why = "its disks or its processor are other ones";
+            let why = "its disks or CPU have changed";
             return Err(MemoryError::Unfit(why.to_owned()));
         }
         _ => return Ok(None),

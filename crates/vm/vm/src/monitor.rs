@@ -25,7 +25,7 @@ mod tests;
 #[derive(Debug, thiserror::Error)]
 pub enum MonitorError {
     /// Nobody listens.
-    #[error("no QEMU answers at {}", path.display())]
+    #[error("cannot connect to QEMU at {}", path.display())]
     Absent {
         /// Its socket.
         path: PathBuf,
@@ -34,7 +34,7 @@ pub enum MonitorError {
         source: io::Error,
     },
     /// It does not answer.
-    #[error("QEMU has not answered {what} for {} s", bound.as_secs())]
+    #[error("timed out after {} s waiting for QEMU ({what})", bound.as_secs())]
     Silent {
         /// What it was asked.
         what: &'static str,
@@ -42,13 +42,13 @@ pub enum MonitorError {
         bound: Duration,
     },
     /// The connection is gone, mostly with QEMU.
-    #[error("the connection to QEMU has ended")]
+    #[error("the connection to QEMU was closed")]
     Ended(#[source] io::Error),
     /// Something that is no message came.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// It refuses a command.
-    #[error("QEMU refuses {command}: {refusal}")]
+    #[error("QEMU rejected {command}: {refusal}")]
     Refused {
         /// Which.
         command: &'static str,
@@ -106,7 +106,7 @@ impl Monitor {
         };
         let greeting = timeout(limits::ANSWER_TIME, monitor.greeting()).await;
         monitor.version = greeting.map_err(|_| MonitorError::Silent {
-            what: "who connects",
+            what: "greeting",
             bound: limits::ANSWER_TIME,
         })??;
         let enable = vec![OUT_OF_BAND];

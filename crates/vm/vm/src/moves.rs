@@ -59,16 +59,17 @@ pub enum MoveError {
     #[error(transparent)]
     Monitor(#[from] MonitorError),
     /// QEMU gave up; the guest runs on at the source, or can.
-    #[error("the move failed: {0}")]
+    #[error("the migration failed: {0}")]
     Failed(String),
     /// It would never end.
     #[error(
-        "its guest changes its memory faster than it can be copied: move it when it has less to do, or over a faster network"
+        "the guest dirties memory faster than it can be copied: migrate it under less load, over a faster network \
+         or with `--post-copy`"
     )]
     Endless,
     /// Nobody could send it here.
     #[error(
-        "QEMU cannot wait for it at {host}, ports {} to {}: {refusal}",
+        "QEMU cannot listen for the migration on {host}, ports {} to {}: {refusal}",
         limits::MOVE_PORTS.start(),
         limits::MOVE_PORTS.end()
     )]
@@ -79,31 +80,26 @@ pub enum MoveError {
         refusal: Refusal,
     },
     /// Nothing goes over the connection any more.
-    #[error("nothing has gone to the other node for {} s", limits::SILENCE_MAX.as_secs())]
+    #[error("no data reached the destination node for {} s: check the migration network", limits::SILENCE_MAX.as_secs())]
     Cut,
     /// Nobody may read its memory on its way, and there is nothing to see to that.
     #[error(
-        "its memory is to travel encrypted, and there is no key for that: run the same release on both nodes"
+        "the migration must be encrypted, but no key is available: run the same release on both nodes"
     )]
     NoKey,
     /// Its guest is on the other node, with a part of its memory.
-    #[error(
-        "its guest has changed over to the other node before all of its memory had (post-copy), and cannot run here any more"
-    )]
+    #[error("the VM cannot resume on the source node: it has already switched over with post-copy")]
     Left,
     /// Its guest is here, with a part of its memory.
     #[error(
-        "the rest of its memory is still on its way from the node that it was on (post-copy): ask again when that has come"
+        "the VM is still receiving memory from the source node (post-copy): try again when the migration has finished"
     )]
     Comes,
     /// Its guest and a part of its memory have lost each other.
-    #[error(
-        "the rest of its memory does not follow its guest any more (post-copy): the connection, or the node that it has left, \
-         has failed"
-    )]
+    #[error("the post-copy transfer was interrupted: the connection or the source node failed")]
     Torn,
     /// A part that takes a moment did not end.
-    #[error("{what} has taken longer than {} s", limits::SWITCH_TIME.as_secs())]
+    #[error("{what} timed out after {} s", limits::SWITCH_TIME.as_secs())]
     Late {
         /// Which.
         what: &'static str,
@@ -135,7 +131,7 @@ pub async fn receive(
     let progress = monitor.ask(&QueryProgress {}).await?;
     let address = progress.socket_address.first();
     let port = address.and_then(|address| address.port.parse().ok());
-    port.ok_or_else(|| MoveError::Failed("QEMU does not say where it listens".to_owned()))
+    port.ok_or_else(|| MoveError::Failed("QEMU did not report its migration port".to_owned()))
 }
 
 /// Begins to copy a machine's memory while its guest runs. A move that is under way goes on: whoever began it is gone. `key`:
@@ -221,8 +217,8 @@ pub async fn copied(
 fn failed(progress: &Progress) -> MoveError {
     let why = progress.error_desc.clone();
     MoveError::Failed(why.unwrap_or_else(|| match progress.status {
-        Status::Cancelled => "it was called off".to_owned(),
-        _ => "QEMU does not say why".to_owned(),
+        Status::Cancelled => "it was canceled".to_owned(),
+        _ => "QEMU reported no reason".to_owned(),
     }))
 }
 
@@ -297,7 +293,7 @@ async fn let_go(monitor: &mut Monitor) -> Result<Progress, MoveError> {
 pub async fn arrived(monitor: &mut Monitor) -> Result<(), MoveError> {
     let waits = |state: &RunState| *state != RunState::Inmigrate;
     monitor
-        .until("for the end of the move", limits::SILENCE_MAX, waits)
+        .until("end of the migration", limits::SILENCE_MAX, waits)
         .await?;
     Ok(())
 }
@@ -344,7 +340,7 @@ pub async fn call_off(monitor: &mut Monitor, paused: bool) -> Result<(), MoveErr
             return Ok(());
         }
         if Instant::now() >= until {
-            let what = "to call the move off";
+            let what = "canceling the migration";
             return Err(MoveError::Late { what });
         }
         if !is_cut {

@@ -18,7 +18,7 @@ pub async fn reach(socket: &Path) -> io::Result<UnixStream> {
     let directory = socket.parent().unwrap_or_else(|| Path::new("."));
     let owner = std::fs::metadata(directory)?.gid();
     if stream.peer_cred()?.uid() != owner {
-        let why = "it leads to a process of another user than its directory's";
+        let why = "the socket is served by a user other than the VM's QEMU user";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     Ok(stream)

@@ -36,11 +36,11 @@ const OPENS_DEVICE: Version = Version {
 #[derive(Debug, thiserror::Error)]
 pub enum PostCopyError {
     /// This QEMU cannot use the userfaultfd device.
-    #[error("QEMU {0} may not wait for memory here: install 8.1 or later")]
+    #[error("QEMU {0} cannot use /dev/userfaultfd: install QEMU 8.1 or later")]
     QemuTooOld(Version),
     /// The userfaultfd device is missing, locked, or cannot be shared.
     #[error(
-        "{} cannot be used ({source}): it takes Linux 6.1 or later, and must be there for this service",
+        "cannot use {} ({source}): post-copy requires Linux 6.1 or later, and sanctumd needs access to the device",
         path.display()
     )]
     Device {
@@ -50,7 +50,7 @@ pub enum PostCopyError {
         source: io::Error,
     },
     /// TCP keepalive cannot be enabled on QEMU's socket.
-    #[error("a connection that breaks would not be noticed here: {0}")]
+    #[error("cannot enable TCP keepalive on the migration socket: {0}")]
     Keepalive(#[source] io::Error),
 }
 
@@ -71,7 +71,7 @@ impl Drop for Grant {
             .set_permissions(Permissions::from_mode(self.mode));
         let back = back.and_then(|()| fchown(&self.device, None, Some(self.group)));
         if let Err(error) = back {
-            tracing::warn!(%error, "{DEVICE} still is a virtual machine's");
+            tracing::warn!(%error, "cannot revoke a VM's access to {DEVICE}");
         }
     }
 }

@@ -223,7 +223,7 @@ impl Unit {
             Phase::Running | Phase::Starting if other => self.end(now, After::Again, false),
             Phase::Running if tested => {
                 let failed = Failed {
-                    why: "somebody asked for this failure".to_owned(),
+                    why: "an administrator simulated this failure".to_owned(),
                     lasting: false,
                     event: Some(Code::ResourceFailed),
                 };

@@ -157,29 +157,29 @@ pub struct Wait {
     pub others: u32,
 }
 
-/// How a resource stands on its node.
+/// State of a resource on its owner node.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "state")]
 pub enum Reached {
-    /// On its way.
+    /// The resource is starting.
     Starting,
-    /// It runs.
+    /// The resource is running.
     Running,
-    /// On its way out.
+    /// The resource is stopping.
     Stopping,
-    /// Nothing of it is left.
+    /// The resource is stopped.
     Stopped,
-    /// It does not run, and is not tried again here.
+    /// The resource failed and will not be restarted on this node.
     Failed {
-        /// The number of the event that tells of it.
+        /// Number of the event that reports the failure.
         #[serde(default)]
         event: u16,
-        /// Why, and what to do.
+        /// Cause of the failure, and what to do.
         why: String,
     },
-    /// It could not be ended, not by force either, and may still run.
+    /// The resource could not be stopped, even by force, and may still be running.
     Stuck {
-        /// What was tried.
+        /// Why the stop failed.
         why: String,
     },
 }

@@ -57,7 +57,12 @@ impl State {
             }
         }
         let about = self.settings.name.clone();
-        self.note(at, Code::Changed, &about, "name, addresses or sensitivity");
+        self.note(
+            at,
+            Code::Changed,
+            &about,
+            "cluster name, addresses or heartbeat timeout set",
+        );
         Ok(())
     }
 
@@ -69,7 +74,7 @@ impl State {
             return Err(check::senseless(&name, why));
         }
         self.settings.disk_timeout = Some(seconds);
-        let detail = format!("the disk timeout is {seconds} s");
+        let detail = format!("disk timeout set to {seconds} s");
         self.note(at, Code::Changed, &name, &detail);
         Ok(())
     }
@@ -78,7 +83,7 @@ impl State {
         check::moves(moves)?;
         let before = std::mem::replace(&mut self.settings.moves, *moves);
         let about = self.settings.name.clone();
-        self.note(at, Code::Changed, &about, "how virtual machines move");
+        self.note(at, Code::Changed, &about, "migration settings changed");
         if before.way.encrypted && !moves.way.encrypted {
             self.note(at, Code::MovesReadable, &about, "");
         }
@@ -129,13 +134,13 @@ impl State {
         if network.role != NetworkRole::Client
             && let Some((role, _)) = roles.find(|(_, standing)| uses(standing))
         {
-            let by = format!("role {role}, which has an address there");
+            let by = format!("role {role}, which has an IP address in this network");
             return Err(Refusal::Needed { name, by });
         }
         let mut networks = self.networks.iter_mut();
         let known = networks.find(|one| one.subnet == network.subnet);
         known.ok_or_else(|| unknown("network", &name))?.role = network.role;
-        let detail = format!("is for {:?} now", network.role).to_lowercase();
+        let detail = format!("network purpose set to {:?}", network.role).to_lowercase();
         self.note(at, Code::Changed, &name, &detail);
         Ok(())
     }
@@ -155,12 +160,18 @@ impl State {
         let name = self.settings.name.clone();
         if level <= self.settings.feature_level {
             let why = format!(
-                "all that {oldest} can do is used already: upgrade it first, if there is a newer release"
+                "the cluster already uses the highest feature level that {oldest} supports: if there is a newer \
+                 release, upgrade that member first"
             );
             return Err(check::senseless(&name, why));
         }
         self.settings.feature_level = level;
-        self.note(at, Code::LevelRaised, &name, &format!("level {level}"));
+        self.note(
+            at,
+            Code::LevelRaised,
+            &name,
+            &format!("feature level {level}"),
+        );
         Ok(())
     }
 
@@ -190,7 +201,7 @@ impl State {
             });
         }
         if helper.voter.is_some() && helper.feature_level < self.settings.feature_level {
-            let why = "its release is older than what the cluster uses: upgrade it first";
+            let why = "the host's release does not support the cluster's feature level: upgrade the host first";
             return Err(check::senseless(&helper.name, why));
         }
         let before = self.helpers.remove(&helper.name);
@@ -223,8 +234,8 @@ impl State {
             return Ok(());
         }
         let detail = match helper.voter {
-            Some(_) => "votes as the witness",
-            None => "is known as a SAN",
+            Some(_) => "witness set",
+            None => "SAN registered",
         };
         self.note(at, Code::Changed, &helper.name, detail);
         Ok(())
@@ -247,7 +258,7 @@ impl State {
         if let Some(removed) = self.helpers.remove(name) {
             self.bar(&removed.certificates);
         }
-        self.note(at, Code::Changed, name, "removed");
+        self.note(at, Code::Changed, name, "witness or SAN removed");
         Ok(())
     }
 
@@ -313,7 +324,7 @@ impl State {
         {
             return Err(check::senseless(
                 name,
-                format!("this LUN is the cluster's disk {other}"),
+                format!("this LUN is already cluster disk {other}"),
             ));
         }
         if let Some(gate) = &disk.gate
@@ -328,8 +339,8 @@ impl State {
         // The same one again has other portals, or another secret.
         let before = self.disks.insert(name.to_owned(), disk.clone());
         let told = match before {
-            None => "added as a cluster disk",
-            Some(_) => "its ways were noted anew",
+            None => "cluster disk added",
+            Some(_) => "portals and credentials of the cluster disk updated",
         };
         self.note(at, Code::Changed, name, told);
         Ok(())
@@ -347,7 +358,7 @@ impl State {
         }
         self.disks.remove(name);
         self.lost_paths.remove(name);
-        self.note(at, Code::Changed, name, "is no cluster disk any more");
+        self.note(at, Code::Changed, name, "cluster disk removed");
         Ok(())
     }
 

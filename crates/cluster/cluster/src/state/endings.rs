@@ -69,14 +69,13 @@ impl State {
         placement.order = Order::Stop;
         ends.ending = ending;
         if standing.role.machine().is_none() {
-            return Err(senseless(name, "it is no virtual machine"));
+            return Err(senseless(name, "the role is not a VM"));
         }
         // Only memory that is all there can be kept.
         let from = standing.follows_from.filter(|_| ending == Ending::Save);
         let follows = from.is_some() && self.present().any(|node| Some(node) == from);
         if standing.arrives() || follows {
-            let why =
-                "it comes from another node at this moment: ask again when all of it is there";
+            let why = "the VM is being migrated: try again when the migration has finished";
             return Err(senseless(name, why));
         }
         ends.role.wish = if next == Next::Off {
@@ -85,8 +84,7 @@ impl State {
             Wish::Online
         };
         if ending == Ending::Save && next != Next::Off && !ends.keeps_memory() {
-            let why = "it has no disk for its memory: add one to its definition (`memory-on`, see `sanctum cluster role edit`) and \
-                       restart it once, or have it shut down for that (`--shut-down`)";
+            let why = "the VM has no state disk: add `state-disk` with `sanctum vm edit` and restart the VM once, or use `--shutdown`";
             return Err(senseless(name, why));
         }
         ends.forget_target();
@@ -101,10 +99,10 @@ impl State {
         let keeps = ends.keeps_memory();
         self.roles.insert(name.to_owned(), ends);
         match next {
-            Next::Off => self.note(at, Code::Changed, name, "is not to run"),
-            Next::Again => self.note(at, Code::Changed, name, "is to start anew"),
+            Next::Off => self.note(at, Code::Changed, name, "stop requested"),
+            Next::Again => self.note(at, Code::Changed, name, "restart requested"),
             Next::Elsewhere { .. } => {
-                let memory = if keeps { ", with its memory kept" } else { "" };
+                let memory = if keeps { ", with saved state" } else { "" };
                 let detail = format!("from {}{memory}", self.node_name(here));
                 self.note(at, Code::RoleMoved, name, &detail);
             }

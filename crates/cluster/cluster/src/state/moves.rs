@@ -348,11 +348,11 @@ impl State {
         }
         for name in waits {
             // Somebody has asked for this node, and not for any other one.
-            let _ = self.recall(at, &name, node, "the other node was lost");
+            let _ = self.recall(at, &name, node, "the destination node went down");
         }
         for (name, epoch) in backs {
             // One that is refused has run there, and is lost with the node.
-            let _ = self.take_back(at, &name, epoch, "the other node was lost");
+            let _ = self.take_back(at, &name, epoch, "the destination node went down");
         }
     }
 }
@@ -361,11 +361,11 @@ impl State {
 fn told(journey: &Journey) -> String {
     let mut text = format!("from {} to {}", journey.from, journey.to);
     if let Some(stood) = journey.stood.or(journey.silent) {
-        text.push_str(&format!("; its guest stood still for {stood} ms"));
+        text.push_str(&format!("; downtime {stood} ms"));
     }
     if let Some(behind) = journey.behind {
         text.push_str(&format!(
-            ", and its clock may be behind by {behind} ms: no agent runs in it that could set it"
+            "; the guest's clock may be {behind} ms behind because no guest agent is running"
         ));
     }
     text

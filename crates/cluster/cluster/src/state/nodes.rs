@@ -82,7 +82,7 @@ impl State {
         check::name(&node.name)?;
         check::size(&node.name, node)?;
         if node.feature_level < self.settings.feature_level {
-            let why = "its release is older than what the cluster uses: upgrade it first";
+            let why = "the host's release does not support the cluster's feature level: upgrade the host first";
             return Err(check::senseless(&node.name, why));
         }
         let known = self.nodes.iter().find(|(_, known)| known.host == node.host);
@@ -116,7 +116,7 @@ impl State {
         }
         let next = self.last_node.0.checked_add(1).map(NodeId);
         self.last_node = next.ok_or_else(|| Refusal::TooMany {
-            what: "nodes ever".to_owned(),
+            what: "nodes added over the cluster's lifetime".to_owned(),
             max: usize::from(u16::MAX),
         })?;
         let node = Node {
@@ -134,16 +134,17 @@ impl State {
         if self.nodes.len() == 1 {
             return Err(check::senseless(
                 &name,
-                "it is the last node: destroy the cluster instead",
+                "cannot evict the last node: run `sanctum cluster destroy` instead",
             ));
         }
         let mut roles = self.roles.iter();
         if let Some((role, _)) = roles.find(|(_, standing)| self.is_used(node, standing)) {
             return Err(Refusal::Needed {
-                name,
                 by: format!(
-                    "role {role}, which still runs there, or has memory there: drain the node, and wait until all of it has left"
+                    "cannot evict {name}: role {role} is still running there or migrating from it. Run `sanctum \
+                     cluster node drain {name}` and wait until the node is drained"
                 ),
+                name,
             });
         }
         let tied = |standing: &super::Standing| {
@@ -152,8 +153,11 @@ impl State {
         };
         if let Some((role, _)) = self.roles.iter().find(|(_, standing)| tied(standing)) {
             return Err(Refusal::Needed {
+                by: format!(
+                    "cannot evict {name}: it is the only possible owner of role {role}. Add another owner with \
+                     `sanctum cluster role edit {role}`"
+                ),
                 name,
-                by: format!("role {role}, which no other node may have"),
             });
         }
         // Another node has been told how long to wait for what is left, where the role has one.
@@ -161,11 +165,11 @@ impl State {
             |standing: &super::Standing| standing.at.is_none() && standing.left.contains(&node);
         if let Some((role, _)) = self.roles.iter().find(|(_, standing)| in_doubt(standing)) {
             return Err(Refusal::Needed {
-                name,
                 by: format!(
-                    "role {role}, of which something may still run there: wait until another node has it, or \
-                     make sure that nothing does and run `sanctum cluster role absolve {role}`"
+                    "cannot evict {name}: role {role} may still be running there. Wait for the failover, or verify \
+                     that the role is stopped there and run `sanctum cluster role confirm-fenced {role}`"
                 ),
+                name,
             });
         }
         let host = &self.nodes[&node].host;
@@ -175,8 +179,11 @@ impl State {
         };
         if let Some((disk, _)) = self.disks.iter().find(|(_, disk)| serves(disk)) {
             return Err(Refusal::Needed {
+                by: format!(
+                    "cannot evict {name}: it is the SAN of cluster disk {disk}. Remove the disk first with \
+                     `sanctum cluster disk remove {disk}`"
+                ),
                 name,
-                by: format!("disk {disk}, whose SAN it is"),
             });
         }
         for standing in self.roles.values_mut() {
@@ -231,9 +238,9 @@ impl State {
             self.note(at, Code::QuarantineOver, &name, "");
         }
         let told = match wish {
-            NodeWish::Active => "takes roles",
-            NodeWish::Paused => "paused: keeps its roles and takes no others",
-            NodeWish::Drained => "drained: its roles move away",
+            NodeWish::Active => "node resumed",
+            NodeWish::Paused => "node paused; it keeps its roles and takes no new ones",
+            NodeWish::Drained => "node drain started; its roles move to other nodes",
         };
         self.note(at, Code::Changed, &name, told);
         Ok(())
@@ -306,7 +313,7 @@ impl State {
                 at,
                 Code::ReleaseMixed,
                 &name,
-                &format!("runs {} now", hello.version),
+                &format!("now runs {}", hello.version),
             );
         }
         for subnet in &hello.networks {
@@ -348,7 +355,7 @@ impl State {
                 at,
                 Code::NodeQuarantined,
                 &name,
-                &format!("lost {after} times in an hour"),
+                &format!("down {after} times in an hour"),
             );
         }
         Ok(())
@@ -399,8 +406,8 @@ impl State {
             }
         }
         let detail = match roles.is_empty() {
-            true => "it had no roles".to_owned(),
-            false => format!("it had {}", roles.join(", ")),
+            true => "it owned no roles".to_owned(),
+            false => format!("it owned {}", roles.join(", ")),
         };
         let code = if rebooted {
             Code::NodeRebooted

@@ -95,7 +95,7 @@ impl State {
             ..Standing::default()
         };
         self.roles.insert(name.to_owned(), standing);
-        self.note(at, Code::Changed, name, "added");
+        self.note(at, Code::Changed, name, "role created");
         Ok(())
     }
 
@@ -105,8 +105,8 @@ impl State {
         check::role(self, name, role)?;
         let (change, may_wait) = (self.changes + 1, self.knows_endings());
         let told = match self.standing(name)?.redefine(role, change, may_wait) {
-            true => "changed; its machine takes that over when it starts anew",
-            false => "changed",
+            true => "role changed; the VM applies the change at its next start",
+            false => "role changed",
         };
         self.note(at, Code::Changed, name, told);
         Ok(())
@@ -116,9 +116,12 @@ impl State {
         check::not_core(name)?;
         let standing = self.standing(name)?;
         if standing.at.is_some() {
+            let noun = standing.role.machine().map_or("cluster role", |_| "vm");
             return Err(Refusal::Needed {
                 name: name.to_owned(),
-                by: "those who use it: it runs, so stop it first".to_owned(),
+                by: format!(
+                    "cannot delete {name}: it is running. Stop it with `sanctum {noun} stop {name}`"
+                ),
             });
         }
         // Another role of this name would start beside it.
@@ -127,8 +130,9 @@ impl State {
             return Err(Refusal::Needed {
                 name: name.to_owned(),
                 by: format!(
-                    "the node {node}, which was lost with it and may still run something of it: wait until {node} \
-                     is back, or make sure that nothing does and run `sanctum cluster role absolve {name}`"
+                    "cannot delete {name}: it may still be running on failed node {node}. Wait until {node} is \
+                     back, or verify that the role is stopped there and run `sanctum cluster role confirm-fenced \
+                     {name}`"
                 ),
             });
         }
@@ -136,7 +140,7 @@ impl State {
         for standing in self.roles.values_mut() {
             standing.role.after.remove(name);
         }
-        self.note(at, Code::Changed, name, "removed");
+        self.note(at, Code::Changed, name, "role deleted");
         Ok(())
     }
 
@@ -148,8 +152,8 @@ impl State {
         standing.avoid = None;
         standing.failures.clear();
         let told = match wish {
-            Wish::Online => "is to run",
-            Wish::Offline => "is not to run",
+            Wish::Online => "start requested",
+            Wish::Offline => "stop requested",
         };
         self.note(at, Code::Changed, name, told);
         Ok(())
@@ -165,13 +169,12 @@ impl State {
         let target = self.destination(name, standing, to)?;
         let standing = self.standing(name)?;
         if post_copy && !standing.is_machine() {
-            let why = "post-copy is for virtual machines that move while they run: those with their disks and nothing else";
+            let why = "post-copy requires live migration, which is possible only for a role that contains just a VM and its disks";
             return Err(check::senseless(name, why));
         }
         let moving = standing.moving.as_ref();
         if post_copy && moving.is_some_and(|moving| !moving.way.post_copy) {
-            let why =
-                "it moves already, without post-copy: call that off first (`sanctum vm stay`)";
+            let why = "a migration without post-copy is in progress: cancel it first with `sanctum vm cancel-migration`";
             return Err(check::senseless(name, why));
         }
         standing.given_up = None;
@@ -197,19 +200,19 @@ impl State {
                 .get(&node)
                 .ok_or_else(|| unknown("node", &node))?;
             if there.life == Life::Down {
-                return Err(check::senseless(&there.name, "it does not take part now"));
+                return Err(check::senseless(&there.name, "the node is down"));
             }
             if there.wish == NodeWish::Drained {
                 return Err(check::senseless(
                     &there.name,
-                    "it is drained: resume it first",
+                    "the node is drained: run `sanctum cluster node resume` first",
                 ));
             }
         }
         let Some(placement) = &standing.at else {
             return Err(check::senseless(
                 name,
-                "it runs nowhere now: start it instead",
+                "cannot move a role that is not running: start it with `sanctum cluster role start`",
             ));
         };
         let here = placement.node;
@@ -220,21 +223,23 @@ impl State {
                 .or_else(|| self.obstacle(&taken, standing, node))
         };
         match to {
-            Some(node) if node == here => Err(check::senseless(name, "it is there already")),
+            Some(node) if node == here => {
+                Err(check::senseless(name, "the role is already on that node"))
+            }
             Some(node) if !standing.role.is_possible(node) => Err(check::senseless(
                 name,
-                "this node is not among its possible ones",
+                "that node is not a possible owner: choose another node, or add it to `possible-owners`",
             )),
             Some(node) => obstacle(node).map_or(Ok(node), |why| {
                 let node = self.node_name(node);
                 Err(check::senseless(
                     name,
-                    format!("it cannot move to {node}: {why}"),
+                    format!("cannot move to {node}: {why}"),
                 ))
             }),
             None => self.other_node(&taken, standing).ok_or_else(|| {
                 let why = self.obstacles_by(&taken, standing);
-                check::senseless(name, format!("no other node can have it now: {why}"))
+                check::senseless(name, format!("no other node can run the role now: {why}"))
             }),
         }
     }
@@ -246,7 +251,10 @@ impl State {
         let placement = standing.at.as_ref();
         let is_stuck = placement.is_some_and(|one| one.reached.values().any(stuck));
         if standing.left.is_empty() && !is_stuck {
-            return Err(check::senseless(name, "nothing of it is in doubt"));
+            return Err(check::senseless(
+                name,
+                "nothing to confirm: the role is not waiting for a failed node or a stuck resource",
+            ));
         }
         standing.left.clear();
         if is_stuck {
@@ -270,7 +278,7 @@ impl State {
         if placement.reached.get(resource) != Some(&Reached::Running) {
             return Err(check::senseless(
                 &format!("{name}/{resource}"),
-                "it does not run now",
+                "cannot simulate a failure: the resource is not running",
             ));
         }
         *placement.tests.entry(resource.to_owned()).or_default() += 1;

@@ -294,13 +294,16 @@ fn memory_that_would_be_of_no_use_is_not_kept() {
     let (mut state, epoch) = running();
     let refused = state.apply(1, &end(epoch, Ending::Save, there));
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("memory-on"), "{refused}");
+    assert!(refused.contains("state-disk"), "{refused}");
 
     let (mut state, epoch) = keeping();
     is_foreign(&mut state, B);
     let refused = state.apply(1, &end(epoch, Ending::Save, there));
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("by another processor"), "{refused}");
+    assert!(
+        refused.contains("requires the same CPU vendor"),
+        "{refused}"
+    );
     let shut_down = end(epoch, Ending::ShutDown, there);
     state.apply(1, &shut_down).unwrap();
     ended(&mut state, epoch);
@@ -326,7 +329,7 @@ fn a_machine_waits_for_a_node_that_takes_its_memory() {
     settle(&mut state, &[1]);
     assert_eq!(owner(&state), None);
     let why = state.obstacles("mail");
-    assert!(why.contains("memory-on"), "{why}");
+    assert!(why.contains("state-disk"), "{why}");
     let mut back = state.clone();
     settle(&mut back, &[]);
     assert_eq!(owner(&back), Some(A));

@@ -138,7 +138,10 @@ fn guests_have_an_account_of_their_own() {
     };
     add_disk(&mut state, before).unwrap();
     let refused = add(&mut state, "one", role(1, "ours", true)).unwrap_err();
-    assert!(refused.to_string().contains("once more"), "{refused}");
+    assert!(
+        refused.to_string().contains("add the disk again"),
+        "{refused}"
+    );
     add_disk(&mut state, shared()).unwrap();
     add(&mut state, "one", role(1, "ours", true)).unwrap();
 }

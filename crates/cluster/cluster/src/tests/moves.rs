@@ -326,7 +326,10 @@ fn a_machine_that_has_come_back_stays_as_well() {
         matches!(deeds[..], [Deed::Do(_, _, Work::Send)]),
         "{deeds:?}"
     );
-    let (name, why) = ("mail".to_owned(), "the other node was lost".to_owned());
+    let (name, why) = (
+        "mail".to_owned(),
+        "the destination node went down".to_owned(),
+    );
     state.apply(4, &Command::Stay { name, epoch, why }).unwrap();
     let deeds = mover.next(now, &state);
     assert!(
@@ -455,8 +458,8 @@ fn a_guest_stands_still_from_when_it_was_stopped() {
     assert_eq!(journey.behind, Some(1260));
     assert_eq!(journey.network.as_deref(), Some("10.0.0.0/24"));
     let leaves = "from n1 to n2 over 10.0.0.0/24, encrypted";
-    let moved = "from n1 to n2; its guest stood still for 1230 ms, and its clock may be behind by 1260 ms: no agent runs in it \
-                 that could set it";
+    let moved = "from n1 to n2; downtime 1230 ms; the guest's clock may be 1260 ms behind because no guest agent is \
+                 running";
     assert_eq!(told(&state), [(315, leaves), (310, moved)]);
 }
 

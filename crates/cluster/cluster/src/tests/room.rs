@@ -69,16 +69,19 @@ fn a_full_cluster_refuses_with_reasons() {
     let placed = owners(&state);
     assert_eq!(placed["c"], None);
     assert_ne!(placed["a"], placed["b"]);
-    let why = "n1, n2: 1.7 GiB of memory are free, 2.2 GiB needed";
+    let why = "n1, n2: not enough memory: 1.7 GiB free, 2.2 GiB required";
     assert_eq!(told(&state, Code::RoleHomeless), [why]);
     assert_eq!(state.obstacles("c"), why);
     let refused = refusal(&mut state, &move_to("a", None));
     assert!(
-        refused.contains("n2: 1.7 GiB of memory are free"),
+        refused.contains("n2: not enough memory: 1.7 GiB free"),
         "{refused}"
     );
     let refused = refusal(&mut state, &move_to("a", Some(B)));
-    assert!(refused.contains("cannot move to n2: 1.7 GiB"), "{refused}");
+    assert!(
+        refused.contains("cannot move to n2: not enough memory: 1.7 GiB"),
+        "{refused}"
+    );
     // More memory is told by the node.
     state.nodes.get_mut(&B).unwrap().capacity = Some(capacity(8192));
     settle(&mut state, &[]);
@@ -128,7 +131,7 @@ fn the_machines_of_a_dead_node_come_back_by_priority() {
         (placed["c"], placed["b"], placed["a"]),
         (Some(B), Some(C), None)
     );
-    let why = "n2, n3: 1.7 GiB of memory are free, 2.2 GiB needed; n1: it does not take part now";
+    let why = "n2, n3: not enough memory: 1.7 GiB free, 2.2 GiB required; n1: the node is down";
     assert_eq!(told(&state, Code::RoleHomeless), [why]);
 }
 
@@ -147,30 +150,30 @@ fn a_machine_goes_to_a_node_that_can_run_it() {
                     .unwrap()
                     .qemu = None
             },
-            "it has no QEMU: apt-get install qemu-system-x86",
+            "QEMU is not installed (run `apt-get install qemu-system-x86`)",
         ),
         (
             |state| qemu(state, A).kinds.clear(),
-            "its QEMU 7.2.22 does not know pc-q35-7.2",
+            "QEMU 7.2.22 does not support machine type pc-q35-7.2",
         ),
         (
             |state| qemu(state, A).models.clear(),
-            "its processor cannot be a whole qemu64",
+            "the CPU does not support CPU model qemu64",
         ),
         (
             |state| {
                 let capacity = state.nodes.get_mut(&A).unwrap().capacity.as_mut();
                 capacity.unwrap().bridges.clear();
             },
-            "it has no bridge br0",
+            "bridge br0 does not exist",
         ),
         (
             |state| state.nodes.get_mut(&A).unwrap().capacity = Some(capacity(100)),
-            "100 MiB of memory are free, 320 MiB needed",
+            "not enough memory: 100 MiB free, 320 MiB required",
         ),
         (
             |state| state.nodes.get_mut(&A).unwrap().capacity = None,
-            "it has not told yet what it can give to virtual machines",
+            "the node has not reported its VM capacity yet",
         ),
     ];
     for (break_it, why) in breaks {
@@ -211,17 +214,17 @@ fn what_a_machine_asks_for_counts_wherever_it_could_go() {
                 let qemu = capacity.qemu.as_mut().unwrap();
                 qemu.lacks.insert("sse4.1".to_owned());
             },
-            "its processor has no sse4_1, which the machine is to have",
+            "the CPU lacks features that the VM requires: sse4_1",
         ),
         (
             |machine| machine.firmware = Firmware::Uefi,
             |capacity| capacity.without_uefi = true,
-            "it has no UEFI for virtual machines: apt-get install ovmf",
+            "UEFI firmware is not installed (run `apt-get install ovmf`)",
         ),
         (
             |machine| machine.drives[0].reservations = true,
             |capacity| capacity.qemu.as_mut().unwrap().without_logins = true,
-            "its QEMU cannot log in to SANs, as disks with reservations need: apt-get install qemu-block-extra",
+            "QEMU lacks the iSCSI driver that guest reservations require (run `apt-get install qemu-block-extra`)",
         ),
     ];
     for (ask, lack, why) in asks {
@@ -241,7 +244,7 @@ fn what_a_machine_asks_for_counts_wherever_it_could_go() {
             .collect();
         assert_eq!(unable, [("n1", why.to_owned())]);
         // It is no place for it after a loss either.
-        let short = "without n2 there is no place for a";
+        let short = "if n2 fails, no node can run a";
         assert_eq!(state.shortage().as_deref(), Some(short));
         let refused = refusal(&mut state, &move_to("a", Some(A)));
         assert!(refused.contains(why), "{refused}");
@@ -268,7 +271,7 @@ fn a_machine_stays_in_its_networks() {
     let node = listens.nodes.get_mut(&B).unwrap();
     node.addresses.push(([10, 5, 1, 2], 7260).into());
     lead(&mut state, B, "br1", "10.5.1.0/24");
-    let why = "its br0 is in another network: 10.5.2.0/24, and not 10.5.1.0/24";
+    let why = "bridge br0 is in network 10.5.2.0/24 instead of 10.5.1.0/24";
     for mut state in [state, listens] {
         let refused = refusal(&mut state, &move_to("a", Some(B)));
         assert!(refused.contains(why), "{refused}");
@@ -334,7 +337,7 @@ fn a_guest_that_runs_moves_only_where_it_goes_on() {
     assert!(refused(&maker).contains("GenuineIntel"));
     assert!(refused(&|state| qemu(state, B).accelerated = false).contains("KVM"));
     let network = |state: &mut State| state.networks.push(Network { subnet, role });
-    assert!(refused(&network).contains("network for migration"));
+    assert!(refused(&network).contains("no migration network"));
     // What QEMU does by itself it does on any processor; and a network that both are in will do.
     maker(&mut state);
     for node in [A, B] {
@@ -366,7 +369,7 @@ fn too_little_room_for_a_loss_is_told_once() {
     for _ in 0..3 {
         tell(&mut state);
     }
-    let why = "without n1 there is no place for a";
+    let why = "if n1 fails, no node can run a";
     assert_eq!(told(&state, Code::RoomShort), [why]);
     // While one node is away nothing else is told.
     state.nodes.get_mut(&B).unwrap().life = crate::model::Life::Down;
@@ -411,10 +414,7 @@ fn what_a_definition_leaves_to_the_cluster() {
     leave(&mut role);
     qemu(&mut state, B).models.clear();
     let refused = state.settle("another", &mut role).unwrap_err().to_string();
-    assert!(
-        refused.contains("no model of processors in common"),
-        "{refused}"
-    );
+    assert!(refused.contains("no CPU model in common"), "{refused}");
 }
 
 #[test]

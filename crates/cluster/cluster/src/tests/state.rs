@@ -199,9 +199,9 @@ fn senseless_roles_are_refused() {
         refusal.unwrap_err().to_string()
     };
     assert!(refused(&mut state, "files", &good).contains("already"));
-    assert!(refused(&mut state, "other", &good).contains("needed by role files"));
-    assert!(refused(&mut state, "../x", &web()).contains("a name has"));
-    assert!(refused(&mut state, CORE, &web()).contains("own addresses"));
+    assert!(refused(&mut state, "other", &good).contains("in use by role files"));
+    assert!(refused(&mut state, "../x", &web()).contains("invalid name"));
+    assert!(refused(&mut state, CORE, &web()).contains("holds the cluster addresses"));
     assert!(refused(&mut state, "none", &Role::default()).contains("no resources"));
     let circle = Role {
         resources: [
@@ -211,17 +211,17 @@ fn senseless_roles_are_refused() {
         .into(),
         ..Role::default()
     };
-    assert!(refused(&mut state, "circle", &circle).contains("circle"));
+    assert!(refused(&mut state, "circle", &circle).contains("circular dependency"));
     let missing = Role {
         resources: [("a".to_owned(), program("/bin/a").after(&["b"]))].into(),
         ..Role::default()
     };
-    assert!(refused(&mut state, "missing", &missing).contains("has not"));
+    assert!(refused(&mut state, "missing", &missing).contains("not a resource of this role"));
     let relative = Role {
         resources: [("a".to_owned(), program("a"))].into(),
         ..Role::default()
     };
-    assert!(refused(&mut state, "relative", &relative).contains("whole path"));
+    assert!(refused(&mut state, "relative", &relative).contains("absolute path"));
 }
 
 #[test]

@@ -153,12 +153,12 @@ fn a_move_that_waits_is_seen_and_called_off() {
     assert_eq!(begin(&mut state), [""; 0]);
     let waits = Waits {
         to: Some("n2".to_owned()),
-        why: "others move first".to_owned(),
+        why: "queued behind other migrations".to_owned(),
     };
     assert_eq!(state.waits_to_move("b", 1), Some(waits));
     // The room that is left is for the one that waits.
     let refused = state.apply(1, &ask("c", false)).unwrap_err().to_string();
-    assert!(refused.contains("of memory are free"), "{refused}");
+    assert!(refused.contains("not enough memory"), "{refused}");
     let recall = |to: NodeId| Command::Recall {
         name: "b".to_owned(),
         to,
@@ -223,8 +223,8 @@ fn one_that_could_not_move_says_when_it_is_tried_again() {
     assert_eq!(begin(&mut state), ["a to 2"]);
     stay(&mut state, "a");
     let why = |now: u64| state.waits_to_move("a", now).unwrap().why;
-    assert_eq!(why(10_001), "the next try is in 20 s");
-    assert_eq!(why(30_001), "it is about to begin");
+    assert_eq!(why(10_001), "next attempt in 20 s");
+    assert_eq!(why(30_001), "about to start");
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn post_copy_is_for_one_move() {
     begin(&mut state);
     assert_eq!(way(&state), rules.way, "it was forgotten");
     let refused = state.apply(1, &ask("a", true)).unwrap_err().to_string();
-    assert!(refused.contains("moves already"), "{refused}");
+    assert!(refused.contains("post-copy is in progress"), "{refused}");
     let web = Role {
         resources: [("ip".to_owned(), address(9))].into(),
         ..Role::default()
@@ -270,7 +270,7 @@ fn post_copy_is_for_one_move() {
         post_copy: true,
     };
     let refused = state.apply(1, &asked).unwrap_err().to_string();
-    assert!(refused.contains("virtual machines"), "{refused}");
+    assert!(refused.contains("just a VM and its disks"), "{refused}");
 }
 
 #[test]
@@ -364,5 +364,5 @@ fn nobody_waits_for_a_node_that_cannot_have_it() {
     assert_eq!(state.waits_to_move("b", 3), None);
     let told = state.journeys.back().unwrap();
     assert_eq!(told.role, "b");
-    assert!(told.failed.as_deref().unwrap().contains("lost"));
+    assert!(told.failed.as_deref().unwrap().contains("went down"));
 }

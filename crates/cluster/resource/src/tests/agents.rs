@@ -185,6 +185,6 @@ async fn what_an_agent_lacks_is_told() {
     assert!(
         start("IPaddr2")
             .await
-            .starts_with("heartbeat:IPaddr2 start: its configuration is wrong: ")
+            .starts_with("heartbeat:IPaddr2 start: invalid configuration: ")
     );
 }

@@ -294,7 +294,7 @@ async fn one_at_a_time_has_the_serial_line() {
     drop(line);
     connect(Connector::Serial).await.unwrap();
     let refused = connect(Connector::Screen).await.unwrap_err().to_string();
-    assert!(refused.contains("without a screen"), "{refused}");
+    assert!(refused.contains("has no graphical console"), "{refused}");
     world.host.kill(&at).await.unwrap();
 }
 

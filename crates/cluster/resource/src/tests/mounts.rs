@@ -145,7 +145,7 @@ async fn one_that_takes_no_writes_is_told() {
     let told = world.host.start(file_system(&at)).await.unwrap_err();
     assert!(
         told.to_string()
-            .contains("holds nothing; wanted is ext4 or xfs"),
+            .contains("contains nothing, but the role requires ext4 or xfs"),
         "{told}"
     );
     assert!(told.lasting());

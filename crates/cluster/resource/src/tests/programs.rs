@@ -73,7 +73,10 @@ async fn one_that_ends_by_itself_is_told_at_once() {
     let told = timeout(10 * SECOND, world.host.next_ended()).await.unwrap();
     assert_eq!(told, place("program"));
     let why = world.host.look(&told, false).await.unwrap_err().to_string();
-    assert!(why.starts_with("it does not run: no disk"), "{why}");
+    assert!(
+        why.starts_with("the resource is not running: no disk"),
+        "{why}"
+    );
     // It is started again as if it had been stopped, and a stop is not told.
     world.host.start(sh("sleep 1000.5", "")).await.unwrap();
     world.host.look(&told, false).await.unwrap();

@@ -31,14 +31,14 @@ impl Run<'_> {
             let stage = self.stage(one);
             let table = match stage.ask(0, Step::Look).await {
                 Ok(Outcome::Table(table)) => Ok(table),
-                Ok(_) => Err("it does not tell who is registered".to_owned()),
+                Ok(_) => Err("the disk does not report its registrations".to_owned()),
                 Err(why) => Err(why),
             };
             let mut times = Vec::new();
             for (index, host) in self.evidence.hosts.iter().enumerate() {
                 let read = match stage.ask(number(index), Step::Time).await {
                     Ok(Outcome::Times(times)) => Ok(times),
-                    Ok(_) => Err("another host has reserved it".to_owned()),
+                    Ok(_) => Err("another host has reserved the disk".to_owned()),
                     Err(why) => Err(why),
                 };
                 times.push((host.name().to_owned(), read));
@@ -51,7 +51,7 @@ impl Run<'_> {
                     Ok(table) => {
                         let keys: Vec<&str> = table.strangers.iter().map(String::as_str).collect();
                         Some(format!(
-                            "somebody uses it: registered with {}",
+                            "the disk is in use: it has the registered keys {}",
                             keys.join(", ")
                         ))
                     }
@@ -183,7 +183,7 @@ impl Stage<'_> {
     async fn is_free(&self) -> Result<(), String> {
         let came = self.ask(0, Step::Register).await?;
         if came == Outcome::Conflict {
-            return Err("its SAN keeps it for a cluster".to_owned());
+            return Err("the SAN has assigned the disk to a cluster".to_owned());
         }
         self.ask(0, Step::Unregister).await.map(drop)
     }
@@ -194,7 +194,7 @@ impl Stage<'_> {
         for one in moves {
             let line = self.line(one.host, one.step, Some(one.wanted)).await;
             if line.came == Ok(Outcome::NoRoom) {
-                let why = "no blocks near the end of the disk are empty, so nothing was written";
+                let why = "the write test was skipped: the disk has no empty blocks near its end";
                 trial.not_run = Some(why.to_owned());
                 break;
             }
@@ -220,7 +220,9 @@ impl Stage<'_> {
         let winner = lines.iter().position(won);
         if winners != 1 {
             let all = lines.iter_mut().filter(|line| line.came.is_ok());
-            all.for_each(|line| line.wanted = Some("one host alone should win".to_owned()));
+            all.for_each(|line| {
+                line.wanted = Some("expected exactly one host to get the reservation".to_owned())
+            });
         }
         trial.lines.extend(lines);
         if let Some(winner) = winner.map(number) {

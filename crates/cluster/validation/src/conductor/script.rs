@@ -29,26 +29,26 @@ impl Wanted {
     /// What should have been, where something else is.
     pub(super) fn missed(self, came: &Outcome) -> Option<&'static str> {
         let (fits, should) = match (self, came) {
-            (Self::Done, came) => (*came == Outcome::Done, "it should be let through"),
+            (Self::Done, came) => (*came == Outcome::Done, "expected success"),
             (Self::Conflict, came) => (
                 *came == Outcome::Conflict,
-                "the reservation should have kept it off",
+                "expected a reservation conflict",
             ),
             (Self::Holder(host), Outcome::Table(table)) => {
                 let should = match host {
-                    Some(_) => "the host that won should hold it, and nobody else",
-                    None => "nobody should hold it",
+                    Some(_) => "expected the winning host to hold the reservation",
+                    None => "expected no reservation",
                 };
                 (table.holder == host, should)
             }
-            (Self::Nobody, Outcome::Table(table)) => (
-                table.registered.is_empty(),
-                "nobody should be registered any more",
-            ),
-            (Self::Mark(number), Outcome::Mark(found)) => {
-                (*found == number, "it should be what the last owner wrote")
+            (Self::Nobody, Outcome::Table(table)) => {
+                (table.registered.is_empty(), "expected no registrations")
             }
-            _ => (false, "the disk should answer that"),
+            (Self::Mark(number), Outcome::Mark(found)) => (
+                *found == number,
+                "expected the data that the previous owner wrote",
+            ),
+            _ => (false, "expected a valid response from the disk"),
         };
         (!fits).then_some(should)
     }

@@ -98,7 +98,7 @@ impl Disk {
                 Err(Stop::Fenced) => {}
             }
         }
-        let why = "other hosts ended its session with the disk again and again";
+        let why = "other hosts repeatedly terminated this host's session with the disk";
         Err(Trouble::failed(why))
     }
 
@@ -194,7 +194,7 @@ impl Disk {
             self.registered = true;
             for entry in reservations.registrants().await? {
                 if host_of(self.run, entry.key).is_none() && entry.key.0 >> 32 == MARK {
-                    debug!(key = %entry.key.0, "removing what an earlier validation left behind");
+                    debug!(key = %entry.key.0, "removing a registration left by an earlier validation");
                     came(reservations.preempt(own, entry.key, KIND).await)?;
                 }
             }
@@ -254,8 +254,8 @@ impl Disk {
         };
         match timeout(DETACH_TIME, ends).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%error, "a disk was left with what tests did there"),
-            Err(_) => debug!("a disk did not answer when its tests ended"),
+            Ok(Err(error)) => debug!(%error, "cannot clean up a disk after validation"),
+            Err(_) => debug!("timed out cleaning up a disk after validation"),
         }
         self.lun = None;
     }

@@ -46,13 +46,13 @@ pub(super) async fn look(about: About) -> Result<HostFacts, Trouble> {
         capacity()
     );
     let mut facts = facts?;
-    facts.capacity = Fact::from("asking QEMU", capacity);
+    facts.capacity = Fact::from("querying QEMU", capacity);
     let asked = asked.map_err(|error| error.to_string());
     let taken = asked.map(|(taken, held)| {
         facts.leased.retain(|address| !held.contains(address));
         taken
     });
-    facts.seen.doubled = Fact::from("asking each network who else has our addresses", taken);
+    facts.seen.doubled = Fact::from("probing for duplicate addresses", taken);
     Ok(facts)
 }
 
@@ -79,7 +79,7 @@ fn collect(about: About, wishes: &Wishes) -> HostFacts {
         services: services(),
         packages: packages(),
         leased: leased().unwrap_or_default(),
-        capacity: Fact::unknown("asking QEMU", "it was not asked"),
+        capacity: Fact::unknown("querying QEMU", "not queried"),
         about,
     }
 }

@@ -58,7 +58,10 @@ pub(super) async fn look(
     if let Some(wanted) = &source.target {
         targets.retain(|name, _| name.eq_ignore_ascii_case(wanted));
         if targets.is_empty() {
-            let why = format!("{} shows no target {wanted} to {name}", source.portal);
+            let why = format!(
+                "portal {} does not advertise target {wanted} to initiator {name}",
+                source.portal
+            );
             return Err(Trouble::Failed(why));
         }
     }

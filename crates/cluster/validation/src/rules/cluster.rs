@@ -31,7 +31,7 @@ pub(crate) fn independence(evidence: &Evidence) -> Judged {
         helpers.push((format!("{kind} {name}"), &helper.host, addresses.collect()));
     }
     if helpers.is_empty() {
-        return Err(Missing::new("neither a SAN nor a witness is known"));
+        return Err(Missing::new("no SAN or witness is configured"));
     }
     let mut told = BTreeSet::new();
     let mut seen = Vec::new();
@@ -46,20 +46,20 @@ pub(crate) fn independence(evidence: &Evidence) -> Judged {
         if !told.insert((what, home.name())) {
             continue;
         }
-        let text = format!("{what} lives on {}, which is to be a node", home.name());
+        let text = format!("{what} runs on node {}", home.name());
         let judged = if evidence.accept_single_failure {
-            Seen::warning(format!("{text}; that was accepted"))
+            Seen::warning(format!("{text} (accepted with --accept-single-failure)"))
         } else {
             Seen::failure(text)
         };
         seen.push(
             judged
-                .why("When this host is lost, the others lose what they need to take over from it.")
-                .mend("use a host that is no node; or accept it: --accept-single-failure"),
+                .why("This host is a single point of failure: without it, the other nodes cannot take over its roles.")
+                .mend("use a host that is not a node, or accept the risk with `--accept-single-failure`"),
         );
     }
     if seen.is_empty() {
-        seen.push(Seen::ok("none of them lives on a node"));
+        seen.push(Seen::ok("no SAN or witness runs on a node"));
     }
     Ok(seen)
 }
@@ -78,21 +78,21 @@ pub(crate) fn quorum(evidence: &Evidence) -> Judged {
             ", no witness"
         }
     );
-    let mend = "sanctum cluster witness set TOKEN, with a host that is no node, such as the SAN";
+    let mend = "run `sanctum cluster witness set TOKEN` with a token from a host that is not a node, such as the SAN";
     Ok(vec![match (nodes, witness) {
-        _ if witness && cluster.witness_lost => Seen::failure("the witness does not answer")
-            .why("One more loss may stop the cluster.")
-            .mend("look at its host and the network to it, or set another one: sanctum cluster witness set"),
+        _ if witness && cluster.witness_lost => Seen::failure("the witness is unreachable")
+            .why("One more failure may cost the cluster its quorum.")
+            .mend("check the witness host and its network, or replace the witness with `sanctum cluster witness set`"),
         (0 | 1, _) => Seen::warning(text)
-            .why("Nobody can take over.")
-            .mend("sanctum cluster node add TOKEN"),
+            .why("Roles cannot fail over without a second node.")
+            .mend("add a node with `sanctum cluster node add TOKEN`"),
         (2, false) => Seen::warning(text)
-            .why("One node decides alone. When it is lost, the other one stops, too.")
+            .why("Only one node has a vote. If that node fails, the other node also stops its roles.")
             .mend(mend),
         (_, false) if nodes % 2 == 0 => Seen::warning(text)
-            .why("When a network fails in the middle, both halves have the same votes, and both stop.")
+            .why("If the network splits the cluster in half, neither half has quorum and both stop their roles.")
             .mend(mend),
-        _ => Seen::ok(format!("{text}: any one of them may be lost")),
+        _ => Seen::ok(format!("{text}: the cluster tolerates the failure of any one voter")),
     }])
 }
 
@@ -103,27 +103,27 @@ pub(crate) fn nodes(evidence: &Evidence) -> Judged {
     let mut seen = Vec::new();
     for node in cluster.nodes.values() {
         let judged = match (node.life, node.wish) {
-            (Life::Down, _) => Seen::failure("it does not take part")
-                .why("The cluster has one node less to take over.")
+            (Life::Down, _) => Seen::failure("the node is down")
+                .why("One node fewer is available for failover.")
                 .mend(format!(
-                    "start it, or: sanctum cluster node evict {}",
+                    "start the node, or evict it with `sanctum cluster node evict {}`",
                     node.name
                 )),
             (Life::Quarantined { .. }, _) => Seen::warning(
-                "it is kept out, because it was lost too often",
+                "the node is quarantined because it went down too often",
             )
-            .why("It only gets roles that no other node can have, until its quarantine ends.")
-            .mend("find out why it was lost: sanctum cluster events"),
+            .why("Until the quarantine ends, the node takes only roles that no other node can run.")
+            .mend("find the cause with `sanctum cluster events`"),
             (Life::Up, NodeWish::Active) => continue,
-            (Life::Up, _) => Seen::note("it is paused")
-                .why("It gets no roles.")
-                .mend(format!("sanctum cluster node resume {}", node.name)),
+            (Life::Up, _) => Seen::note("the node is paused or drained")
+                .why("The node takes no new roles.")
+                .mend(format!("run `sanctum cluster node resume {}`", node.name)),
         };
         seen.push(judged.about(&node.name));
     }
     if seen.is_empty() {
         seen.push(Seen::ok(format!(
-            "all take part: {}",
+            "{} up, none down or paused",
             count(cluster.nodes.len(), "node")
         )));
     }
@@ -135,19 +135,20 @@ fn trouble(cluster: &State, name: &str, standing: &Standing) -> Option<Seen> {
     if standing.role.wish == Wish::Offline {
         return None;
     }
-    let retry = format!("mend the cause, then: sanctum cluster role start {name}");
+    let retry = format!("fix the cause, then run `sanctum cluster role start {name}`");
     if let Some(why) = &standing.given_up {
-        let lost = Seen::failure(format!("it was given up: {why}"));
-        return Some(lost.why("It does not run.").mend(retry));
+        let lost = Seen::failure(format!("the role exceeded its failover limit: {why}"));
+        return Some(lost.why("The role is not running.").mend(retry));
     }
     let Some(at) = &standing.at else {
-        let nowhere = Seen::failure("it is on no node").why("It does not run.");
-        return Some(nowhere.mend("look at its possible owners, and at the state of the nodes"));
+        let nowhere = Seen::failure("the role has no owner").why("The role is not running.");
+        return Some(nowhere.mend("check the role's possible owners with `sanctum cluster role show`, and the nodes with `sanctum cluster \
+         node list`"));
     };
     for (resource, reached) in &at.reached {
         if let Reached::Failed { why, .. } | Reached::Stuck { why } = reached {
-            let failed = Seen::failure(format!("{resource} has failed: {why}"));
-            return Some(failed.why("The role is not whole.").mend(retry));
+            let failed = Seen::failure(format!("resource {resource} failed: {why}"));
+            return Some(failed.why("The role is not fully running.").mend(retry));
         }
     }
     let running = at
@@ -156,7 +157,7 @@ fn trouble(cluster: &State, name: &str, standing: &Standing) -> Option<Seen> {
         .filter(|reached| **reached == Reached::Running)
         .count();
     if at.order == Order::Stop || running < standing.role.resources.len() {
-        return Some(Seen::note("it is on its way"));
+        return Some(Seen::note("the role is starting, stopping or moving"));
     }
     let possible = &standing.role.possible;
     let homes = cluster
@@ -164,9 +165,9 @@ fn trouble(cluster: &State, name: &str, standing: &Standing) -> Option<Seen> {
         .keys()
         .filter(|id| possible.is_empty() || possible.contains(id));
     (homes.count() < 2).then(|| {
-        Seen::warning("one node alone may have it")
-            .why("It does not fail over.")
-            .mend("name more possible owners")
+        Seen::warning("the role has only one possible owner")
+            .why("The role cannot fail over.")
+            .mend("add nodes to `possible-owners` with `sanctum cluster role edit`")
     })
 }
 
@@ -181,7 +182,7 @@ pub(crate) fn roles(evidence: &Evidence) -> Judged {
     let mut seen: Vec<Seen> = bad.collect();
     if seen.is_empty() {
         seen.push(Seen::ok(format!(
-            "{} as it should be",
+            "{} checked, no problems found",
             count(cluster.roles.len(), "role")
         )));
     }
@@ -201,15 +202,15 @@ pub(crate) fn networks(evidence: &Evidence) -> Judged {
         });
         let away: Vec<&str> = hosts.map(|(_, host)| host.name()).collect();
         if !away.is_empty() {
-            let missing = Seen::warning(format!("{} is not in it", list(away)))
-                .why("Heartbeats and roles of this network do not reach that node.")
-                .mend("look at the interface and its cable");
+            let missing = Seen::warning(format!("no address in this network on {}", list(away)))
+                .why("These nodes cannot use the network for heartbeats or roles.")
+                .mend("check the interface and its cable");
             seen.push(missing.about(network.subnet.to_string()));
         }
     }
     if seen.is_empty() {
         let text = format!(
-            "every node is in all of {}",
+            "every node is connected to the cluster's {}",
             count(cluster.networks.len(), "network")
         );
         seen.push(Seen::ok(text));
@@ -225,7 +226,7 @@ pub(crate) fn disks(evidence: &Evidence) -> Judged {
     for (name, disk) in &cluster.disks {
         let mut asked = evidence.storage.iter();
         if !asked.any(|one| disk.portals.contains(&one.portal)) {
-            seen.push(Seen::not_run("none of its portals was asked").about(name));
+            seen.push(Seen::not_run("none of the disk's portals was tested").about(name));
             continue;
         }
         let blind = evidence
@@ -234,15 +235,15 @@ pub(crate) fn disks(evidence: &Evidence) -> Judged {
             .filter(|host| !sees(evidence, host, disk));
         let blind: Vec<&str> = blind.map(HostFacts::name).collect();
         if !blind.is_empty() {
-            let lost = Seen::failure(format!("{} cannot see it", list(blind)))
-                .why("Roles with this disk cannot run there.")
-                .mend("look at the SAN's access rules and at the network to it");
+            let lost = Seen::failure(format!("not visible to {}", list(blind)))
+                .why("Roles that use this disk cannot run on these nodes.")
+                .mend("check the SAN's access rules and the storage network");
             seen.push(lost.about(name));
         }
     }
     if seen.is_empty() {
         let text = format!(
-            "every node sees all of {}",
+            "every node can access the cluster's {}",
             count(cluster.disks.len(), "disk")
         );
         seen.push(Seen::ok(text));
@@ -276,19 +277,19 @@ pub(crate) fn feature_level(evidence: &Evidence) -> Judged {
         .min();
     Ok(vec![if !old.is_empty() {
         Seen::failure(format!(
-            "the cluster uses level {level}, which {} cannot do",
+            "the cluster's feature level {level} is not supported by {}",
             list(old)
         ))
-        .why("That node does not understand what the others decide.")
-        .mend("bring it to the release of the others")
+        .why("These nodes cannot apply changes to the cluster database.")
+        .mend("upgrade them to the release that the other nodes run")
     } else if least.is_some_and(|least| least > level) {
         Seen::note(format!(
-            "the cluster uses level {level}, and all nodes can do more"
+            "the cluster uses feature level {level}, but all nodes support a higher level"
         ))
-        .why("What came with the new release is not offered yet.")
-        .mend("once no node is to go back to the old release: sanctum cluster upgrade")
+        .why("The features of the new release are not enabled yet.")
+        .mend("run `sanctum cluster upgrade` when you no longer need to downgrade any node")
     } else {
-        Seen::ok(format!("level {level}"))
+        Seen::ok(format!("feature level {level}"))
     }])
 }
 
@@ -296,7 +297,7 @@ pub(crate) fn feature_level(evidence: &Evidence) -> Judged {
 const SENSITIVITIES: [(Sensitivity, &str); 3] = [
     (Sensitivity::Fast, "fast"),
     (Sensitivity::Normal, "normal"),
-    (Sensitivity::Wide, "wide"),
+    (Sensitivity::Wide, "relaxed"),
 ];
 
 /// Whether a cluster with this setting has time for what was measured: several round trips and synced
@@ -311,7 +312,7 @@ pub(crate) fn timing(evidence: &Evidence) -> Judged {
     let slowest = ways
         .filter_map(|way| Some(spread(round_trips(way))?.1))
         .max();
-    let round_trip = slowest.ok_or_else(|| Missing::new("no round trip was measured"))?;
+    let round_trip = slowest.ok_or_else(|| Missing::new("no round-trip time was measured"))?;
     let speeds = evidence
         .hosts
         .iter()
@@ -324,9 +325,9 @@ pub(crate) fn timing(evidence: &Evidence) -> Judged {
     let rows = SENSITIVITIES.iter().map(|(sensitivity, name)| {
         let silence = Timing::of(*sensitivity).silence;
         let cell = if fits(*sensitivity, way, disk) {
-            Cell::judged("fits", Verdict::Ok)
+            Cell::judged("sufficient", Verdict::Ok)
         } else {
-            Cell::judged("too fast", Verdict::Warning)
+            Cell::judged("too short", Verdict::Warning)
         };
         [
             (*name).into(),
@@ -334,14 +335,17 @@ pub(crate) fn timing(evidence: &Evidence) -> Judged {
             cell,
         ]
     });
-    let shown = judged_table(["Sensitivity", "A node counts as lost after", ""], rows);
+    let shown = judged_table(
+        ["Heartbeat timeout", "Node is declared down after", ""],
+        rows,
+    );
     let wanted = evidence
         .cluster
         .as_ref()
         .map(|cluster| cluster.settings.sensitivity);
     let wanted = wanted.unwrap_or_default();
     let text = format!(
-        "packets take up to {} ms, synced writes up to {} ms",
+        "round trips take up to {} ms, synchronous writes up to {} ms",
         millis(round_trip),
         millis(sync)
     );
@@ -351,13 +355,13 @@ pub(crate) fn timing(evidence: &Evidence) -> Judged {
     let seen = match good {
         Some((one, _)) if *one == wanted => Seen::ok(text),
         Some((_, name)) => Seen::warning(text)
-            .why("Nodes would count as lost that are only slow.")
+            .why("With this heartbeat timeout, slow nodes may be declared down.")
             .mend(format!(
-                "choose the sensitivity {name}: --sensitivity {name}"
+                "set the heartbeat timeout to {name} with `--heartbeat-timeout {name}`"
             )),
         None => Seen::failure(text)
-            .why("No setting leaves time for that: nodes would be lost again and again.")
-            .mend("mend the network, or put data directories on faster disks"),
+            .why("Even the longest heartbeat timeout is too short: nodes would repeatedly be declared down.")
+            .mend("reduce the network latency, or move the data directories to faster disks"),
     };
     Ok(vec![seen.show(shown)])
 }

@@ -19,7 +19,9 @@ const DRAWN_MAX: usize = 6;
 /// Disks were looked for, and something was found.
 fn looked(evidence: &Evidence) -> Result<Vec<Candidate>, Missing> {
     if evidence.storage.is_empty() {
-        return Err(Missing::new("no portal was named to look for disks at"));
+        return Err(Missing::new(
+            "no portal was specified: use `--disk PORTAL` to test disks",
+        ));
     }
     Ok(candidates(evidence))
 }
@@ -30,15 +32,15 @@ pub(crate) fn potential(evidence: &Evidence) -> Judged {
     for one in &evidence.storage {
         if let Err(why) = &one.targets {
             let failed = Seen::failure(why.clone())
-                .why("This host can use no disk of that portal.")
-                .mend("check access rules and accounts of the SAN, and the network to it");
+                .why("This host cannot use any disk behind that portal.")
+                .mend("check the SAN's access rules and CHAP accounts, and the storage network");
             seen.push(failed.about(format!("{} at {}", one.host, one.portal)));
         }
     }
     let rows = found.iter().map(|one| {
         let state = match &one.against {
             Some(why) => Cell::judged(why.clone(), Verdict::Note),
-            None => Cell::judged("can be one", Verdict::Ok),
+            None => Cell::judged("eligible", Verdict::Ok),
         };
         [
             one.name().into(),
@@ -49,7 +51,13 @@ pub(crate) fn potential(evidence: &Evidence) -> Judged {
         ]
     });
     let shown = judged_table(
-        ["Disk", "Identity", "Size", "Model", "As a cluster disk"],
+        [
+            "Disk",
+            "Identifier",
+            "Size",
+            "Model",
+            "Cluster disk eligibility",
+        ],
         rows,
     );
     for one in &found {
@@ -63,17 +71,17 @@ pub(crate) fn potential(evidence: &Evidence) -> Judged {
             .filter(|_| hidden && one.unit.device_type == 0)
         {
             let some = Seen::warning(why.clone())
-                .why("What is on this disk could not move there.")
-                .mend("allow the host's initiator name at the SAN, for this LUN")
+                .why("Roles that use this disk could not fail over to every host.")
+                .mend("on the SAN, allow each host's initiator name to access this LUN")
                 .about(one.name());
             seen.push(some);
         }
     }
     let good = found.iter().filter(|one| one.against.is_none()).count();
     let text = format!(
-        "{} of {} can be cluster disks",
+        "{} of {} eligible for use as a cluster disk",
         good,
-        count(found.len(), "unit")
+        count(found.len(), "LUN")
     );
     seen.push(
         if good == 0 && evidence.cluster.is_none() {
@@ -101,9 +109,12 @@ pub(crate) fn identity(evidence: &Evidence) -> Judged {
     }
     let mut seen = Vec::new();
     for (identity, names) in owners.iter().filter(|(_, names)| names.len() > 1) {
-        let same = Seen::failure(format!("{} all say that they are {identity}", list(names)))
-            .why("Hosts take several disks for one with several paths, and mix their blocks.")
-            .mend("give each LUN an identity (serial number, NAA) of its own at the SAN");
+        let same = Seen::failure(format!(
+            "{} report the same identifier {identity}",
+            list(names)
+        ))
+        .why("Hosts would treat different disks as paths to one disk and corrupt their data.")
+        .mend("on the SAN, give each LUN a unique serial number and NAA identifier");
         seen.push(same);
     }
     for one in &disks {
@@ -113,19 +124,19 @@ pub(crate) fn identity(evidence: &Evidence) -> Judged {
             .any(|kind| identity.starts_with(kind));
         if !lasting {
             let text = if identity.starts_with("t10.") {
-                format!("it is known by {identity} alone")
+                format!("the disk has only the T10 vendor ID {identity}")
             } else {
-                "it tells no name that lasts".to_owned()
+                "the disk reports no persistent identifier".to_owned()
             };
             let weak = Seen::failure(text)
-                .why("A cluster disk must be known again by every host, for ever.")
-                .mend("let the SAN give it an NAA or EUI-64 identifier (VPD page 83h)");
+                .why("Every host must be able to identify a cluster disk permanently.")
+                .mend("on the SAN, give the LUN an NAA or EUI-64 identifier (VPD page 83h)");
             seen.push(weak.about(one.name()));
         }
     }
     if seen.is_empty() {
         let text = format!(
-            "each of {} has its own, of a kind that lasts",
+            "{} checked; all identifiers are unique and persistent",
             count(disks.len(), "disk")
         );
         seen.push(Seen::ok(text));
@@ -148,14 +159,16 @@ pub(crate) fn paths(evidence: &Evidence) -> Judged {
             match &portal.units {
                 Err(why) => {
                     let broken = Seen::warning(why.clone())
-                        .why("The SAN tells hosts of this portal. They have a path less than it seems.")
-                        .mend("connect the host to that network, or take the portal from the target");
+                        .why("The SAN advertises this portal, but the host cannot use it and has one path fewer.")
+                        .mend("connect the host to that network, or remove the portal from the target");
                     seen.push(broken.about(about()));
                 }
                 Ok(here) if units.iter().any(|there| *there != here) => {
-                    let other = Seen::failure("it leads to other disks than the other portals do")
-                        .why("Writes to one disk could land on another one.")
-                        .mend("let all portals of a target lead to the same LUNs");
+                    let other = Seen::failure(
+                        "this portal presents different LUNs than the target's other portals",
+                    )
+                    .why("Writes could reach the wrong disk.")
+                    .mend("configure all portals of the target to present the same LUNs");
                     seen.push(other.about(about()));
                 }
                 Ok(_) => {
@@ -170,12 +183,12 @@ pub(crate) fn paths(evidence: &Evidence) -> Judged {
     for (target, portals) in &portals {
         let nets: Vec<String> = portals.iter().map(ToString::to_string).collect();
         seen.push(if portals.len() == 1 {
-            Seen::warning(format!("there is one way to it: {}", list(nets)))
-                .why("When this network fails, every host loses its disks.")
+            Seen::warning(format!("the target has only one path: {}", list(nets)))
+                .why("If this network fails, every host loses access to the target's disks.")
                 .mend("add a portal in a second network to the target")
                 .about(*target)
         } else {
-            let text = format!("{} lead to the same disks", list(nets));
+            let text = format!("{} present the same LUNs", list(nets));
             Seen::ok(text).about(*target)
         });
     }
@@ -186,9 +199,7 @@ pub(crate) fn paths(evidence: &Evidence) -> Judged {
 fn looked_into(evidence: &Evidence) -> Result<&[DiskSeen], Missing> {
     looked(evidence)?;
     match evidence.disks.as_slice() {
-        [] => Err(Missing::new(
-            "there is no disk that all hosts see and nobody uses",
-        )),
+        [] => Err(Missing::new("no unused disk is visible to all hosts")),
         disks => Ok(disks),
     }
 }
@@ -216,16 +227,16 @@ pub(crate) fn latency(evidence: &Evidence) -> Judged {
             continue;
         }
         series.truncate(DRAWN_MAX);
-        let text = format!("a read takes {} ms", millis(slowest));
+        let text = format!("read latency is {} ms", millis(slowest));
         let judged = if slowest > READ_MAX {
             Seen::warning(text)
-                .why("Every program waits for its disk, and a takeover for many reads.")
-                .mend("look at the load of the SAN, its disks, and the network to it")
+                .why("High disk latency slows down applications and failover.")
+                .mend("check the SAN's load, its disks and the storage network")
         } else {
             Seen::ok(text)
         };
         let plot = Plot {
-            title: "Reads all over the disk, one after the other".to_owned(),
+            title: "Latency of successive reads across the disk".to_owned(),
             unit: "ms".to_owned(),
             series,
         };
@@ -255,13 +266,13 @@ fn judged(evidence: &Evidence, trial: &Trial, why: &str, mend: &str) -> Seen {
             format!("{} ms", millis(line.micros)).into(),
         ]
     });
-    let shown = judged_table(["Host", "Step", "What came of it", "Time"], rows);
+    let shown = judged_table(["Host", "Step", "Result", "Time"], rows);
     let wrong = trial
         .lines
         .iter()
         .find(|line| line.came.is_err() || line.wanted.is_some());
     let Some(wrong) = wrong else {
-        let text = format!("{} went as they should", count(trial.lines.len(), "step"));
+        let text = format!("{} passed", count(trial.lines.len(), "step"));
         return Seen::ok(text).show(shown);
     };
     let came = match &wrong.came {
@@ -280,19 +291,22 @@ fn judged(evidence: &Evidence, trial: &Trial, why: &str, mend: &str) -> Seen {
 fn told(evidence: &Evidence, outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done => "done".to_owned(),
-        Outcome::Conflict => "refused: a reservation forbids it".to_owned(),
+        Outcome::Conflict => "reservation conflict".to_owned(),
         Outcome::Table(table) => match (table.holder, table.registered.len()) {
             (Some(holder), _) => {
                 let holder = evidence.hosts.get(usize::from(holder));
-                format!("{} holds it", holder.map_or("a host", HostFacts::name))
+                format!(
+                    "reserved by {}",
+                    holder.map_or("another host", HostFacts::name)
+                )
             }
-            (None, 0) => "nobody is registered".to_owned(),
-            (None, number) => format!("{} registered, nobody holds it", count(number, "host")),
+            (None, 0) => "no registrations".to_owned(),
+            (None, number) => format!("{} registered, no reservation", count(number, "host")),
         },
         Outcome::Times(times) => count(times.len(), "read"),
-        Outcome::Mark(Some(number)) => format!("owner number {number} wrote last"),
-        Outcome::Mark(None) => "nothing is written there".to_owned(),
-        Outcome::NoRoom => "no blocks near its end are empty".to_owned(),
+        Outcome::Mark(Some(number)) => format!("last written by owner {number}"),
+        Outcome::Mark(None) => "no test data found".to_owned(),
+        Outcome::NoRoom => "no empty blocks near the end of the disk".to_owned(),
     }
 }
 
@@ -302,24 +316,23 @@ fn each(evidence: &Evidence, test: &str, why: &str, mend: &str) -> Judged {
     if !evidence.consent {
         let names = list(disks.iter().map(|disk| &disk.name));
         return Err(Missing::new(format!(
-            "it reserves disks and writes to them, and nobody has agreed to that ({names})"
+            "the test reserves and writes to disks, which was not confirmed ({names})"
         )));
     }
     let judged = disks.iter().map(|disk| {
         let seen = match (&disk.untouched, disk.trials.get(test)) {
             (Some(reason), _) => Seen::not_run(reason.clone()),
             (None, Some(trial)) => judged(evidence, trial, why, mend),
-            (None, None) => Seen::not_run("it takes two hosts"),
+            (None, None) => Seen::not_run("the test requires two hosts"),
         };
         seen.about(&disk.name)
     });
     Ok(judged.collect())
 }
 
-const FENCE: &str = "Reservations keep a host that was lost from writing. Without them data is destroyed \
-                     sooner or later.";
-const SAN: &str =
-    "use a SAN that does SCSI-3 persistent reservations, bring it up to date, or ask its maker";
+const FENCE: &str = "Persistent reservations fence a failed node from the disk. Without them, two nodes can write at once and corrupt \
+ data.";
+const SAN: &str = "use a SAN that supports SCSI-3 persistent reservations, update its firmware, or contact its vendor";
 
 pub(crate) fn reservations(evidence: &Evidence) -> Judged {
     let mut seen = each(evidence, "persistent-reservations", FENCE, SAN)?;
@@ -332,10 +345,11 @@ pub(crate) fn reservations(evidence: &Evidence) -> Judged {
             .as_ref()
             .is_ok_and(|table| table.lasting != Some(true))
         {
-            let short =
-                Seen::warning("registrations do not outlast a power cut of the SAN (APTPL)")
-                    .why("For a moment after its restart nothing keeps a lost host from writing.")
-                    .mend("start the nodes after the SAN, or use one that keeps registrations");
+            let short = Seen::warning(
+                "registrations do not persist through a power loss of the SAN (APTPL)",
+            )
+            .why("After the SAN restarts, a failed node is briefly not fenced from the disk.")
+            .mend("start the nodes after the SAN, or use a SAN that supports APTPL");
             seen.push(short.about(&disk.name));
         }
     }
@@ -351,8 +365,7 @@ pub(crate) fn race(evidence: &Evidence) -> Judged {
 }
 
 pub(crate) fn failover(evidence: &Evidence) -> Judged {
-    let why =
-        "The next owner of a disk must find what the last one wrote, and be the only one to write.";
+    let why = "After a failover, the new owner must see the previous owner's data and be the only writer.";
     each(evidence, "disk-failover", why, SAN)
 }
 
@@ -360,15 +373,15 @@ pub(crate) fn at_once(evidence: &Evidence) -> Judged {
     let disks = looked_into(evidence)?;
     if !evidence.consent {
         return Err(Missing::new(
-            "it reserves disks, and nobody has agreed to that",
+            "the test reserves disks, which was not confirmed",
         ));
     }
     let Some(trial) = &evidence.at_once else {
         return Err(Missing::new(
-            "it takes two hosts and two disks that nobody uses",
+            "the test requires two hosts and two unused disks",
         ));
     };
     let names = table(["Disks"], disks.iter().map(|disk| [disk.name.clone()]));
-    let why = "When a host is lost, all its disks move at once.";
+    let why = "When a node fails, all of its disks fail over at the same time.";
     Ok(vec![judged(evidence, trial, why, SAN).show(names)])
 }

@@ -29,14 +29,7 @@ pub(crate) fn hosts(evidence: &Evidence) -> Judged {
         ]
     });
     let head = [
-        "Host",
-        "Machine",
-        "Firmware",
-        "Processors",
-        "Memory",
-        "System",
-        "Kernel",
-        "Sanctum",
+        "Host", "Hardware", "Firmware", "CPUs", "Memory", "System", "Kernel", "Sanctum",
     ];
     let told = count(evidence.hosts.len(), "host");
     Ok(vec![Seen::ok(told).show(table(head, rows))])
@@ -74,7 +67,14 @@ fn known<T: Clone>(fact: &Fact<T>) -> Result<T, String> {
 
 pub(crate) fn interfaces(evidence: &Evidence) -> Judged {
     let head = [
-        "Host", "Name", "Kind", "State", "Packets", "Speed", "Address", "Networks",
+        "Host",
+        "Name",
+        "Type",
+        "State",
+        "MTU",
+        "Speed",
+        "MAC",
+        "Addresses",
     ];
     let of = |host: &HostFacts| {
         let all = known(&host.seen.interfaces)?;
@@ -102,7 +102,7 @@ pub(crate) fn interfaces(evidence: &Evidence) -> Judged {
 }
 
 pub(crate) fn disks(evidence: &Evidence) -> Judged {
-    let head = ["Host", "Name", "Size", "Model", "Identity", "Used for"];
+    let head = ["Host", "Name", "Size", "Model", "Identifier", "Used for"];
     Ok(listed(
         evidence,
         "disk",
@@ -126,7 +126,7 @@ pub(crate) fn initiators(evidence: &Evidence) -> Judged {
     Ok(listed(
         evidence,
         "initiator",
-        ["Host", "Kind", "Name"],
+        ["Host", "Type", "Name"],
         of,
         |host, (kind, name)| [host.name().to_owned(), kind.clone(), name.clone()],
     ))
@@ -141,7 +141,7 @@ pub(crate) fn services(evidence: &Evidence) -> Judged {
     Ok(listed(
         evidence,
         "host",
-        ["Host", "Services that run"],
+        ["Host", "Running services"],
         of,
         |host, names| [host.name().to_owned(), names.clone()],
     ))

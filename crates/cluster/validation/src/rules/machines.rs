@@ -36,16 +36,16 @@ pub(crate) fn qemu(evidence: &Evidence) -> Judged {
             Known::Unknown(why) => seen.push(Seen::not_run(why).about(host.name())),
         }
     }
-    let install = "apt-get install qemu-system-x86";
+    let install = "run `apt-get install qemu-system-x86`";
     if able.is_empty() {
-        let none = Seen::not_run("no host has QEMU, which virtual machines need")
-            .mend(format!("where there are to be some: {install}"));
+        let none = Seen::not_run("QEMU is not installed on any host")
+            .mend(format!("if you plan to use VMs, {install} on each host"));
         seen.push(none);
         return Ok(seen);
     }
     if !without.is_empty() {
-        let missing = Seen::warning(format!("there is none on {}", list(without)))
-            .why("No virtual machine can run there, nor move there.")
+        let missing = Seen::warning(format!("QEMU is not installed on {}", list(without)))
+            .why("VMs cannot run on or migrate to these hosts.")
             .mend(install);
         seen.push(missing);
     }
@@ -69,19 +69,25 @@ pub(crate) fn qemu(evidence: &Evidence) -> Judged {
     let head = [
         "Host",
         "QEMU",
-        "Newest kind of machine",
-        "Memory for machines",
-        "Processors",
+        "Newest machine type",
+        "Memory for VMs",
+        "CPUs",
     ];
     let shown = table(head, rows);
     let judged = match newest_kind(able.iter().map(|(_, _, qemu)| *qemu)) {
-        None => Seen::failure(format!("they know no kind of machine in common: {told}"))
-            .why("A virtual machine could run on some hosts only, and would not come back on the others.")
-            .mend("bring QEMU on all hosts to the same release"),
-        Some(kind) if releases.len() > 1 => Seen::note(format!("{told}; all know {kind}"))
-            .why("A machine of a newer kind cannot run on all hosts.")
-            .mend(format!("until all are upgraded, give machines the kind {kind}, or `baseline`, which is the same")),
-        Some(kind) => Seen::ok(format!("{told}; the newest kind of machine is {kind}")),
+        None => Seen::failure(format!(
+            "the QEMU versions have no machine type in common: {told}"
+        ))
+        .why("A VM could run on only some hosts and could not fail over to the others.")
+        .mend("install the same QEMU version on all hosts"),
+        Some(kind) if releases.len() > 1 => Seen::note(format!(
+            "{told}; all support machine type {kind}"
+        ))
+        .why("A VM with a newer machine type cannot run on all hosts.")
+        .mend(format!(
+            "until all hosts are upgraded, use machine type {kind} or `baseline`, which selects it"
+        )),
+        Some(kind) => Seen::ok(format!("{told}; the newest machine type is {kind}")),
     };
     seen.push(judged.show(shown));
     Ok(seen)
@@ -94,21 +100,19 @@ pub(crate) fn virtualization(evidence: &Evidence) -> Judged {
     }
     let (with, without): (Vec<_>, Vec<_>) = able.iter().partition(|(_, _, qemu)| qemu.accelerated);
     let names = |hosts: &[&(&str, &Capacity, &Qemu)]| list(hosts.iter().map(|(name, ..)| *name));
-    let slow = "Virtual machines run emulated there: ten times slower or worse.";
-    let mend = "allow virtualization in the firmware, or at the host below; sanctum doctor --role node says what is missing";
+    let slow = "Without KVM, VMs are emulated and run at least ten times slower.";
+    let mend = "enable virtualization in the firmware, or nested virtualization on the hypervisor; `sanctum doctor --role \
+     node` shows what is missing";
     Ok(vec![match (with.is_empty(), without.is_empty()) {
-        (_, true) => Seen::ok("guests use the processor itself (KVM) on all hosts"),
-        (true, _) => Seen::warning("guests can use the processor itself (KVM) on no host")
+        (_, true) => Seen::ok("KVM is available on all hosts"),
+        (true, _) => Seen::warning("KVM is not available on any host")
             .why(slow)
             .mend(mend),
-        _ => Seen::warning(format!(
-            "guests cannot use the processor itself (KVM) on {}",
-            names(&without)
-        ))
-        .why(format!(
-            "{slow} And none that runs can move between these hosts and the others."
-        ))
-        .mend(mend),
+        _ => Seen::warning(format!("KVM is not available on {}", names(&without)))
+            .why(format!(
+                "{slow} Live migration between hosts with and without KVM is not possible."
+            ))
+            .mend(mend),
     }])
 }
 
@@ -137,7 +141,7 @@ pub(crate) fn processors(evidence: &Evidence) -> Judged {
         ]
     });
     let shown = table(
-        ["Host", "Vendor", "Model", "Features", "Guests can have"],
+        ["Host", "Vendor", "Model", "Features", "Best CPU model"],
         rows,
     );
     let all: BTreeSet<&String> = cpus.iter().flat_map(|(_, cpu)| &cpu.flags).collect();
@@ -149,23 +153,26 @@ pub(crate) fn processors(evidence: &Evidence) -> Judged {
         .take(limits::FEATURES_APART_MAX)
         .collect();
     let Some(model) = best_model(able.iter().map(|(_, _, qemu)| *qemu)) else {
-        let none = Seen::failure("there is no processor model that guests can have on all of them")
-            .why("No virtual machine can run on every host.")
-            .mend("name the hosts that have one in common as possible nodes of each machine");
+        let none = Seen::failure("the hosts have no CPU model in common")
+            .why("No VM can run on every host.")
+            .mend("limit each VM's `possible-owners` to hosts that have a CPU model in common");
         return Ok(vec![none.show(shown)]);
     };
     let seen = if vendors.len() > 1 {
-        Seen::warning(format!("processors of {}", list(vendors)))
-            .why("A running virtual machine cannot move between vendors. Other roles can.")
-            .mend("keep virtual machines on hosts with processors of one vendor")
+        Seen::warning(format!(
+            "the hosts have CPUs from different vendors: {}",
+            list(vendors)
+        ))
+        .why("Live migration between CPU vendors is not possible. Other roles are not affected.")
+        .mend("limit each VM's `possible-owners` to hosts with the same CPU vendor")
     } else if !missing.is_empty() {
-        Seen::warning(format!("not all processors have {}", list(missing)))
-            .why("A virtual machine that uses them can move only to hosts that have them, too.")
-            .mend(format!("give virtual machines the processor model {model}, or `baseline`, which is the best that all can be"))
+        Seen::warning(format!("some CPUs lack {}", list(missing)))
+            .why("A VM that uses these features can migrate only to hosts that have them.")
+            .mend(format!("use CPU model {model} or `baseline`, which selects the best model that all hosts support"))
     } else {
         let vendors = list(vendors);
         Seen::ok(format!(
-            "all of {vendors}, with the same features; guests can have {model} on all"
+            "all CPUs are from {vendors}, have the same features and support CPU model {model}"
         ))
     };
     Ok(vec![seen.show(shown)])
@@ -179,9 +186,9 @@ pub(crate) fn migration_network(evidence: &Evidence) -> Judged {
     let networks = cluster.migration_networks();
     if networks.is_empty() {
         return Ok(vec![
-            Seen::note("no network is for migration")
-                .why("Virtual machines move over another one, if there is one without clients, and keep others waiting there.")
-                .mend("sanctum cluster network set SUBNET migration"),
+            Seen::note("no migration network is configured")
+                .why("Live migrations use another network, preferably one without clients, and compete with its traffic.")
+                .mend("run `sanctum cluster network set SUBNET migration`"),
         ]);
     }
     let mut seen = Vec::new();
@@ -190,15 +197,19 @@ pub(crate) fn migration_network(evidence: &Evidence) -> Judged {
         let apart = others.filter(|(other, _)| cluster.are_apart(*id, **other));
         let apart: Vec<&str> = apart.map(|(_, other)| other.name.as_str()).collect();
         if !apart.is_empty() {
-            let text = format!("it is in no network for migration with {}", list(apart));
+            let text = format!("the node shares no migration network with {}", list(apart));
             let lost = Seen::failure(text)
-                .why("No virtual machine moves between them while it runs: none goes over another network unnoticed.")
-                .mend("connect it; or give the network another purpose: sanctum cluster network set SUBNET cluster");
+                .why("Live migration between these nodes is not possible: it does not fall back to other networks.")
+                .mend("connect the node to the migration network, or change the network's purpose with `sanctum cluster \
+                 network set SUBNET cluster`");
             seen.push(lost.about(&node.name));
         }
     }
     if seen.is_empty() {
-        seen.push(Seen::ok(format!("every node is in {}", list(networks))));
+        seen.push(Seen::ok(format!(
+            "every node is connected to {}",
+            list(networks)
+        )));
     }
     Ok(seen)
 }
@@ -228,24 +239,25 @@ pub(crate) fn move_ports(evidence: &Evidence) -> Judged {
                 open += 1;
                 continue;
             }
-            Some(PortState::Filtered) => format!("nothing comes back from {at}"),
+            Some(PortState::Filtered) => format!("no response from {at}"),
             // The host itself takes them there.
-            Some(PortState::Closed | PortState::Rejected) => format!("a firewall forbids {at}"),
-            Some(PortState::Unreachable) => format!("there is no way to {at}"),
+            Some(PortState::Closed | PortState::Rejected) => {
+                format!("a firewall rejects connections to {at}")
+            }
+            Some(PortState::Unreachable) => format!("no route to {at}"),
         };
         let another = ways.iter().any(|other| {
             (&other.from, &other.to) == (&one.from, &one.to)
                 && state(other) == Some(PortState::Open)
         });
         let judged = if another {
-            Seen::warning(text)
-                .why("Virtual machines that move over this network stay where they are.")
+            Seen::warning(text).why("Live migrations over this network will fail.")
         } else {
-            Seen::failure(text).why("No virtual machine moves there while it runs.")
+            Seen::failure(text).why("Live migration to this host is not possible.")
         };
         let (first, last) = (*MOVE_PORTS.start(), *MOVE_PORTS.end());
         let mend = format!(
-            "let TCP ports {first} to {last} in at {} and on firewalls between",
+            "open TCP ports {first} to {last} on {} and on any firewall in between",
             one.to
         );
         let about = format!("{} in {}", network::name(one), one.net);
@@ -253,12 +265,12 @@ pub(crate) fn move_ports(evidence: &Evidence) -> Judged {
     }
     if open > 0 {
         seen.push(Seen::ok(format!(
-            "{} let machines through",
-            count(open, "way")
+            "the migration ports are open on {}",
+            count(open, "path")
         )));
     }
     if seen.is_empty() {
-        let why = "no host takes connections for a try: its release is an earlier one, or somebody has the port";
+        let why = "no host could listen on a migration port for the test: the hosts run an older release, or the port is in use";
         return Err(Missing::new(why));
     }
     Ok(seen)
@@ -297,12 +309,12 @@ pub(crate) fn bridges(evidence: &Evidence) -> Judged {
     }
     if all.is_empty() {
         let none = Seen::note("no host has a bridge")
-            .why("Network cards of virtual machines are plugged into one.")
-            .mend("where they are to have some, make a bridge of the same name on each host");
+            .why("The NICs of VMs require a bridge.")
+            .mend("if VMs need network access, create a bridge with the same name on each host");
         return Ok(vec![none]);
     }
     let told = |nets: &BTreeSet<IpNet>| match nets.is_empty() {
-        true => "not known".to_owned(),
+        true => "unknown".to_owned(),
         false => list(nets.iter().map(ToString::to_string)),
     };
     let mut seen = Vec::new();
@@ -314,10 +326,10 @@ pub(crate) fn bridges(evidence: &Evidence) -> Judged {
                 .iter()
                 .map(|(host, nets)| format!("{} on {host}", told(nets)));
             let places: Vec<String> = places.collect();
-            let text = format!("it is in different networks: {}", places.join("; "));
+            let text = format!("the bridge is in different networks: {}", places.join("; "));
             let differs = Seen::warning(text)
-                .why("Nobody reaches a virtual machine that has moved there, or was started there after a loss.")
-                .mend("give the bridges of one network the same name on all hosts, and those of others another one");
+                .why("A VM would be unreachable after a migration or failover between these hosts.")
+                .mend("use the same bridge name for the same network on all hosts, and different names for different networks");
             seen.push(differs.about(*bridge));
         }
     }
@@ -336,11 +348,11 @@ pub(crate) fn bridges(evidence: &Evidence) -> Judged {
 type Part = (&'static str, &'static str, fn(&Capacity, &Qemu) -> bool);
 
 const PARTS: [Part; 2] = [
-    ("UEFI for virtual machines", "ovmf", |capacity, _| {
+    ("UEFI firmware for VMs", "ovmf", |capacity, _| {
         !capacity.without_uefi
     }),
     (
-        "QEMU's own way to SANs, which disks with reservations need,",
+        "QEMU's iSCSI driver, which guest reservations require,",
         "qemu-block-extra",
         |_, qemu| !qemu.without_logins,
     ),
@@ -359,10 +371,10 @@ pub(crate) fn parts(evidence: &Evidence) -> Judged {
         let without: Vec<&str> = without.map(|(name, ..)| *name).collect();
         // Where no host has it, nobody has wanted it yet.
         if !without.is_empty() && without.len() < able.len() {
-            let text = format!("{part} is missing on {}", list(without));
+            let text = format!("{part} is not installed on {}", list(without));
             let missing = Seen::warning(text)
-                .why("A virtual machine that needs it cannot run there, nor move there.")
-                .mend(format!("apt-get install {package}"));
+                .why("VMs that require it cannot run on or migrate to these hosts.")
+                .mend(format!("run `apt-get install {package}`"));
             seen.push(missing);
         }
     }
@@ -376,14 +388,14 @@ pub(crate) fn parts(evidence: &Evidence) -> Judged {
         }
     }
     for ((node, why), machines) in unable {
-        let cannot = Seen::warning(format!("{} cannot run there: {why}", list(machines)))
-            .why("When the node is lost that has it, this one does not take its place.")
-            .mend("mend that, or name the nodes that can have it: sanctum cluster role edit ROLE (`possible`)");
+        let cannot = Seen::warning(format!("{} cannot run on this node: {why}", list(machines)))
+            .why("These VMs cannot fail over to this node.")
+            .mend("fix the problem, or remove the node from `possible-owners` with `sanctum vm edit VM`");
         seen.push(cannot.about(node));
     }
     if seen.is_empty() {
         seen.push(Seen::ok(
-            "no host lacks anything that others have, or that a machine asks for",
+            "all hosts have the same optional packages and meet the requirements of all VMs",
         ));
     }
     Ok(seen)
@@ -399,8 +411,8 @@ pub(crate) fn memory(evidence: &Evidence) -> Judged {
     };
     Ok(vec![match cluster.shortage() {
         Some(lost) => Seen::warning(lost)
-            .why("When that node is lost, these machines do not run until it is back.")
-            .mend("add memory or a node, or stop what is not needed"),
-        None => Seen::ok("the others have room for the machines of any one node"),
+            .why("These VMs would stay down until the node is back.")
+            .mend("add memory or a node, or stop VMs that are not needed"),
+        None => Seen::ok("the cluster has the capacity to fail over the VMs of any one node"),
     }])
 }

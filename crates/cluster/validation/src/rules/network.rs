@@ -20,7 +20,7 @@ const ROUND_TRIP_MAX: u64 = 500_000;
 const DRAWN_MAX: usize = 6;
 
 const ONE_BREAK: &str =
-    "One broken cable or switch cuts the hosts from each other and from their disks.";
+    "A single cable or switch failure disconnects the hosts from each other and from their disks.";
 
 fn is_everywhere(network: &Shared<'_>, evidence: &Evidence) -> bool {
     network.members.len() == evidence.hosts.len()
@@ -47,15 +47,15 @@ pub(crate) fn networks(evidence: &Evidence) -> Judged {
         "Host",
         "Address",
         "Interface",
-        "Cable",
+        "Physical interface",
         "Used by the cluster",
     ];
     let shown = table(head, rows);
     let mut seen = Vec::new();
     if !nets.iter().any(|network| is_everywhere(network, evidence)) {
-        let none = Seen::failure("there is no network that all hosts are in")
-            .why("Hosts that cannot reach each other cannot decide who has what.")
-            .mend("give each host an address in one network, or correct their prefixes");
+        let none = Seen::failure("the hosts have no network in common")
+            .why("Hosts that cannot reach each other cannot form a quorum.")
+            .mend("give each host an address in the same subnet, or correct the prefix lengths");
         seen.push(none);
     }
     for network in nets.iter().filter(|network| network.members.len() > 1) {
@@ -63,9 +63,9 @@ pub(crate) fn networks(evidence: &Evidence) -> Judged {
         let away = hosts.filter(|(index, _)| !network.members.contains_key(index));
         let away: Vec<&str> = away.map(|(_, host)| host.name()).collect();
         if !away.is_empty() {
-            let missing = Seen::warning(format!("{} is not in it", list(away)))
-                .why("Roles whose address is in this network cannot run there.")
-                .mend("connect the host, or leave it out of the possible owners of such roles");
+            let missing = Seen::warning(format!("no address in this network on {}", list(away)))
+                .why("Roles with an address in this network cannot run on these hosts.")
+                .mend("connect the hosts to the network, or exclude them from the possible owners of such roles");
             seen.push(missing.about(network.net.to_string()));
         }
     }
@@ -81,10 +81,10 @@ pub(crate) fn separation(evidence: &Evidence) -> Judged {
         .filter(|network| is_everywhere(network, evidence))
         .collect();
     let names = list(shared.iter().map(|network| network.net.to_string()));
-    let second = "connect a second network, on other cables and another switch";
+    let second = "connect a second network with separate cables and a separate switch";
     if shared.len() < 2 {
         let text = format!(
-            "all hosts share {}: {names}",
+            "the hosts share only {}: {names}",
             count(shared.len(), "network")
         );
         return Ok(vec![Seen::warning(text).why(ONE_BREAK).mend(second)]);
@@ -98,13 +98,13 @@ pub(crate) fn separation(evidence: &Evidence) -> Judged {
             .flat_map(|member| member.cables.iter().copied())
             .collect();
         if let [cable] = cables.iter().copied().collect::<Vec<_>>()[..] {
-            let one = Seen::warning(format!("{names} all go by {cable}"));
+            let one = Seen::warning(format!("{names} all use physical interface {cable}"));
             seen.push(one.about(host.name()).why(ONE_BREAK).mend(second));
         }
     }
     if seen.is_empty() {
         seen.push(Seen::ok(format!(
-            "all hosts share {names}, on cables of their own"
+            "all hosts share {names}, on separate physical interfaces"
         )));
     }
     Ok(seen)
@@ -129,10 +129,10 @@ pub(crate) fn prefixes(evidence: &Evidence) -> Judged {
         if let Some((other, at, _)) = strange {
             told.insert((net, other));
             let (one, two) = (evidence.hosts[host].name(), evidence.hosts[at].name());
-            let text = format!("{one} takes it for {net}, {two} for {other}");
+            let text = format!("the prefix lengths differ: {one} uses {net}, {two} uses {other}");
             let differs = Seen::failure(text)
-                .why("Some packets go to a router, or nowhere: one host reaches the other, and not back.")
-                .mend("set the same prefix on all hosts");
+                .why("Traffic between the hosts may be routed or dropped in one direction.")
+                .mend("set the same prefix length on all hosts");
             seen.push(differs.about(net.to_string()));
         }
     }
@@ -147,15 +147,15 @@ pub(crate) fn prefixes(evidence: &Evidence) -> Judged {
                 .iter()
                 .map(|(mtu, hosts)| format!("{mtu} bytes on {}", list(hosts)));
             let sizes: Vec<String> = sizes.collect();
-            let differs = Seen::warning(format!("largest packets: {}", sizes.join("; ")))
-                .why("What is larger than the smallest of them vanishes on its way there.")
+            let differs = Seen::warning(format!("the MTUs differ: {}", sizes.join("; ")))
+                .why("Packets larger than the smallest MTU are dropped.")
                 .mend("set the same MTU on all hosts and switches of the network");
             seen.push(differs.about(network.net.to_string()));
         }
     }
     if seen.is_empty() {
         seen.push(Seen::ok(
-            "prefixes and packet sizes are the same on all hosts",
+            "prefix lengths and MTUs are the same on all hosts",
         ));
     }
     Ok(seen)
@@ -171,16 +171,14 @@ pub(crate) fn sources(evidence: &Evidence) -> Judged {
             .filter(|address| listeners.contains(address));
         let leased: Vec<String> = leased.map(ToString::to_string).collect();
         if !leased.is_empty() {
-            let dhcp = Seen::warning(format!("{} can change: it is given by DHCP", list(leased)))
-                .why("The other hosts look for this one where it was when it joined.")
-                .mend("set the address by hand, or reserve it for ever at the DHCP server");
+            let dhcp = Seen::warning(format!("assigned by DHCP: {}", list(leased)))
+                .why("If the address changes, the other hosts may no longer reach this host.")
+                .mend("configure a static address, or a permanent reservation on the DHCP server");
             seen.push(dhcp.about(host.name()));
         }
     }
     if seen.is_empty() {
-        seen.push(Seen::ok(
-            "those by which hosts find each other are set by hand",
-        ));
+        seen.push(Seen::ok("all listen addresses are static"));
     }
     Ok(seen)
 }
@@ -220,41 +218,44 @@ fn trouble(seen: &WaySeen) -> Option<Seen> {
         return Some(if answers && way.echo.is_some() {
             let port = seen.at.port();
             Seen::failure(format!(
-                "{} answers, but not at UDP port {port}",
+                "{} is reachable, but UDP port {port} does not respond",
                 seen.at.ip()
             ))
-            .why("Heartbeats go there. Without them the host counts as lost.")
+            .why("Heartbeats use this port. Without heartbeats, the node is declared down.")
             .mend(format!(
-                "let UDP port {port} in at {} and on firewalls between",
+                "open UDP port {port} on {} and on any firewall in between",
                 seen.to
             ))
         } else {
-            Seen::failure(format!("nothing comes back from {}", seen.at.ip()))
+            Seen::failure(format!("no response from {}", seen.at.ip()))
                 .why("The hosts cannot reach each other over this network.")
                 .mend("check addresses, cables, switches (VLANs) and firewalls between them")
         });
     };
     let percent = lost * 100 / times.len();
     let text = format!("{lost} of {} packets were lost", times.len());
-    let mend = "look for errors at interfaces (ip -s link), cables and switch ports";
+    let mend = "check the interfaces (`ip -s link`), cables and switch ports for errors";
     if percent > LOST_MAX.1 {
-        let why = "Hosts count as lost when their heartbeats do not arrive.";
+        let why = "A node is declared down when its heartbeats are lost.";
         return Some(Seen::failure(text).why(why).mend(mend));
     }
     if percent > LOST_MAX.0 {
-        let why = "Each lost packet is a pause, and many of them end a connection.";
+        let why = "Packet loss causes delays and can break connections.";
         return Some(Seen::warning(text).why(why).mend(mend));
     }
     (middle > ROUND_TRIP_MAX).then(|| {
-        Seen::failure(format!("a round trip takes {} ms", millis(middle)))
-            .why("Every decision of the cluster waits for several of them.")
-            .mend("build the cluster of hosts that are nearer to each other")
+        Seen::failure(format!(
+            "the median round-trip time is {} ms",
+            millis(middle)
+        ))
+        .why("Every cluster decision takes several round trips.")
+        .mend("use hosts with lower network latency between them")
     })
 }
 
 pub(crate) fn communication(evidence: &Evidence) -> Judged {
     if evidence.ways.is_empty() {
-        return Err(Missing::new("there are no two hosts in one network"));
+        return Err(Missing::new("no two hosts share a network"));
     }
     let mut seen = Vec::new();
     let mut rows = Vec::new();
@@ -280,17 +281,17 @@ pub(crate) fn communication(evidence: &Evidence) -> Judged {
     }
     let head = [
         "Network",
-        "Way",
+        "Path",
         "Lost",
         "Round trip (median)",
-        "99 of 100 within",
+        "Round trip (99th percentile)",
     ];
     let mut told = match seen.len() {
-        0 => Seen::ok(format!("all {} are fine", count(rows.len(), "way"))),
+        0 => Seen::ok(format!("{} passed", count(rows.len(), "path"))),
         bad => Seen::ok(format!(
-            "{} of {} are fine",
+            "{} of {} passed",
             rows.len().saturating_sub(bad),
-            count(rows.len(), "way")
+            count(rows.len(), "path")
         )),
     };
     let nets: BTreeSet<IpNet> = evidence.ways.iter().map(|one| one.net).collect();
@@ -313,7 +314,7 @@ fn plot(evidence: &Evidence, net: IpNet) -> Show {
         figures: times.iter().map(|time| time.map(millis)).collect(),
     });
     Show::Plot(Plot {
-        title: format!("Round trips in {net}, one after the other"),
+        title: format!("Successive round-trip times in {net}"),
         unit: "ms".to_owned(),
         series: series.collect(),
     })
@@ -329,13 +330,13 @@ pub(crate) fn packet_size(evidence: &Evidence) -> Judged {
             Known::Unknown(why) => seen.push(Seen::not_run(why.clone()).about(about)),
             Known::Value(path) if path.carried < path.tried => {
                 let text = format!(
-                    "packets of {} bytes arrive, those of {} that the interface sends do not",
+                    "the path MTU is {} bytes, but the interface MTU is {} bytes",
                     path.carried, path.tried
                 );
                 let narrow = Seen::failure(text)
-                    .why("Small messages pass, and the first large transfer hangs.")
+                    .why("Small messages get through, but large transfers hang.")
                     .mend(format!(
-                        "raise the MTU of switches between them to {}, or lower that of all hosts to {}",
+                        "raise the MTU of the switches between the hosts to {}, or lower the MTU of all hosts to {}",
                         path.tried, path.carried
                     ));
                 seen.push(narrow.about(about));
@@ -347,10 +348,14 @@ pub(crate) fn packet_size(evidence: &Evidence) -> Judged {
     }
     if !largest.is_empty() {
         let sizes = list(largest.iter().map(ToString::to_string));
-        seen.push(Seen::ok(format!("packets of {sizes} bytes arrive whole")));
+        seen.push(Seen::ok(format!(
+            "packets of {sizes} bytes arrive unfragmented"
+        )));
     }
     if seen.is_empty() {
-        return Err(Missing::new("no way between two hosts could be tried"));
+        return Err(Missing::new(
+            "no network path between the hosts could be tested",
+        ));
     }
     Ok(seen)
 }
@@ -365,10 +370,10 @@ pub(crate) fn machine_port(evidence: &Evidence) -> Judged {
                 open += 1;
                 continue;
             }
-            Some(PortState::Closed) => format!("nothing listens at {}", one.at),
-            Some(PortState::Filtered) => format!("nothing comes back from {}", one.at),
-            Some(PortState::Rejected) => format!("a firewall forbids {}", one.at),
-            Some(PortState::Unreachable) => format!("there is no way to {}", one.at),
+            Some(PortState::Closed) => format!("no service is listening on {}", one.at),
+            Some(PortState::Filtered) => format!("no response from {}", one.at),
+            Some(PortState::Rejected) => format!("a firewall rejects connections to {}", one.at),
+            Some(PortState::Unreachable) => format!("no route to {}", one.at),
             None => continue,
         };
         let mut others = evidence.ways.iter();
@@ -377,14 +382,18 @@ pub(crate) fn machine_port(evidence: &Evidence) -> Judged {
                 && state(other) == Some(PortState::Open)
         });
         let judged = if another {
-            Seen::warning(text).why("The hosts cannot use this network when the others fail.")
+            Seen::warning(text)
+                .why("The hosts cannot fall back to this network if the others fail.")
         } else {
-            Seen::failure(text).why("The hosts cannot speak with each other.")
+            Seen::failure(text).why("The hosts cannot communicate with each other.")
         };
         let mend = match state(one) {
-            Some(PortState::Closed) => format!("on {}: sanctum host listen {}", one.to, one.at),
+            Some(PortState::Closed) => format!(
+                "on {}, add the address with `sanctum host set --listen {}` (repeat `--listen` for its other addresses)",
+                one.to, one.at
+            ),
             _ => format!(
-                "let TCP port {} in at {} and on firewalls between",
+                "open TCP port {} on {} and on any firewall in between",
                 one.at.port(),
                 one.to
             ),
@@ -397,12 +406,14 @@ pub(crate) fn machine_port(evidence: &Evidence) -> Judged {
     }
     if open > 0 {
         seen.push(Seen::ok(format!(
-            "{} accept connections",
-            count(open, "way")
+            "the cluster port is open on {}",
+            count(open, "path")
         )));
     }
     if seen.is_empty() {
-        return Err(Missing::new("no way between two hosts could be tried"));
+        return Err(Missing::new(
+            "no network path between the hosts could be tested",
+        ));
     }
     Ok(seen)
 }

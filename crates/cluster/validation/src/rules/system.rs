@@ -25,8 +25,8 @@ pub(crate) fn answers(evidence: &Evidence) -> Judged {
     let silent = evidence.silent.iter().map(|(host, why)| {
         Seen::failure(why.clone())
             .about(host)
-            .why("Nothing is known of this host, and nothing was tested with it.")
-            .mend("check that sanctumd runs there, and that its port for machines can be reached")
+            .why("All tests were skipped for this host.")
+            .mend("check that sanctumd is running on the host and that its cluster port (7260 by default) is reachable")
     });
     let mut seen: Vec<Seen> = silent.collect();
     let names = list(evidence.hosts.iter().map(HostFacts::name));
@@ -56,30 +56,32 @@ pub(crate) fn identity(evidence: &Evidence) -> Judged {
     for (name, hosts) in doubled(evidence, |host| Some(host.name())) {
         let text = format!("{} have the name {name}", count(hosts.len(), "host"));
         let same = Seen::failure(text)
-            .why("People and programs take one for the other.")
-            .mend("give each its own name: hostnamectl set-hostname NAME, then restart sanctumd");
+            .why("Administrators and programs cannot distinguish the hosts.")
+            .mend("give each host a unique name with `hostnamectl set-hostname NAME`, then restart sanctumd");
         seen.push(same.about("name"));
     }
     for (_, hosts) in doubled(evidence, |host| Some(&host.about.host)) {
-        let same = Seen::failure(format!("{} have the same key", list(hosts)))
-            .why("The data directory of one is a copy: each could speak for the other.")
-            .mend("on the copy: stop sanctumd, move its data directory away, and begin anew");
+        let same = Seen::failure(format!("{} have the same host key", list(hosts)))
+            .why("One host's data directory is a copy of the other's, so each host can impersonate the other.")
+            .mend("on the cloned host, stop sanctumd, move its data directory away, and run `sanctum setup` again");
         seen.push(same.about("key"));
     }
     for (name, hosts) in doubled(evidence, |host| Some(&host.about.initiator)) {
-        let same = Seen::failure(format!("{} are both {name} to a SAN", list(hosts)))
-            .why("They would end each other's sessions, and no reservation could tell them apart.")
-            .mend("give one of them another initiator name");
+        let same = Seen::failure(format!("{} have the same initiator name {name}", list(hosts)))
+            .why("The hosts would terminate each other's iSCSI sessions, and reservations could not distinguish them.")
+            .mend("give each host a unique initiator name with `sanctum initiator rename`");
         seen.push(same.about("initiator"));
     }
     for (_, hosts) in doubled(evidence, |host| host.machine.id.as_deref()) {
         let same = Seen::warning(format!("{} have the same /etc/machine-id", list(hosts)))
-            .why("One is a copy of the other. They may get the same address by DHCP.")
-            .mend("on the copy: rm /etc/machine-id && systemd-machine-id-setup, then restart it");
+            .why("One host is a clone of the other. DHCP may assign both the same address.")
+            .mend("on the cloned host, run `rm /etc/machine-id && systemd-machine-id-setup`, then reboot");
         seen.push(same.about("machine-id"));
     }
     if seen.is_empty() {
-        seen.push(Seen::ok("names, keys and initiator names are different"));
+        seen.push(Seen::ok(
+            "host names, host keys and initiator names are unique",
+        ));
     }
     Ok(seen)
 }
@@ -117,10 +119,10 @@ pub(crate) fn releases(evidence: &Evidence) -> Judged {
         let seen = match (versions.len(), *what) {
             (0 | 1, _) => Seen::ok(text),
             (_, "Sanctum") => Seen::warning(text)
-                .why("The cluster does only what the oldest release can do.")
-                .mend("bring all hosts to the newest release, one after the other"),
+                .why("The cluster can use only the features of the oldest release.")
+                .mend("upgrade all hosts to the newest release, one at a time"),
             _ => Seen::note(text)
-                .why("A role may find another system after a move. That is usual during updates."),
+                .why("Roles may behave differently after a failover. This is normal during a rolling upgrade."),
         };
         seen.about(*what)
     });
@@ -139,7 +141,7 @@ pub(crate) fn time(evidence: &Evidence) -> Judged {
         let within = i64::try_from(clock.within_us).unwrap_or(i64::MAX);
         [clock.host.clone().into(), ahead, seconds(within).into()]
     });
-    let shown = judged_table(["Host", "Ahead of the first one", "Give or take"], rows);
+    let shown = judged_table(["Host", "Offset from first host", "Uncertainty"], rows);
     let known = evidence
         .clocks
         .iter()
@@ -148,14 +150,14 @@ pub(crate) fn time(evidence: &Evidence) -> Judged {
         (*ahead.min(&least), *ahead.max(&most))
     });
     let apart: i64 = most - least;
-    let text = format!("the clocks are {} apart", seconds(apart));
+    let text = format!("the clocks differ by {}", seconds(apart));
     let seen = if apart > APART_US_MAX {
         Seen::warning(text)
             .why(
-                "Logs of several hosts cannot be put in order, one-time tokens end too early, and \
-                 programs that move see time jump.",
+                "Logs from different hosts cannot be correlated, one-time tokens expire early, and applications \
+                 see time jump after a failover.",
             )
-            .mend("let chrony or systemd-timesyncd keep the time on each host (sanctum doctor)")
+            .mend("enable chrony or systemd-timesyncd on each host, and check the result with `sanctum doctor`")
     } else {
         Seen::ok(text)
     };
@@ -188,20 +190,22 @@ pub(crate) fn names(evidence: &Evidence) -> Judged {
             };
             let strange = addresses.iter().find(|address| !own.contains(address));
             if let Some(strange) = strange {
-                let wrong = Seen::warning(format!("there {name} is {strange}, which is not it"))
-                    .why("Who goes by the name reaches another host, or none.")
-                    .mend(format!("correct the name in DNS or in /etc/hosts of {on}"));
+                let wrong = Seen::warning(format!(
+                    "{name} resolves to {strange}, which is not an address of {name}"
+                ))
+                .why("Connections by name reach the wrong host or fail.")
+                .mend(format!("correct the entry in DNS or in /etc/hosts on {on}"));
                 seen.push(wrong.about(on));
             } else if addresses.is_empty() {
-                let none = Seen::note(format!("{name} is not known there"))
-                    .why("The cluster itself works with addresses. People and services use names.")
-                    .mend(format!("add {name} to DNS, or to /etc/hosts of each host"));
+                let none = Seen::note(format!("cannot resolve {name}"))
+                    .why("The cluster uses IP addresses, but administrators and services may rely on names.")
+                    .mend(format!("add {name} to DNS, or to /etc/hosts on each host"));
                 seen.push(none.about(on));
             }
         }
     }
     if seen.is_empty() {
-        seen.push(Seen::ok("every host finds the others by name"));
+        seen.push(Seen::ok("every host resolves the names of the other hosts"));
     }
     Ok(seen)
 }
@@ -215,10 +219,10 @@ pub(crate) fn programs(evidence: &Evidence) -> Judged {
         });
         let missing: Vec<&str> = missing.copied().collect();
         if !missing.is_empty() {
-            let none = Seen::failure(format!("{} cannot be found", list(missing)))
-                .why("Cluster disks cannot be made usable on this host.")
+            let none = Seen::failure(format!("required programs are missing: {}", list(missing)))
+                .why("This host cannot format or mount cluster disks.")
                 .mend(
-                    "apt install iproute2 util-linux fdisk e2fsprogs, or what it is called there",
+                    "run `apt-get install iproute2 util-linux fdisk e2fsprogs`, or install your distribution's equivalents",
                 );
             seen.push(none.about(host.name()));
         }
@@ -244,21 +248,21 @@ pub(crate) fn services(evidence: &Evidence) -> Judged {
         for service in services {
             let name = stem(&service.name);
             if service.failed {
-                let failed = Seen::warning(format!("{name} has failed"))
-                    .why("What does not run here cannot take over from another host.")
-                    .mend(format!("systemctl status {name}"));
+                let failed = Seen::warning(format!("service {name} has failed"))
+                    .why("Roles that depend on this service cannot fail over to this host.")
+                    .mend(format!("check `systemctl status {name}`"));
                 seen.push(failed.about(host.name()));
             } else if RIVALS.contains(&name.as_str()) {
-                let rival = Seen::warning(format!("{name} runs"))
-                    .why("Two managers that decide over the same disks and addresses undo each other's work.")
-                    .mend(format!("keep them apart, or: systemctl disable --now {name}"));
+                let rival = Seen::warning(format!("cluster manager {name} is running"))
+                    .why("Two cluster managers that control the same disks or addresses conflict with each other.")
+                    .mend(format!("make sure that they manage different resources, or run `systemctl disable --now {name}`"));
                 seen.push(rival.about(host.name()));
             }
         }
     }
     if seen.is_empty() {
         seen.push(Seen::ok(
-            "none has failed, and no other cluster manager runs",
+            "no service has failed, and no other cluster manager is running",
         ));
     }
     Ok(seen)

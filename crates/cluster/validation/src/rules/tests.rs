@@ -418,8 +418,8 @@ fn disks_in_use_are_no_candidates() {
     assert_eq!(
         against,
         [
-            "node2 uses it: it is attached there",
-            "node3 uses it: /srv (sdb)"
+            "in use on node2: attached by Sanctum",
+            "in use on node3: /srv (sdb)"
         ]
     );
 }

@@ -38,13 +38,15 @@ pub const FORMAT: u32 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// There is a store already.
-    #[error("{path} exists already: open it, or remove it and join the cluster anew")]
+    #[error(
+        "cluster database {path} already exists: run `sanctum cluster forget`, then add this host again"
+    )]
     Exists {
         /// Where.
         path: PathBuf,
     },
     /// The file cannot be reached.
-    #[error("cannot open the store {path}")]
+    #[error("cannot open cluster database {path}")]
     File {
         /// Where.
         path: PathBuf,
@@ -52,27 +54,33 @@ pub enum StoreError {
         source: io::Error,
     },
     /// Another process has it open.
-    #[error("another process uses the store: stop it first")]
+    #[error("the cluster database is in use by another process: stop that process first")]
     InUse,
     /// It was written by a release with another format.
     #[error(
-        "the store has format {found}, this release knows {FORMAT}: use the release that wrote it"
+        "the cluster database has format {found}, but this release supports format {FORMAT}: use the release that \
+         wrote it"
     )]
     Format {
         /// What the store says.
         found: u32,
     },
     /// It was never part of a cluster.
-    #[error("the store holds no cluster: there is nothing to begin anew from")]
+    #[error("cannot force quorum: this database has never belonged to a cluster")]
     Empty,
     /// What it holds makes no sense.
-    #[error("the store is damaged ({what}): remove it and join the cluster anew")]
+    #[error(
+        "the cluster database is damaged ({what}): run `sanctum cluster forget` on this host, then add it to the \
+     cluster again"
+    )]
     Damaged {
         /// Which part.
         what: &'static str,
     },
     /// The disk refused.
-    #[error("the disk failed at: {doing}; check the disk and its free space, then start again")]
+    #[error(
+        "cluster database I/O failed while {doing}: check the disk and its free space, then restart sanctumd"
+    )]
     Disk {
         /// What was being done.
         doing: &'static str,
@@ -80,7 +88,7 @@ pub enum StoreError {
         source: Box<redb::Error>,
     },
     /// An earlier failure has ended the use of this store until it is opened anew.
-    #[error("the store is not used any more after an earlier failure: start again")]
+    #[error("the cluster database is disabled after an earlier error: restart sanctumd")]
     Failed,
 }
 
@@ -377,7 +385,7 @@ impl Inner {
         }
         let done = work(self);
         if let Err(error) = &done {
-            tracing::error!(%error, "the store is given up");
+            tracing::error!(%error, "disabled the cluster database after an error");
             self.failed.store(true, Ordering::Release);
         }
         done
@@ -452,6 +460,6 @@ fn builder() -> redb::Builder {
 fn opening_error(error: DatabaseError) -> StoreError {
     match error {
         DatabaseError::DatabaseAlreadyOpen => StoreError::InUse,
-        error => StoreError::disk("opening the store", error),
+        error => StoreError::disk("opening the database", error),
     }
 }

@@ -45,7 +45,8 @@ pub(super) struct Reading {
 impl Reading {
     pub(super) fn begin(database: &Database) -> Result<Self, StoreError> {
         let transaction = database.begin_read();
-        let transaction = transaction.map_err(|e| StoreError::disk("reading the store", e))?;
+        let transaction =
+            transaction.map_err(|e| StoreError::disk("starting a read transaction", e))?;
         Ok(Self { transaction })
     }
 
@@ -60,7 +61,7 @@ impl Reading {
     fn fact<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
         let table = self.table(FACTS)?;
         let found = table.get(name);
-        let found = found.map_err(|e| StoreError::disk("reading the store's facts", e))?;
+        let found = found.map_err(|e| StoreError::disk("reading metadata", e))?;
         found.map(|bytes| decode(name, bytes.value())).transpose()
     }
 
@@ -72,7 +73,7 @@ impl Reading {
             Err(error) => return Err(StoreError::disk("reading a table", error)),
         };
         let found = table.get("format");
-        let found = found.map_err(|e| StoreError::disk("reading the store's format", e))?;
+        let found = found.map_err(|e| StoreError::disk("reading the format version", e))?;
         let Some(found) = found else { return Ok(None) };
         let bytes = found.value().try_into();
         let bytes = bytes.map_err(|_| StoreError::Damaged { what: "format" })?;
@@ -185,9 +186,9 @@ impl Reading {
     pub(super) fn marks(&self) -> Result<Vec<(VoterId, Mark)>, StoreError> {
         let table = self.table(PEERS)?;
         let all = table.iter();
-        let all = all.map_err(|e| StoreError::disk("reading the peers' marks", e))?;
+        let all = all.map_err(|e| StoreError::disk("reading peer state", e))?;
         all.map(|item| {
-            let (id, bytes) = item.map_err(|e| StoreError::disk("reading the peers' marks", e))?;
+            let (id, bytes) = item.map_err(|e| StoreError::disk("reading peer state", e))?;
             Ok((VoterId(id.value()), decode("peers", bytes.value())?))
         })
         .collect()
@@ -202,13 +203,14 @@ pub(super) struct Writing {
 impl Writing {
     pub(super) fn begin(database: &Database) -> Result<Self, StoreError> {
         let transaction = database.begin_write();
-        let transaction = transaction.map_err(|e| StoreError::disk("writing the store", e))?;
+        let transaction =
+            transaction.map_err(|e| StoreError::disk("starting a write transaction", e))?;
         Ok(Self { transaction })
     }
 
     /// Makes it an empty store of this identity.
     pub(super) fn format(mut self, identity: Identity) -> Result<(), StoreError> {
-        let doing = "making the store";
+        let doing = "creating the database";
         self.put(FACTS, "format", &FORMAT.to_be_bytes(), doing)?;
         self.identity(identity)?;
         let made = self.transaction.open_table(LOG).map(drop);
@@ -222,12 +224,12 @@ impl Writing {
     pub(super) fn commit(mut self, changes: u64) -> Result<(), StoreError> {
         self.fact("changes", &changes)?;
         let committed = self.transaction.commit();
-        committed.map_err(|e| StoreError::disk("making a change of the store durable", e))
+        committed.map_err(|e| StoreError::disk("syncing a transaction", e))
     }
 
     /// To be read when it returns, and on the disk with the next [`commit`](Self::commit).
     pub(super) fn commit_soon(mut self, changes: u64) -> Result<(), StoreError> {
-        let doing = "making a change of the store";
+        let doing = "committing a transaction";
         let set = self.transaction.set_durability(redb::Durability::None);
         set.map_err(|e| StoreError::disk(doing, e))?;
         self.fact("changes", &changes)?;
@@ -250,7 +252,7 @@ impl Writing {
 
     fn fact<T: Serialize>(&mut self, name: &'static str, value: &T) -> Result<(), StoreError> {
         let bytes = encode(name, value)?;
-        self.put(FACTS, name, &bytes, "writing the store's facts")
+        self.put(FACTS, name, &bytes, "writing metadata")
     }
 
     pub(super) fn identity(&mut self, identity: Identity) -> Result<(), StoreError> {
@@ -283,7 +285,7 @@ impl Writing {
 
     /// Removes the entries from `start` on.
     pub(super) fn truncate(&mut self, start: u64) -> Result<(), StoreError> {
-        let doing = "cutting the log's end";
+        let doing = "truncating the log";
         let table = self.transaction.open_table(LOG);
         let mut table = table.map_err(|e| StoreError::disk(doing, e))?;
         let cut = table.retain_in(start.., |_, _| false);
@@ -292,7 +294,7 @@ impl Writing {
 
     /// Removes the entries up to `last`, and notes that they were there.
     pub(super) fn purge(&mut self, last: LogId) -> Result<(), StoreError> {
-        let doing = "cutting the log's beginning";
+        let doing = "compacting the log";
         self.fact("purged", &last)?;
         let table = self.transaction.open_table(LOG);
         let mut table = table.map_err(|e| StoreError::disk(doing, e))?;
@@ -317,7 +319,7 @@ impl Writing {
     pub(super) fn marks(&mut self, marks: &[(VoterId, Mark)]) -> Result<(), StoreError> {
         for (id, mark) in marks {
             let bytes = encode("peers", mark)?;
-            self.put(PEERS, id.0, &bytes, "writing the peers' marks")?;
+            self.put(PEERS, id.0, &bytes, "writing peer state")?;
         }
         Ok(())
     }
