@@ -194,7 +194,7 @@ mod tests {
             .collect();
         let wanted = [
             (500, "eth0 (10.0.0.1) has no carrier"),
-            (503, "a has 10.0.0.1 again"),
+            (503, "address 10.0.0.1 on a is up again"),
             (500, "no interface has address 10.0.0.1"),
         ];
         assert_eq!(told, wanted);

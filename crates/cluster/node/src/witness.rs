@@ -90,7 +90,7 @@ impl Witness {
                 },
                 () = outgrown(&store) => {
                     // Others have the disk, too. It stays so until somebody has looked.
-                    tracing::error!(cluster = home.cluster, "a cluster's database exceeds the size limit; this witness no longer votes for it");
+                    tracing::error!(cluster = home.cluster, "stopped voting: the cluster's database is too large");
                     let why = "the cluster database exceeds the size limit on the witness";
                     let note = failing(&member, why);
                     let told = member.ask(Command::Note { note }).await;

@@ -293,7 +293,7 @@ fn head(directory: &Path, role: &str, listens: &[IpAddr], kept: &Path) -> String
     let listens: Vec<String> = listens.iter().map(IpAddr::to_string).collect();
     let (kept, own) = (kept.display(), directory.display());
     format!(
-        "# Made for role {role}, and made anew when it starts.\n\
+        "# Generated for role {role}; overwritten when the role starts.\n\
          [global]\n    \
          server role = standalone server\n    \
          netbios name = {name}\n    \

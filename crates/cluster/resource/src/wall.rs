@@ -17,7 +17,7 @@ impl Guest<'_> {
     /// Lets its QEMU have the connections that it needs. People are told where that cannot be done; the machine runs all the same.
     pub(crate) async fn enclose(self, host: &Shared, gate: Migration) {
         if let Err(error) = self.wall(host, gate).await {
-            tracing::warn!(place = %self.place, %error, "cannot apply firewall rules to QEMU; its network access is not restricted");
+            tracing::warn!(place = %self.place, %error, "cannot restrict QEMU's network access with nftables");
         }
     }
 

@@ -30,7 +30,10 @@ mod tests;
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// There is none, or it does not speak.
-    #[error("the guest agent did not respond within {} s: check that qemu-guest-agent is running in the guest", limits::AGENT_TIME.as_secs())]
+    #[error(
+        "the guest agent did not respond within {} s: check that qemu-guest-agent is running in the guest",
+        limits::AGENT_TIME.as_secs()
+    )]
     Silent,
     /// The connection is gone.
     #[error("the connection to the guest agent was closed")]

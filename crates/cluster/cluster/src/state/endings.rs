@@ -84,7 +84,8 @@ impl State {
             Wish::Online
         };
         if ending == Ending::Save && next != Next::Off && !ends.keeps_memory() {
-            let why = "the VM has no state disk: add `state-disk` with `sanctum vm edit` and restart the VM once, or use `--shutdown`";
+            let why = "the VM has no state disk: add `state-disk` with `sanctum vm edit` and restart the VM once, \
+                       or use `--shutdown`";
             return Err(senseless(name, why));
         }
         ends.forget_target();

@@ -142,8 +142,7 @@ fn trouble(cluster: &State, name: &str, standing: &Standing) -> Option<Seen> {
     }
     let Some(at) = &standing.at else {
         let nowhere = Seen::failure("the role has no owner").why("The role is not running.");
-        return Some(nowhere.mend("check the role's possible owners with `sanctum cluster role show`, and the nodes with `sanctum cluster \
-         node list`"));
+        return Some(nowhere.mend("find the reason with `sanctum cluster role show`"));
     };
     for (resource, reached) in &at.reached {
         if let Reached::Failed { why, .. } | Reached::Stuck { why } = reached {
