@@ -51,7 +51,10 @@ fn the_san_does_not_take_its_settings() {
     let none = service.run("branch status");
     none.fails(
         1,
-        &["no part of a branch cache", "sanctum setup --role branch"],
+        &[
+            "does not have the branch role",
+            "sanctum setup --role branch",
+        ],
     );
 }
 
@@ -105,14 +108,14 @@ fn content_is_published_and_its_passwords_are_told_nowhere() {
     let service = started(&site);
     let (files, at) = (site.scratch("files"), format!("127.0.0.1:{}", free_port()));
     let mut missing = service.command("branch serve --path /images");
-    run(missing.arg(&files)).fails(4, &["there is no directory"]);
+    run(missing.arg(&files)).fails(4, &["does not exist on this host"]);
     std::fs::create_dir(&files).unwrap();
     let serve =
         format!("branch serve --path /images --at {at} --tag *.iso --user anna --password-file -");
     run_with(service.command(&serve).arg(&files), PASSWORD).ok();
     run_with(service.command(&serve).arg(&files), PASSWORD).fails(4, &["/images", "exists"]);
     let mut own = service.command("branch serve --path /own");
-    run(own.arg(site.dir())).fails(1, &["the service's own files"]);
+    run(own.arg(site.dir())).fails(1, &["overlaps the service's data directory"]);
     service
         .run("branch serve http://127.0.0.1:9/hq --path /hq")
         .ok();
@@ -139,7 +142,7 @@ fn content_is_published_and_its_passwords_are_told_nowhere() {
     }
     service
         .run("branch unserve /none")
-        .fails(1, &["nothing is published"]);
+        .fails(1, &["no content is published"]);
     service.run("branch unserve /images").ok();
     assert!(!held(), "it goes with its account");
     let last = service.run("branch unserve /hq").ok().out;

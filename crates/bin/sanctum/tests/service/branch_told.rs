@@ -55,7 +55,7 @@ fn a_key_goes_from_server_to_server() {
     assert_eq!(std::fs::read(&file).unwrap(), [0, 1, 2, 255]);
     assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
     let mut again = fake.command("branch key export --passphrase-file -");
-    crate::harness::run_with(again.arg(&file), PASSPHRASE).fails(1, &["never written over"]);
+    crate::harness::run_with(again.arg(&file), PASSPHRASE).fails(1, &["never overwritten"]);
     let mut import = fake.command("branch key import --passphrase-file -");
     crate::harness::run_with(import.arg(&file), PASSPHRASE).ok();
     let asked = fake.asked();

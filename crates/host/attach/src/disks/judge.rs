@@ -155,14 +155,14 @@ impl Refusal {
              `sanctum disk online DISK`"
                 .to_owned(),
             Self::ReadOnly { .. } => "check whether the LUN, its device or the access rule is read-only on the target, then run `sanctum \
-             disk rescan`"
+             disk rescan DISK`"
                 .to_owned(),
             Self::OtherSize { .. } => {
                 "check that this is the intended disk: compare its serial number in `sanctum disk list`"
                     .to_owned()
             }
             Self::TooSmall { .. } => {
-                "enlarge the LUN on the target and run `sanctum disk rescan`, or choose another file system".to_owned()
+                "enlarge the LUN on the target and run `sanctum disk rescan DISK`, or choose another file system".to_owned()
             }
             Self::Changed { .. } => "check the disk with `sanctum disk list`, then try again".to_owned(),
             Self::NoPath { .. } => {
