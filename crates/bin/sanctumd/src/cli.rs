@@ -20,7 +20,7 @@ pub(crate) const LOG: &str = "info,openraft=warn,netlink_proto=error";
 
 /// The Sanctum service.
 ///
-/// Exit codes: 0 ended well, 1 failed, 2 wrong command line.
+/// Exit codes: 0 success, 1 failure, 2 invalid command line.
 #[derive(Debug, Parser)]
 #[command(name = "sanctumd", version, max_term_width = 100)]
 pub(crate) struct Cli {
@@ -30,29 +30,35 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Serves until SIGTERM or SIGINT
+    /// Run the service until SIGTERM or SIGINT
     ///
-    /// When everything is up, one line goes to standard output:
-    /// `ready portal=ADDRESS[,ADDRESS...] socket=PATH`. Everything else goes to standard error.
+    /// When the service is ready, it prints one line to standard output:
+    /// `ready portal=ADDRESS[,ADDRESS...] socket=PATH`. It logs to standard error.
+    #[command(after_help = "Examples:\n  sanctumd run --data-dir /srv/sanctum --log debug")]
     Run(Run),
-    /// Makes a data directory with a usable default; changes nothing where there is one
+    /// Create a data directory with default settings; an existing one is left unchanged
+    #[command(
+        after_help = "Examples:\n  sanctumd init --data-dir /srv/sanctum --portal 10.0.2.1:3260"
+    )]
     Init(Init),
-    /// Brings kept settings back where the current ones are damaged or missing
+    /// Restore a saved revision when the settings file is damaged or missing
+    #[command(after_help = "Examples:\n  sanctumd restore --data-dir /srv/sanctum --revision 7")]
     Restore {
         #[command(flatten)]
         dir: Dir,
-        /// Which generation (default: the newest that is whole)
-        #[arg(long, value_name = "N")]
+        /// Revision to restore (default: the newest intact revision)
+        #[arg(long = "revision", alias = "generation", value_name = "N")]
         generation: Option<u64>,
     },
-    /// Holds one attachment of this host; started by the service alone
+    /// Serve one attachment (internal: started by the service)
     #[command(hide = true)]
     Attach {
-        /// The attachment's directory
+        /// Directory of the attachment
         #[arg(long, value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Takes the current settings file as it is, after it was edited by hand
+    /// Accept a manually edited settings file as a new revision
+    #[command(after_help = "Examples:\n  sanctumd adopt --data-dir /srv/sanctum")]
     Adopt {
         #[command(flatten)]
         dir: Dir,
@@ -61,7 +67,7 @@ enum Command {
 
 #[derive(Args, Debug)]
 struct Dir {
-    /// Directory for everything the service keeps
+    /// Data directory of the service
     #[arg(long, value_name = "DIR", env = "SANCTUM_DATA_DIR")]
     data_dir: PathBuf,
 }
@@ -69,22 +75,22 @@ struct Dir {
 /// How to serve.
 #[derive(Args, Debug)]
 pub(crate) struct Run {
-    /// Directory for everything the service keeps
+    /// Data directory of the service
     #[arg(long, value_name = "DIR", env = "SANCTUM_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// Management socket (default: api.sock in the data directory)
     #[arg(long, value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
-    /// Directory for what goes with the boot, in memory
+    /// Runtime directory, on a file system that is cleared at boot
     #[arg(long, value_name = "DIR", default_value = "/run/sanctum")]
     pub(crate) run_dir: PathBuf,
-    /// Threads of the data path, 0 is one per core (default: as the settings say)
+    /// Number of I/O threads; 0 starts one per CPU core (default: from the settings)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=limits::SHARDS_MAX))]
     pub(crate) shards: Option<u16>,
-    /// How the data path talks to the kernel (default: as the settings say)
-    #[arg(long, value_enum)]
+    /// I/O backend (default: from the settings)
+    #[arg(long, value_enum, value_name = "BACKEND")]
     pub(crate) ring: Option<Ring>,
-    /// What is logged to standard error, such as info, debug or target=debug
+    /// Log filter, such as info, debug or target=debug
     #[arg(
         long,
         value_name = "FILTER",
@@ -98,9 +104,9 @@ pub(crate) struct Run {
 /// How the data path talks to the kernel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Ring {
-    /// io_uring where the kernel allows it, else epoll with threads
+    /// io_uring if the kernel allows it, otherwise epoll with threads
     Auto,
-    /// io_uring, or no start
+    /// io_uring; fail to start if it is unavailable
     Uring,
     /// epoll with threads
     Epoll,
@@ -109,53 +115,52 @@ pub(crate) enum Ring {
 /// What a host does.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Role {
-    /// Serves LUNs to initiators
+    /// iSCSI target that serves LUNs
     #[default]
     San,
-    /// Runs what fails over, with others in a cluster; has no LUNs of its own
+    /// Cluster node that runs roles and VMs
     Node,
-    /// Has a vote in clusters of others, and nothing else to do
+    /// Quorum witness for clusters
     Witness,
-    /// Has a part in a branch cache: publishes, fetches, or keeps for others
+    /// Branch cache client, content server or hosted cache
     Branch,
 }
 
 /// What to make.
 #[derive(Args, Debug)]
 pub(crate) struct Init {
-    /// Directory for everything the service keeps
+    /// Data directory to create
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// What this host does; kept in the settings
+    /// Role of this host
     #[arg(long, value_enum, default_value_t)]
     pub(crate) role: Role,
-    /// Address and port that initiators connect to; the next free port is taken where this one is
-    /// not
+    /// Address of the iSCSI portal; if the port is in use, the next free port is chosen
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:3260", value_parser = socket::<3260>)]
     pub(crate) portal: SocketAddr,
-    /// Network interface that the portal is bound to
+    /// Bind the portal to this network interface
     #[arg(long, value_name = "NAME")]
     pub(crate) interface: Option<String>,
-    /// Address and port of the console and the API (default: 7260 of loopback, or the next free port)
+    /// Address of the web console and API (default: 127.0.0.1:7260, or the next free port)
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = socket::<7260>)]
     pub(crate) console: Option<SocketAddr>,
-    /// Address and port that other machines of a cluster reach this host at; once for each network
+    /// Address for cluster traffic; repeat for each network
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = socket::<7260>)]
     pub(crate) listen: Vec<SocketAddr>,
-    /// Size of the first, thin image, such as 8G
+    /// Size of the first LUN, a thin-provisioned image, such as 8G
     #[arg(long, value_name = "BYTES", default_value_t = 8 << 30, value_parser = user_text::size::parse)]
     pub(crate) size: u64,
-    /// How the report is written
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Format,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 enum Format {
-    /// Lines for people
+    /// One name=value pair per line
     #[default]
     Table,
-    /// One JSON value, a problem too
+    /// One JSON value, also for errors
     Json,
 }
 
@@ -179,8 +184,9 @@ impl Cli {
             Command::Attach { directory } => {
                 log("info", None);
                 attach::process::run(&directory).map_err(|error| {
-                    Problem::new(api::Code::Internal, error.to_string())
-                        .next("see the service's log; attach processes are started by the service")
+                    Problem::new(api::Code::Internal, error.to_string()).next(
+                        "check the service log; only the service should run `sanctumd attach`",
+                    )
                 })
             }
         };
@@ -197,10 +203,7 @@ impl Cli {
 impl Init {
     fn run(&self) -> ExitCode {
         let (text, code) = match init::init(self) {
-            Ok(report) if self.output == Format::Json => (
-                serde_json::to_string(&report).unwrap_or_default() + "\n",
-                ExitCode::SUCCESS,
-            ),
+            Ok(report) if self.output == Format::Json => (init::json(&report), ExitCode::SUCCESS),
             Ok(report) => (init::show(&report), ExitCode::SUCCESS),
             Err(problem) if self.output == Format::Json => (
                 serde_json::to_string(&problem).unwrap_or_default() + "\n",
@@ -276,6 +279,7 @@ mod tests {
             "init --data-dir /d --portal localhost",
             "init --data-dir /d --size -1",
             "restore --data-dir /d --generation last",
+            "restore --data-dir /d --revision last",
             "serve",
         ] {
             let words = std::iter::once("sanctumd").chain(line.split_whitespace());

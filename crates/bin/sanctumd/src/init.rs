@@ -28,7 +28,7 @@ use crate::limits;
 const OURS: [&str; 6] = ["lock", "settings", "secrets", "images", "devices", "events"];
 
 /// How the address is named on the two command lines that end here.
-const ADDRESS_FLAGS: &str = "`--address` of sanctum setup, `--portal` of sanctumd init";
+const ADDRESS_FLAGS: &str = "`sanctum setup --address` or `sanctumd init --portal`";
 
 /// The account that initiators log in with.
 const USER: &str = "initiator";
@@ -36,11 +36,19 @@ const USER: &str = "initiator";
 /// The account that the target proves itself with.
 const MUTUAL: &str = "target";
 
+/// What `init` created or found.
+#[derive(Debug)]
+pub(crate) struct Report {
+    setup: SetupReport,
+    /// Addresses of the web console and API.
+    console: Vec<SocketAddr>,
+}
+
 /// Makes the directory, or reports what there is.
 ///
 /// # Errors
 /// The directory is something else's, or in use; address, image or settings cannot be had.
-pub(crate) fn init(wanted: &Init) -> Result<SetupReport, Problem> {
+pub(crate) fn init(wanted: &Init) -> Result<Report, Problem> {
     if let Some(report) = found(wanted)? {
         return Ok(report);
     }
@@ -75,13 +83,13 @@ pub(crate) fn init(wanted: &Init) -> Result<SetupReport, Problem> {
         .map_err(|error| errors::propose(&error))?;
     let who = Caller::this_user();
     store
-        .commit(plan, &who, "set up")
+        .commit(plan, &who, "initial setup")
         .map_err(|error| errors::commit(&error))?;
     Ok(report(&dir, &document, wanted.portal.port(), true))
 }
 
 /// What is there already. Read without a lock, so that it works beside a running service.
-fn found(wanted: &Init) -> Result<Option<SetupReport>, Problem> {
+fn found(wanted: &Init) -> Result<Option<Report>, Problem> {
     // First: nothing is read where another user could have put it.
     let dir = match DataDir::open(&wanted.data_dir) {
         Ok(dir) => dir,
@@ -96,17 +104,17 @@ fn found(wanted: &Init) -> Result<Option<SetupReport>, Problem> {
             return Err(
                 Problem::new(Code::Internal, format!("cannot read {}", path.display()))
                     .detail(error.to_string())
-                    .next("run this as the service's user, or as root"),
+                    .next("run the command as root or as the service's user"),
             );
         }
     };
     let document = settings::parse(&text).map_err(|problems| {
         let mut problem = Problem::new(
             Code::InvalidSettings,
-            format!("{} cannot be used", path.display()),
+            format!("the settings file {} is invalid", path.display()),
         )
         .next(format!(
-            "see what can be restored: sanctumd run --data-dir {}",
+            "correct the file, or restore a saved revision with `sanctumd restore --data-dir {}`",
             api::quoted(dir.path())
         ));
         problem.details = problems.to_string().lines().map(str::to_owned).collect();
@@ -130,12 +138,12 @@ fn only_ours(path: &Path) -> Result<(), Problem> {
             return Err(Problem::new(
                 Code::Refused,
                 format!(
-                    "{} holds {} and is no data directory of Sanctum",
+                    "cannot use {} as the data directory: it contains the unrelated entry {}",
                     path.display(),
                     Path::new(&name).display()
                 ),
             )
-            .next("name a new or an empty directory with --data-dir"));
+            .next("specify a new or empty directory with --data-dir"));
         }
     }
     Ok(())
@@ -155,7 +163,7 @@ fn free_port(wanted: SocketAddr) -> Result<u16, Problem> {
                 )
                 .detail(error.to_string())
                 .next(format!(
-                    "name an address of this host and a port from 1024 on ({ADDRESS_FLAGS})"
+                    "specify an address of this host and a port of 1024 or higher with {ADDRESS_FLAGS}"
                 )));
             }
         }
@@ -163,12 +171,12 @@ fn free_port(wanted: SocketAddr) -> Result<u16, Problem> {
     Err(Problem::new(
         Code::Refused,
         format!(
-            "the ports {first} to {} of {} are all taken",
+            "cannot create the portal: ports {first} to {} on {} are all in use",
             first.saturating_add(limits::PORTS_TRIED),
             wanted.ip()
         ),
     )
-    .next(format!("name another port ({ADDRESS_FLAGS})")))
+    .next(format!("specify another port with {ADDRESS_FLAGS}")))
 }
 
 /// The first image and its size; one that a run that was cut off left is used as it is.
@@ -299,7 +307,7 @@ fn host_label(nodename: &str) -> String {
     }
 }
 
-fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -> SetupReport {
+fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -> Report {
     let iscsi = &document.iscsi;
     let portal = iscsi.portals.first().map(Portal::socket_address);
     let target = iscsi.targets.first().map(|target| target.name.clone());
@@ -309,7 +317,7 @@ fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -
     {
         let port = portal.port();
         notes.push(if created {
-            format!("port {wanted_port} was taken; the portal is on {port}")
+            format!("port {wanted_port} is in use, so the portal uses port {port}")
         } else {
             format!("the existing data directory keeps its portal on port {port}")
         });
@@ -318,11 +326,11 @@ fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -
         && !portal.ip().is_loopback()
     {
         notes.push(format!(
-            "only this host may log in yet; to let others in: sanctum access add {target} allow \
-             --network NETWORK"
+            "only this host can log in to the target. Allow other hosts with `sanctum access add {target} allow \
+             --network NETWORK`"
         ));
     }
-    SetupReport {
+    let setup = SetupReport {
         created,
         data_dir: dir.path().to_owned(),
         portal,
@@ -331,11 +339,23 @@ fn report(dir: &DataDir, document: &Document, wanted_port: u16, created: bool) -
         secrets_file: dir.path().join("secrets/secrets.toml"),
         socket: dir.socket(),
         notes,
+    };
+    let console = document.service.console.clone();
+    Report { setup, console }
+}
+
+/// The report as one line of JSON.
+pub(crate) fn json(report: &Report) -> String {
+    let mut value = serde_json::json!(report.setup);
+    if let Some(fields) = value.as_object_mut() {
+        fields.insert("console".to_owned(), serde_json::json!(report.console));
     }
+    format!("{value}\n")
 }
 
 /// The report as lines.
-pub(crate) fn show(report: &SetupReport) -> String {
+pub(crate) fn show(report: &Report) -> String {
+    let (report, console) = (&report.setup, &report.console);
     let mut text = String::new();
     let mut line = |name: &str, value: String| text.push_str(&format!("{name}={value}\n"));
     line("data_dir", report.data_dir.display().to_string());
@@ -350,6 +370,9 @@ pub(crate) fn show(report: &SetupReport) -> String {
     }
     line("secrets", report.secrets_file.display().to_string());
     line("socket", report.socket.display().to_string());
+    for address in console {
+        line("console", address.to_string());
+    }
     for note in &report.notes {
         line("note", note.clone());
     }
@@ -389,10 +412,10 @@ mod tests {
         let path = temporary.path().join("data");
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let first = init(&wanted(&path, port)).unwrap();
+        let first = init(&wanted(&path, port)).unwrap().setup;
         assert!(first.created);
         assert_ne!(first.portal.unwrap().port(), port);
-        assert!(first.notes[0].contains("was taken"));
+        assert!(first.notes[0].contains("is in use"));
         assert_eq!(path.metadata().unwrap().mode() & 0o7777, 0o700);
         assert_eq!(
             first.secrets_file.metadata().unwrap().mode() & 0o7777,
@@ -405,7 +428,7 @@ mod tests {
             .collect();
         assert_eq!(lengths, [16, 16]);
         let before = std::fs::read(path.join("settings/current.toml")).unwrap();
-        let second = init(&wanted(&path, port)).unwrap();
+        let second = init(&wanted(&path, port)).unwrap().setup;
         assert!(!second.created);
         assert!(second.notes[0].contains("keeps its portal"));
         assert_eq!(second.notes[1..], first.notes[1..]);
@@ -435,7 +458,7 @@ mod tests {
             free_port(([127, 0, 0, 1], 20000).into()).unwrap(),
         ))
         .unwrap();
-        assert!(report.created);
+        assert!(report.setup.created);
         assert_eq!(std::fs::read(&image).unwrap(), vec![7; 4096]);
     }
 

@@ -18,17 +18,20 @@ pub(crate) fn restore(data_dir: &Path, generation: Option<u64>) -> Result<(), Pr
         (Ok(_), _) => {
             return Err(Problem::new(
                 Code::Refused,
-                "the current settings are well; there is nothing to restore",
+                "nothing to restore: the current settings are intact",
             )
-            .next("to return to an earlier generation: sanctum settings rollback GENERATION"));
+            .next("to roll back to an earlier revision, start the service and run `sanctum settings rollback REVISION`"));
         }
         (Err(LoadError::Absent { .. }), _) => {
             return Err(Problem::new(
                 Code::NotFound,
-                format!("there have never been settings in {}", dir.path().display()),
+                format!(
+                    "nothing to restore: {} has no settings or saved revisions",
+                    dir.path().display()
+                ),
             )
             .next(format!(
-                "make them: sanctum setup --data-dir {}",
+                "create the settings with `sanctum setup --data-dir {}`",
                 api::quoted(dir.path())
             )));
         }
@@ -38,11 +41,11 @@ pub(crate) fn restore(data_dir: &Path, generation: Option<u64>) -> Result<(), Pr
     let plan = store
         .propose_restore(number, &|document| checked(document, &dir, &secrets))
         .map_err(|error| errors::propose(&error))?;
-    let why = format!("restore generation {number}");
+    let why = format!("restore revision {number}");
     let made = store
         .commit(plan, &Caller::this_user(), &why)
         .map_err(|error| errors::commit(&error))?;
-    println!("generation {number} is back, as generation {}", made.number);
+    println!("restored revision {number} as revision {}", made.number);
     Ok(())
 }
 
@@ -53,7 +56,7 @@ pub(crate) fn restore(data_dir: &Path, generation: Option<u64>) -> Result<(), Pr
 pub(crate) fn adopt(data_dir: &Path) -> Result<(), Problem> {
     let (dir, _lock, store, secrets) = open(data_dir)?;
     if store.load().is_ok() {
-        println!("the current settings are the service's own; nothing to adopt");
+        println!("nothing to adopt: the settings file has not been edited");
         return Ok(());
     }
     let plan = store
@@ -62,7 +65,7 @@ pub(crate) fn adopt(data_dir: &Path) -> Result<(), Problem> {
     let made = store
         .commit(plan, &Caller::this_user(), "adopt the edited file")
         .map_err(|error| errors::commit(&error))?;
-    println!("the edited settings are generation {} now", made.number);
+    println!("adopted the edited settings as revision {}", made.number);
     Ok(())
 }
 

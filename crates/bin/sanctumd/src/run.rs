@@ -93,9 +93,9 @@ fn know_policy(store: &Store, events: &events::Store) {
     let Err(error) = store.load_policy() else {
         return;
     };
-    let message = "This host's policy is not in force: what it fixed can be changed";
+    let message = "This host's policy cannot be loaded, so its settings are not enforced";
     let draft = Draft::error("policy-unusable", "policy", message).cause(&error.to_string());
-    events.record(draft.next_step("put it in force again: sanctum apply FILE --to HOSTS"));
+    events.record(draft.next_step("apply the policy again with `sanctum apply FILE --to HOSTS`"));
 }
 
 fn workers(name: &str) -> Result<Runtime, Problem> {
@@ -112,11 +112,11 @@ fn usable(document: &Document, secrets: &Secrets, dir: &Path) -> Result<(), Prob
     changes::check(document, &|name| secrets.contains(name)).map_err(|error| {
         Problem::new(
             Code::InvalidSettings,
-            format!("the settings in {} cannot be served", dir.join("settings/current.toml").display()),
+            format!("cannot start: the settings in {} are invalid", dir.join("settings/current.toml").display()),
         )
         .detail(error.to_string())
         .next(format!(
-            "correct the file, then: sanctumd adopt --data-dir {}; a secret that is missing goes into {}",
+            "correct the file and run `sanctumd adopt --data-dir {}`; if a secret is missing, add it to {}",
             api::quoted(dir),
             secrets.path().display()
         ))
@@ -158,7 +158,7 @@ fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
 }
 
@@ -175,7 +175,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         Ok(opened) => opened?,
         Err(cause) => {
             // What waits for a disk is left behind; nothing was served yet.
-            tracing::info!(cause, "stopping before the service was up");
+            tracing::info!(cause, "stopping during startup");
             record_last(&events, last_words(cause, None));
             return Ok(());
         }
@@ -203,7 +203,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     // It has a bound of its own; a second one here hears of no excuse.
     match timeout(2 * limits::REQUESTS_END_MAX, serving).await {
         Ok(Ok(Ok(()))) => {}
-        left => tracing::error!(?left, "the management socket's server broke off"),
+        left => tracing::error!(?left, "the management socket server did not stop cleanly"),
     }
     drop((listeners, monitors));
     let clustered = app.cluster().clone();
@@ -212,7 +212,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         .clone()
         .spawn(async move { clustered.stop().await });
     if timeout(limits::LEAVE_TIME_MAX, left).await.is_err() {
-        tracing::warn!("the cluster's store is still in use");
+        tracing::warn!("timed out waiting for the cluster store to close");
     }
     let (stopped, ()) = tokio::join!(app.stop(StopBounds::default()), async {
         if let Ok(branched) = app.branch_cache() {
@@ -222,12 +222,14 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     // The last of it removes the socket, which lies on a disk, too.
     let gone = tokio::task::spawn_blocking(move || drop(app));
     if timeout(limits::LEAVE_TIME_MAX, gone).await.is_err() {
-        tracing::warn!("the management socket stays; the next start replaces it");
+        tracing::warn!("timed out removing the management socket; the next start replaces it");
     }
     // The data path's notices are all recorded before the last event; it held the sender.
     let recorded = timeout(limits::REQUESTS_END_MAX, recorder);
     if recorded.await.is_err() {
-        tracing::warn!("the data path still holds on; its last notices are not recorded");
+        tracing::warn!(
+            "timed out waiting for the data path to stop; its last events are not recorded"
+        );
     }
     ticker.abort();
     record_last(&events, last_words(cause, stopped.as_ref().err()));
@@ -239,7 +241,7 @@ async fn drain_for_shutdown(host: &ClusterHost) {
     let Some(node) = host.node_to_drain().await else {
         return;
     };
-    tracing::info!("the host shuts down: draining this node");
+    tracing::info!("the host is shutting down: draining this node");
     let time = cluster_ops::SHUTDOWN_TIME_MAX + limits::LEAVE_TIME_MAX;
     notify(&[
         NotifyState::Status("Moving roles to other nodes"),
@@ -266,7 +268,7 @@ async fn unless_stopped<T>(
 fn record_last(events: &events::Store, last: Draft) {
     events.record(last);
     if let Err(error) = events.sync(limits::EVENTS_SYNC_MAX) {
-        tracing::warn!(%error, "the last events are not on disk");
+        tracing::warn!(%error, "cannot write the last events to disk");
     }
 }
 
@@ -320,7 +322,7 @@ async fn open(
         Err(problem) => {
             let stopped = control.spawn(async move { service.shutdown().await });
             if let Ok(Err(left)) = stopped.await {
-                tracing::error!(%left, "stopping");
+                tracing::error!(%left, "the iSCSI service did not stop cleanly");
             }
             return Err(problem);
         }
@@ -400,7 +402,7 @@ async fn know_people(admin: &Admin) {
     let people = admin.clone();
     let known = tasks::blocking(move || people.auth().load()).await;
     if let Err(problem) = known.and_then(|known| known) {
-        let message = "Nobody can sign in over the network";
+        let message = "Users cannot sign in to the web console or API";
         let draft = Draft::error("people-unusable", "people", message).cause(&problem.what);
         admin.events().record(draft.next_step(&problem.next_step));
     }
@@ -418,17 +420,21 @@ fn open_door(
     if group.is_some() && socket.path().starts_with(dir.path()) {
         tracing::warn!(
             socket = %socket.path().display(),
-            "the group of service.api_group cannot reach a socket inside the data directory; use --socket {}",
+            "members of service.api_group cannot access a socket inside the data directory; start the service \
+             with --socket {}",
             api::SHARED_SOCKET
         );
     }
-    let listener = socket
-        .take_listener()
-        .ok_or_else(|| Problem::new(Code::Internal, "the management socket was taken already"))?;
+    let listener = socket.take_listener().ok_or_else(|| {
+        Problem::new(
+            Code::Internal,
+            "the management socket's listener is already in use",
+        )
+    })?;
     let door = SocketAccess::new(socket);
     // A group that went must not keep the disks from being served: root and this user come in.
     if let Err(problem) = door.open_to(group) {
-        let message = "The management socket is not open to the group of service.api_group";
+        let message = "Members of service.api_group cannot access the management socket";
         let draft = Draft::warning("group-not-admitted", "service.api_group", message);
         let causes = [std::slice::from_ref(&problem.what), &problem.details].concat();
         events.record(
@@ -444,20 +450,25 @@ fn open_door(
 fn started(admin: &Admin, loaded: &Loaded) {
     let socket = admin.socket_access().socket().path();
     let status = admin.san().status();
-    let portals: Vec<SocketAddr> = admin
-        .san()
-        .portals()
-        .into_iter()
-        .filter(|portal| portal.listening)
-        .map(|portal| portal.address)
-        .collect();
+    let mut portals = Vec::new();
+    for portal in admin.san().portals() {
+        if portal.listening {
+            portals.push(portal.address);
+        } else if portal.enabled {
+            tracing::warn!(
+                "portal {} cannot listen on {}; the service keeps retrying. Show the cause with \
+                 `sanctum event list --code portal-failed`",
+                portal.name,
+                portal.address
+            );
+        }
+    }
     let data_path = match status.shards {
-        0 => "without an iSCSI service".to_owned(),
-        shards => format!("{shards} shards on {}", status.ring),
+        0 => "iSCSI target not running".to_owned(),
+        shards => format!("I/O threads: {shards} ({})", status.ring),
     };
     let generation = loaded.generation.number;
-    let message =
-        format!("The service started with generation {generation} of the settings, {data_path}");
+    let message = format!("The service started with settings revision {generation}; {data_path}");
     admin
         .events()
         .record(Draft::info("service-started", "sanctumd", &message));
@@ -487,7 +498,7 @@ fn ready_line(portals: &[SocketAddr], socket: &Path) -> String {
 /// Tells the service manager, where there is one.
 pub(crate) fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::debug!(%error, "the service manager was not told");
+        tracing::debug!(%error, "cannot notify the service manager");
     }
 }
 

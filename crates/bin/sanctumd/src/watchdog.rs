@@ -28,7 +28,7 @@ pub(crate) fn start(app: &App, api: &Handle, socket: AbortHandle) -> Option<Join
     let (control, service) = (app.control().clone(), app.san().clone());
     let mut parts = vec![
         runtime("the API", api.clone()),
-        runtime("the cluster's part", app.cluster().runtime().clone()),
+        runtime("the cluster service", app.cluster().runtime().clone()),
         part("the management socket", move || {
             let ended = socket.is_finished();
             async move { !ended }
@@ -69,7 +69,7 @@ async fn watch(parts: Vec<Part>, bound: Duration, tell: impl Fn()) {
         match silent(&parts, pause).await {
             None => tell(),
             Some(name) => tracing::error!(
-                "{name} does not answer; without an answer within {} s the service is started anew",
+                "{name} is not responding; the watchdog restarts the service after {} s without a response",
                 bound.as_secs()
             ),
         }

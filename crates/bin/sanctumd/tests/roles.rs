@@ -166,6 +166,19 @@ fn a_witness_starts_the_iscsi_service_when_it_gets_a_target() {
 }
 
 #[test]
+fn a_portal_that_cannot_listen_is_logged() {
+    let directory = init("san");
+    let san = Running::start(directory.path(), "warn");
+    let portals: Value = serde_json::from_str(&san.get("/portals")).unwrap();
+    let address = format!("127.0.0.1:{}", portals[0]["port"]);
+    assert!(!san.stop().contains("cannot listen"));
+    let _occupied = TcpListener::bind(&address).unwrap();
+    let log = Running::start(directory.path(), "warn").stop();
+    let warning = format!("portal portal0 cannot listen on {address}");
+    assert!(log.contains(&warning), "{log}");
+}
+
+#[test]
 fn a_log_filter_with_a_released_module_path_selects_its_messages() {
     let directory = init("witness");
     // The cluster code logs an error about the host key.
@@ -173,6 +186,6 @@ fn a_log_filter_with_a_released_module_path_selects_its_messages() {
     fs::create_dir(&trust).unwrap();
     fs::write(trust.join("host.key"), "no key").unwrap();
     let log = Running::start(directory.path(), "sanctumd::cluster=info").stop();
-    assert!(log.contains("this host has no part in clusters"), "{log}");
+    assert!(log.contains("clustering is disabled on this host"), "{log}");
     assert!(!log.contains("stopping"), "{log}");
 }

@@ -17,20 +17,24 @@ use crate::output::Format;
 use crate::{input, limits};
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum apply branches.toml --to branches --dry-run\n  \
+    sanctum apply branches.toml --to branches --to local\n  \
+    sanctum apply --remove --to san1")]
 pub(crate) struct Apply {
-    /// What is fixed, as a part of a settings document; `-` reads standard input
+    /// Policy file: the part of a settings file to enforce (`-` reads standard input)
     #[arg(required_unless_present = "remove")]
     file: Option<PathBuf>,
-    /// A host or a group of hosts as they are called here, `all` of them, or `local` for this one; repeat for more
+    /// Host or host group from `sanctum host list`, `all` for all added hosts, or `local` for this host (repeatable)
     #[arg(long, value_name = "HOSTS", required = true)]
     to: Vec<String>,
-    /// What the policy is called on the hosts (default: the file's name)
+    /// Name of the policy (default: the file name without its extension)
     #[arg(long, value_name = "NAME", conflicts_with = "remove")]
     name: Option<String>,
-    /// Shows what would change on each host; changes nothing
+    /// Show the changes for each host without applying them
     #[arg(long, conflicts_with = "remove")]
     dry_run: bool,
-    /// Takes the policy away from the hosts; their settings stay as they are
+    /// Remove the policy from the hosts; their settings keep the current values
     #[arg(long, conflicts_with = "file")]
     remove: bool,
 }
@@ -102,7 +106,7 @@ impl Apply {
             false => Exit::Failed,
         };
         let mut problem = Problem::new(Code::Refused, what).next(
-            "mend what is said of them and repeat: where it is done already, nothing changes",
+            "fix the error on each failed host, then run the command again; hosts that succeeded do not change",
         );
         if context.output.format == Format::Table {
             problem.details = failed.iter().flat_map(|row| row.why()).collect();
@@ -166,13 +170,13 @@ impl Row {
     fn words(&self) -> String {
         match &self.outcome {
             Outcome::WouldChange(difference) if difference.changed => "would change".to_owned(),
-            Outcome::WouldChange(_) => "nothing to change".to_owned(),
+            Outcome::WouldChange(_) => "no changes".to_owned(),
             Outcome::Applied(applied) if applied.changed => {
-                format!("in force with generation {}", applied.generation)
+                format!("applied as revision {}", applied.generation)
             }
-            Outcome::Applied(_) => "in force; nothing had to change".to_owned(),
-            Outcome::Removed(true) => "taken away".to_owned(),
-            Outcome::Removed(false) => "has none".to_owned(),
+            Outcome::Applied(_) => "applied; no settings changed".to_owned(),
+            Outcome::Removed(true) => "removed".to_owned(),
+            Outcome::Removed(false) => "no policy".to_owned(),
             Outcome::Failed(_) => "failed".to_owned(),
         }
     }

@@ -14,6 +14,7 @@ use initiator::bench::{
 };
 use serde::Serialize;
 
+use crate::commands::yes_no;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Format, Output};
 use crate::prompt;
@@ -30,85 +31,91 @@ const SECONDS: (u64, u64) = (10, 5);
 /// Longest run of one load.
 const SECONDS_MAX: u64 = 7 * 24 * 3600;
 
-/// Measures reads (or writes) of one LUN of any iSCSI target.
+/// Measure the read or write performance of a LUN on any iSCSI target
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum bench iscsi://10.0.0.1/iqn.2026-11.com.example:data/0 --profile\n  \
+    sanctum bench iscsi://10.0.0.1/iqn.2026-11.com.example:data/0 --queue-depth 8 --duration 30\n  \
+    sanctum bench iscsi://10.0.0.1/iqn.2026-11.com.example:scratch/0 --pattern write --overwrite")]
 pub(crate) struct Measure {
-    /// Which LUN
-    #[arg(
-        help = "iscsi://[user@]host[:port]/target/lun, as iscsi-ls prints it; never with a secret in it"
-    )]
+    /// The LUN to measure.
+    #[arg(help = "URL of the LUN: iscsi://[user@]host[:port]/target/lun (without a CHAP secret)")]
     url: String,
-    /// The standard set: 4 KiB at random at depth 1, 8 and 32, then 64 KiB and 1 MiB in a row; with
-    /// --overwrite also as writes
+    /// Run the standard workloads: 4 KiB random at queue depths 1, 8 and 32, then 64 KiB and 1 MiB sequential.
+    /// With --overwrite, also run them as writes
     #[arg(
         long,
         conflicts_with_all = ["pattern", "access", "block_size", "depth", "sessions", "rate", "reads"]
     )]
     profile: bool,
-    /// What the commands are
+    /// Type of I/O
     #[arg(long, value_enum, default_value_t = Kind::Read)]
     pattern: Kind,
-    /// Of a hundred commands of the mixed pattern, how many read
-    #[arg(long, default_value_t = 70, value_name = "PERCENT",
+    /// Percentage of reads in the mixed pattern
+    #[arg(long = "read-percent", alias = "reads", default_value_t = 70, value_name = "PERCENT",
           value_parser = clap::value_parser!(u8).range(0..=100))]
     reads: u8,
-    /// Where the commands go
+    /// Access pattern
     #[arg(long, value_enum, default_value_t = Access::Random)]
     access: Access,
-    /// Bytes of one command, such as 4K
+    /// Size of each I/O
     #[arg(long, default_value = "4K", value_name = "SIZE", value_parser = size::positive)]
     block_size: u64,
-    /// Commands of each session in flight
-    #[arg(long, default_value_t = 32)]
+    /// Commands in flight per session
+    #[arg(
+        long = "queue-depth",
+        alias = "depth",
+        value_name = "N",
+        default_value_t = 32
+    )]
     depth: usize,
-    /// Sessions; all of them are driven by one thread
-    #[arg(long, default_value_t = 1)]
+    /// Number of sessions; one thread drives all of them
+    #[arg(long, value_name = "N", default_value_t = 1)]
     sessions: usize,
-    /// How long (default: 10, with --profile 5 for each line)
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
+    /// Run time (default: 10, or 5 per workload with --profile)
+    #[arg(long = "duration", alias = "seconds", value_name = "SECONDS",
+          value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: Option<u64>,
-    /// Commands a second over all sessions, sent when they are due, whatever is answered; latency
-    /// counts from then
-    #[arg(long, value_name = "PER-SECOND",
+    /// Send commands at a fixed total rate (open loop); latency is measured from each command's scheduled time
+    #[arg(long, value_name = "IOPS",
           value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// How much of the LUN to use, from its start (default: all)
+    /// Use only the first SIZE bytes of the LUN (default: the whole LUN)
     #[arg(long, value_parser = size::positive)]
     size: Option<u64>,
-    /// Lets it write: what is on the LUN is lost
+    /// Allow writes, which destroy the data on the LUN
     #[arg(long)]
     overwrite: bool,
-    /// Gives up something that is recognized on the LUN, by the name that the refusal gives; once
-    /// for each
-    #[arg(long, value_name = "WHAT", requires = "overwrite")]
+    /// Confirm overwriting a detected partition table or file system, such as GPT or XFS (repeatable)
+    #[arg(long, value_name = "SIGNATURE", requires = "overwrite")]
     destroy: Vec<String>,
-    /// File whose first line is the CHAP secret; `-` is standard input (default:
-    /// LIBISCSI_CHAP_PASSWORD, else asks)
+    /// Read the CHAP secret from the first line of FILE; `-` reads standard input (default:
+    /// $LIBISCSI_CHAP_PASSWORD, or prompt)
     #[arg(long, value_name = "FILE")]
     chap_secret_file: Option<PathBuf>,
-    /// Name to log in with, for targets that admit only some
+    /// Initiator name to log in with, for targets that restrict access
     #[arg(long, value_name = "IQN")]
     initiator_name: Option<String>,
-    /// Offers digests (CRC32C) first
+    /// Prefer CRC32C header and data digests
     #[arg(long)]
     digests: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Kind {
-    /// Only reads
+    /// Reads only
     Read,
-    /// Only writes
+    /// Writes only
     Write,
-    /// Both, as --reads says
+    /// Reads and writes; see --read-percent
     Mixed,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Access {
-    /// Anywhere
+    /// Random offsets
     Random,
-    /// One after the other
+    /// Consecutive offsets
     Sequential,
 }
 
@@ -201,13 +208,12 @@ impl Measure {
         let mut url: Url = self.url.parse().map_err(|error: UrlError| {
             let next = match error {
                 UrlError::Secret => {
-                    "leave the secret out: put it into a file of your own (--chap-secret-file), \
-                     into the environment variable LIBISCSI_CHAP_PASSWORD, or type it when asked; \
-                     and set a new one, for this one has been seen"
+                    "remove the secret from the URL, and use --chap-secret-file, LIBISCSI_CHAP_PASSWORD or the \
+                     prompt instead. Change the secret, because it may have been exposed"
                 }
-                _ => "take it as iscsi-ls prints it: iscsi://192.0.2.1:3260/iqn.2026-11.a:b/0",
+                _ => "use the form iscsi://HOST[:PORT]/TARGET/LUN, such as iscsi://192.0.2.1:3260/iqn.2026-11.a:b/0",
             };
-            Failure::usage(format!("the URL does not do: {error}"), next)
+            Failure::usage(format!("invalid URL: {error}"), next)
         })?;
         if url.user.is_none() {
             url.user = std::env::var(USER_VARIABLE).ok().filter(|u| !u.is_empty());
@@ -240,13 +246,13 @@ impl Measure {
         };
         if pattern == Pattern::Read && self.overwrite {
             return Err(Failure::usage(
-                "--overwrite without writes",
-                "add --pattern write or mixed, or --profile; or leave --overwrite out",
+                "--overwrite has no effect on a read-only workload",
+                "add --pattern write, --pattern mixed or --profile, or remove --overwrite",
             ));
         }
         let bytes = u32::try_from(self.block_size).map_err(|_| {
-            let what = format!("--block-size {} is too long", size::show(self.block_size));
-            Failure::usage(what, "1M is the most")
+            let what = format!("--block-size {} is too large", size::show(self.block_size));
+            Failure::usage(what, "use a block size of at most 1M")
         })?;
         Ok(vec![Load {
             pattern,
@@ -275,7 +281,7 @@ async fn blocking<T: Send + 'static>(
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done.map_err(|error| refused(&error)),
         Err(error) => Err(Failure::local(
-            "the measuring thread failed",
+            "the benchmark thread failed",
             &io::Error::other(error),
         )),
     }
@@ -301,8 +307,8 @@ async fn measure(bench: Bench, load: Load, title: &str) -> Result<Figures, Failu
                 before = now;
             }
             interrupt = tokio::signal::ctrl_c(), if !watch.is_stopped() => {
-                interrupt.map_err(|error| Failure::local("cannot wait for ctrl-C", &error))?;
-                bar.set_message("ending");
+                interrupt.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
+                bar.set_message("stopping");
                 watch.stop();
             }
         }
@@ -377,7 +383,7 @@ fn line(load: &Load, figures: Figures) -> Line {
 }
 
 const HEADER: [&str; 12] = [
-    "load",
+    "workload",
     "block",
     "depth",
     "sessions",
@@ -388,7 +394,7 @@ const HEADER: [&str; 12] = [
     "p99.9 us",
     "max us",
     "CPU us/IO",
-    "client",
+    "client CPU",
 ];
 
 fn row(line: &Line) -> Vec<String> {
@@ -430,14 +436,14 @@ fn show(report: &Report, seen: &Seen, output: Output) -> Result<(), Failure> {
         (
             "LUN",
             format!(
-                "{}, {}, blocks of {} B",
+                "{}, {}, {}-byte blocks",
                 seen.product,
                 size::show(seen.size),
                 seen.block
             ),
         ),
     ];
-    fields.extend(report.agreed.as_ref().map(|it| ("agreed", agreed(it))));
+    fields.extend(report.agreed.as_ref().map(|it| ("negotiated", agreed(it))));
     let mut text = output::block(fields);
     text.push('\n');
     text.push_str(&output::table(
@@ -457,20 +463,16 @@ fn agreed(agreed: &Agreed) -> String {
         (false, true) => "data digests",
         (true, true) => "header and data digests",
     };
-    let immediate = if agreed.immediate_data { "yes" } else { "no" };
-    let first = if agreed.initial_r2t {
-        "data wait for an R2T"
-    } else {
-        "data go at once"
-    };
     let show = |bytes: u32| size::show(u64::from(bytes));
     format!(
-        "{digests}; segments of {} in, {} out; bursts of {}, first {}; immediate data: {immediate}; \
-         {first}; {} R2T at a time",
+        "{digests}; MaxRecvDataSegmentLength {} (initiator), {} (target); MaxBurstLength {}; \
+         FirstBurstLength {}; ImmediateData {}; InitialR2T {}; MaxOutstandingR2T {}",
         show(agreed.receive_segment),
         show(agreed.send_segment),
         show(agreed.burst),
         show(agreed.first_burst),
+        yes_no(agreed.immediate_data),
+        yes_no(agreed.initial_r2t),
         agreed.outstanding_r2t,
     )
 }
@@ -479,8 +481,8 @@ fn notes(report: &Report) -> Vec<String> {
     let mut notes = Vec::new();
     if report.lines.iter().any(|line| line.figures.client_is_limit) {
         notes.push(
-            "LIMIT: the client used all of its core, so the target or the link may do more: run \
-             it from several hosts at once"
+            "LIMIT: the client saturated its CPU core, so the target may be faster. Run the benchmark from \
+             several hosts at once"
                 .to_owned(),
         );
     }
@@ -489,21 +491,20 @@ fn notes(report: &Report) -> Vec<String> {
         |line: &&Line| line.rate.is_none() && (1..line.depth_wanted).contains(&line.figures.depth);
     if let Some(line) = report.lines.iter().find(is_shallow) {
         notes.push(format!(
-            "depth: the target takes {} commands of a session at once, not {}; for more in flight, \
-             add --sessions",
+            "depth: the target allows a queue depth of {} per session, not {}. Use --sessions for more commands \
+             in flight",
             line.figures.depth, line.depth_wanted
         ));
     }
     let late = |line: &&Line| line.rate.is_some() && line.figures.unfinished > 0;
     if let Some(line) = report.lines.iter().find(late) {
         notes.push(format!(
-            "{} commands that were due had no answer at the end; they count with the time they \
-             had waited",
+            "{} scheduled commands had not completed at the end; their latency is the time they had waited",
             line.figures.unfinished
         ));
     }
     if report.interrupted {
-        notes.push("ended early; the last line is what was measured until then".to_owned());
+        notes.push("interrupted: the last row is a partial result".to_owned());
     }
     notes
 }
@@ -513,32 +514,30 @@ fn refused(error: &MeasureError) -> Failure {
     let (exit, next) = match error {
         MeasureError::NotAllowed => (
             Exit::Usage,
-            "take a LUN whose contents nobody needs, and say so with --overwrite",
+            "choose a LUN whose data you do not need, and add --overwrite",
         ),
         MeasureError::Contents { .. } => (
             Exit::Conflict,
-            "take another LUN; or, if all of that may be lost for good, add --destroy and its \
-             name, once for each (such as --destroy GPT --destroy XFS)",
+            "choose another LUN, or confirm the loss of each item with --destroy (for example, --destroy GPT \
+             --destroy XFS)",
         ),
         MeasureError::Registered { .. } => (
             Exit::Conflict,
-            "take another LUN: nothing here writes beside a cluster",
+            "choose another LUN; the benchmark never writes to a LUN that a cluster uses",
         ),
-        MeasureError::NoDisk { .. } => (Exit::Usage, "take a LUN that is a disk"),
+        MeasureError::NoDisk { .. } => (Exit::Usage, "choose a LUN that is a disk"),
         MeasureError::Chap { .. } => (
             Exit::Usage,
-            "put the user into the URL (iscsi://user@host/…) and the secret into a file \
-             (--chap-secret-file)",
+            "put the CHAP user in the URL (iscsi://user@host/…) and pass the secret with --chap-secret-file",
         ),
-        MeasureError::Name { .. } => (Exit::Failed, "check the name, or give the address"),
+        MeasureError::Name { .. } => (Exit::Failed, "check the host name, or use the IP address"),
         MeasureError::Connect { .. } => (
             Exit::Failed,
-            "check address and port, and that the target listens there and no firewall is between",
+            "check the address and port, that the target is running, and that no firewall blocks the connection",
         ),
         MeasureError::Load(_) => (
             Exit::Failed,
-            "see what the target says about it; `iscsi-ls -s` shows its LUNs, and sanctum trace \
-             shows what was said",
+            "check the target's log; `iscsi-ls -s` lists its LUNs, and `sanctum trace` decodes the traffic",
         ),
     };
     let code = match error {
@@ -601,7 +600,7 @@ mod tests {
         let measure = parse("iscsi://me%hunter2hunter2@h/iqn.a/0").unwrap();
         let failure = measure.url().unwrap_err();
         let text = failure.render(Format::Table, false);
-        assert!(text.contains("every user of this host"), "{text}");
+        assert!(text.contains("other users can see"), "{text}");
         assert!(!text.contains("hunter2"), "{text}");
     }
 

@@ -25,10 +25,11 @@ use crate::commands::remote::{self, Newcomer};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 
-/// The web console on this machine
+/// Serve the web console locally, for this host and all added hosts
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  sanctum console\n  sanctum console --port 8080")]
 pub(crate) struct Console {
-    /// Port on this machine; 0 takes a free one
+    /// Port to listen on at 127.0.0.1; 0 picks a free port
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     port: u16,
 }
@@ -64,8 +65,8 @@ impl Console {
         let listener = TcpListener::bind(place).await.map_err(failed)?;
         let at = listener.local_addr().map_err(failed)?;
         let secret = secret()?;
-        println!("The console is at http://{at}/{secret}/{first}/");
-        println!("Whoever knows this address acts as you: it ends with this command (ctrl-C).");
+        println!("Web console: http://{at}/{secret}/{first}/");
+        println!("Keep this URL private: anyone who has it can act as you. Press Ctrl-C to stop.");
         if !console_assets::is_there() {
             eprint!("{}", console_assets::NOT_BUILT);
         }
@@ -93,7 +94,12 @@ struct Own {
 fn secret() -> Result<String, Failure> {
     let mut bytes = [0_u8; 16];
     let filled = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
-    filled.map_err(|error| Failure::local("this machine has no chance to give", &error.into()))?;
+    filled.map_err(|error| {
+        Failure::local(
+            "cannot generate a random secret for the console URL",
+            &error.into(),
+        )
+    })?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
@@ -157,11 +163,13 @@ struct Met {
 async fn connect(request: Request) -> Result<Json<Met>, Problem> {
     let body = to_bytes(request.into_body(), api::limits::BODY_BYTES_MAX).await;
     let body = body.unwrap_or_default();
-    let wrong = |why: String| Problem::new(Code::InvalidRequest, why).next("correct it and repeat");
+    let wrong = |why: String| {
+        Problem::new(Code::InvalidRequest, why).next("correct the value and try again")
+    };
     let new: NewHost = serde_json::from_slice(&body).map_err(|error| wrong(error.to_string()))?;
-    let name = remote::name(&new.name).map_err(|why| wrong(format!("its name: {why}")))?;
-    let address =
-        remote::address(&new.address).map_err(|why| wrong(format!("its address: {why}")))?;
+    let name = remote::name(&new.name).map_err(|why| wrong(format!("invalid host name: {why}")))?;
+    let address = remote::address(&new.address)
+        .map_err(|why| wrong(format!("invalid host address: {why}")))?;
     let done = async {
         let Some(fingerprint) = new.fingerprint else {
             let fingerprint = Client::who_answers(&address).await?;
@@ -204,7 +212,7 @@ fn hosts() -> Json<Vec<Choice>> {
     });
     let here = Choice {
         name: HERE.to_owned(),
-        address: "this machine".to_owned(),
+        address: "this host".to_owned(),
     };
     Json(std::iter::once(here).chain(others).collect())
 }
@@ -240,14 +248,16 @@ async fn pass_on(
 ) -> Result<Response, Problem> {
     let client = client(own, host).map_err(|failure| failure.problem)?;
     if begins_socket(request.headers()) && !is_own_page(request.headers()) {
-        let what = "a page of another site may not ask this";
-        return Err(Problem::new(Code::Forbidden, what).next("open the console's own address"));
+        let what = "cross-origin WebSocket request refused";
+        return Err(
+            Problem::new(Code::Forbidden, what).next("open the URL that `sanctum console` printed")
+        );
     }
     let browser = hyper::upgrade::on(&mut request);
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, api::limits::SETTINGS_BODY_BYTES_MAX).await;
     let body = body.map_err(|error| {
-        Problem::new(Code::TooLarge, "the request's body cannot be used").detail(error.to_string())
+        Problem::new(Code::TooLarge, "cannot read the request body").detail(error.to_string())
     })?;
     let query = parts.uri.query().map(|query| format!("?{query}"));
     let place = format!("/{wanted}{}", query.unwrap_or_default());
@@ -308,7 +318,7 @@ fn unreachable(error: ClientError) -> Problem {
         ClientError::Problem(problem) => problem,
         error => Problem::new(Code::Busy, error.to_string())
             .causes(&error)
-            .next("see whether the host runs, and whether its key is still the same: sanctum host show, there"),
+            .next("check that the host is running, and compare its fingerprint with `sanctum host show` on that host"),
     }
 }
 

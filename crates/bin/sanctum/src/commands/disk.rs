@@ -13,56 +13,71 @@ use crate::{progress, size};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists disks: size, identity, paths, reservations, and what is on them
+    /// List disks with their size, identity, paths, reservations and contents
+    #[command(after_help = "Examples:\n  sanctum disk list\n  sanctum disk list --all")]
     List {
-        /// Loop devices of others, too
+        /// Include loop devices that Sanctum did not create
         #[arg(long)]
         all: bool,
     },
-    /// Brings an attached disk online: its block device appears; nothing is mounted
+    /// Bring an attached disk online: create its block device without mounting it
+    #[command(after_help = "Examples:\n  sanctum disk online data-0")]
     Online {
-        /// Its attachment (sanctum initiator list)
+        /// Attachment ID, from `sanctum initiator list`
         disk: String,
     },
-    /// Takes an attached disk offline; refused while it is mounted or otherwise used
+    /// Take an attached disk offline; fails if the disk is mounted or in use
+    #[command(after_help = "Examples:\n  sanctum disk offline data-0")]
     Offline {
-        /// Its attachment, kernel name, path or serial number
+        /// Attachment ID, kernel name, device path or serial number
         disk: String,
     },
-    /// Makes a partition table, one partition and a file system on a blank disk
+    /// Create a partition table, one partition and a file system on a blank disk
     Initialize(Box<InitializeArgs>),
-    /// Looks at size and partitions anew, after the disk has grown at its target
+    /// Reread the size and partitions of a disk, for example after its LUN was resized
+    #[command(after_help = "Examples:\n  sanctum disk rescan data-0")]
     Rescan {
-        /// Its attachment, kernel name, path or serial number
+        /// Attachment ID, kernel name, device path or serial number
         disk: String,
     },
-    /// Makes a disk blank: everything on it is destroyed
+    /// Wipe a disk, destroying all data on it
     Wipe(Box<WipeArgs>),
 }
 
-/// What to make.
+/// Arguments of `disk initialize`.
 #[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  sanctum disk initialize data-0 --file-system xfs --label data"
+)]
 pub(crate) struct InitializeArgs {
-    /// Its attachment, kernel name, path or serial number
+    /// Attachment ID, kernel name, device path or serial number
     disk: String,
-    /// The file system
-    #[arg(long, value_enum, default_value_t)]
+    /// File system type
+    #[arg(long, value_enum, default_value_t, value_name = "TYPE")]
     file_system: Kind,
-    /// Its label
+    /// File system label
     #[arg(long)]
     label: Option<String>,
     #[command(flatten)]
     confirm: Confirm,
 }
 
-/// How to wipe.
+/// Arguments of `disk wipe`.
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum disk wipe sdb --destroy-data sdb\n  \
+    sanctum disk wipe sdb --method zero --destroy-data sdb --expect-size 10G")]
 pub(crate) struct WipeArgs {
-    /// Its attachment, kernel name, path or serial number
+    /// Attachment ID, kernel name, device path or serial number
     disk: String,
-    /// How much of it: signatures and both ends, all of it with zeros, or all of it given back to a
-    /// thin disk
-    #[arg(long, value_enum, default_value_t)]
+    /// How to wipe the disk
+    #[arg(
+        long = "method",
+        alias = "extent",
+        value_name = "METHOD",
+        value_enum,
+        default_value_t
+    )]
     extent: Extent,
     #[command(flatten)]
     confirm: Confirm,
@@ -71,10 +86,10 @@ pub(crate) struct WipeArgs {
 /// What keeps the wrong disk from being destroyed.
 #[derive(Args, Debug)]
 pub(crate) struct Confirm {
-    /// Confirms that the data on it may be destroyed: repeat the disk's serial number (or kernel name)
+    /// Confirm destroying the data on the disk by giving its serial number or kernel name
     #[arg(long, value_name = "SERIAL")]
     destroy_data: Option<String>,
-    /// Only where it has exactly this size, such as 10G
+    /// Fail unless the disk has exactly this size, such as 10G
     #[arg(long, value_name = "SIZE", value_parser = size::positive)]
     expect_size: Option<u64>,
 }
@@ -92,12 +107,13 @@ enum Kind {
 /// How much is wiped.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 enum Extent {
-    /// Signatures, and the first and last megabyte
+    /// Erase signatures and the first and last megabyte
     #[default]
+    #[value(name = "quick", alias = "edges")]
     Edges,
-    /// Everything is written with zeros
+    /// Overwrite the whole disk with zeros
     Zero,
-    /// Everything is given back to a thin disk
+    /// Discard all blocks of a thin-provisioned disk
     Discard,
 }
 
@@ -137,13 +153,13 @@ impl InitializeArgs {
         let task = progress::follow(client, task).await?;
         let sentence = match &task.initialized {
             Some(made) => format!(
-                "disk {} is initialized: {} holds {} (UUID {}); mount it where you want it",
+                "disk {} initialized: partition {} has an {} file system (UUID {}) and is ready to mount",
                 self.disk,
                 made.partition.display(),
                 made.file_system.name(),
                 made.uuid
             ),
-            None => format!("disk {} is initialized", self.disk),
+            None => format!("disk {} initialized", self.disk),
         };
         context.output.done(&task.initialized, &sentence)
     }
@@ -164,7 +180,7 @@ impl WipeArgs {
         let task = progress::follow(&context.client, task).await?;
         context
             .output
-            .done(&task, &format!("disk {} is blank", self.disk))
+            .done(&task, &format!("disk {} wiped", self.disk))
     }
 }
 
@@ -172,9 +188,11 @@ async fn rescan(context: &Context, disk: &str) -> Result<(), Failure> {
     let seen = context.client.rescan_disk(disk).await?;
     let now = size::show(seen.disk.size);
     let mut sentence = match seen.disk.size.cmp(&seen.before) {
-        std::cmp::Ordering::Equal => format!("disk {disk} has {now}, as before"),
+        std::cmp::Ordering::Equal => {
+            format!("disk {disk} rescanned: its size is unchanged at {now}")
+        }
         _ => format!(
-            "disk {disk} has {now} now (before: {})",
+            "disk {disk} rescanned: its size is now {now} (was {})",
             size::show(seen.before)
         ),
     };
@@ -188,14 +206,14 @@ async fn rescan(context: &Context, disk: &str) -> Result<(), Failure> {
 const COLUMNS: [&str; 10] = [
     "disk",
     "size",
-    "kind",
+    "type",
     "model",
     "serial",
     "attachment",
     "paths",
     "reserved by",
-    "holds",
-    "used",
+    "contents",
+    "used by",
 ];
 
 async fn list(context: &Context, query: DiskQuery) -> Result<(), Failure> {

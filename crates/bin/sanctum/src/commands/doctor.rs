@@ -16,52 +16,56 @@ use crate::output::{self, Format, Output};
 use crate::{limits, prompt, size};
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum doctor\n  \
+    sanctum doctor --role node --peer 10.0.2.1 --network storage=eth1 --mtu 9000\n  \
+    sanctum doctor --fix")]
 pub(crate) struct Doctor {
-    /// What the host is to do: san, node or branch
+    /// Host role to check for: san, node or branch
     #[arg(long, value_name = "ROLE", default_value = "san")]
     role: Role,
-    /// Host to test against, HOST or HOST:PORT; repeat for several
-    #[arg(long = "peer", value_name = "PEER")]
+    /// Test connectivity and path MTU to another host (repeatable)
+    #[arg(long = "peer", value_name = "HOST[:PORT]")]
     peers: Vec<Peer>,
-    /// What a network is for, such as storage=eth1 or public=10.0.1.0/24 (public, private,
-    /// storage); repeat for several
+    /// Purpose (public, private or storage) of an interface or subnet, such as storage=eth1 or
+    /// public=10.0.1.0/24 (repeatable)
     #[arg(long = "network", value_name = "PURPOSE=NETWORK")]
     networks: Vec<Network>,
-    /// Speed that the links to storage are to have, such as 10G or 1000M
-    #[arg(long, value_name = "SPEED", value_parser = speed)]
+    /// Expected speed of the storage links, such as 10G or 1000M
+    #[arg(long = "link-speed", alias = "link", value_name = "SPEED", value_parser = speed)]
     link: Option<u64>,
-    /// Packets that the storage network is to carry, such as 9000 (bytes)
+    /// Expected MTU of the storage network, such as 9000
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1280..=65_535))]
     mtu: Option<u32>,
-    /// TCP port that this host is to listen at (default: those of the role); repeat for several
+    /// TCP port that the service will listen on (repeatable; default: the role's ports)
     #[arg(long = "port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     ports: Vec<u16>,
-    /// Where the service keeps its data
+    /// Data directory of the service
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// How much is written there, and removed, to measure its disk; `off` measures nothing
+    /// Size of the temporary file for the write test in the data directory; `off` skips the test
     #[arg(long, value_name = "SIZE", default_value = "8M", value_parser = probe_size)]
     disk_test: u64,
-    /// Writes the report as a page into a file
+    /// Also write the report to an HTML file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// The report as JSON, as with --output json
+    /// Print the report as JSON (same as --output json)
     #[arg(long)]
     json: bool,
-    /// Shows also what is as it should be
+    /// Also show the checks that passed
     #[arg(long)]
     all: bool,
-    /// Shows what can be mended from here, asks, mends it, and checks again
+    /// Preview the automatic fixes, apply them after confirmation, and check again
     #[arg(long)]
     fix: bool,
-    /// Mends without asking
+    /// Apply the fixes without confirmation
     #[arg(long, requires = "fix")]
     yes: bool,
 }
 
 /// `10G`, `1000M`: powers of ten, as links are sold.
 fn speed(text: &str) -> Result<u64, String> {
-    let wrong = || "a speed such as 10G or 1000M (bits a second)".to_owned();
+    let wrong = || "expected a speed in bits per second, such as 10G or 1000M".to_owned();
     let (number, factor) = match text.strip_suffix(['G', 'g']) {
         Some(number) => (number, 1000),
         None => (text.strip_suffix(['M', 'm']).ok_or_else(wrong)?, 1),
@@ -80,7 +84,7 @@ fn probe_size(text: &str) -> Result<u64, String> {
     let most = ::doctor::limits::DISK_PROBE_BYTES_MAX;
     let bytes = size::positive(text)?;
     if bytes > most {
-        return Err(format!("at most {}", size::show(most)));
+        return Err(format!("the maximum is {}", size::show(most)));
     }
     Ok(bytes)
 }
@@ -237,23 +241,20 @@ fn mended<'a>(
 
 fn preview(plan: &Plan) -> String {
     if plan.is_empty() {
-        return format!(
-            "\nNothing of this can be mended from here.\n{}",
-            plan.preview()
-        );
+        return format!("\nNo automatic fixes are available.\n{}", plan.preview());
     }
-    format!("\nTo be done:\n{}\n", plan.preview())
+    format!("\nPlanned changes:\n{}\n", plan.preview())
 }
 
 fn done(applied: &Applied) -> String {
     let mut lines = Vec::new();
     if !applied.undo.is_empty() {
         let undo = applied.undo.join("\n  ");
-        lines.push(format!("Done. To undo it:\n  {undo}\n"));
+        lines.push(format!("Changes applied. To undo them:\n  {undo}\n"));
     }
     let failures = applied.failures.iter();
-    lines.extend(failures.map(|failed| format!("Not done: {}: {}", failed.what, failed.why)));
-    lines.push("Checked again:\n".to_owned());
+    lines.extend(failures.map(|failed| format!("Failed: {}: {}", failed.what, failed.why)));
+    lines.push("Results after the changes:\n".to_owned());
     lines.join("\n")
 }
 
@@ -262,7 +263,7 @@ fn agree() -> Result<bool, Failure> {
     if !prompt::interactive() {
         return Ok(false);
     }
-    prompt::yes_or_no("Do this?")
+    prompt::yes_or_no("Apply these changes?")
 }
 
 fn outcome(report: &Report) -> Result<(), Failure> {
@@ -273,7 +274,9 @@ fn outcome(report: &Report) -> Result<(), Failure> {
     let what = format!("{} failed", super::count(count, "check"));
     let problem = Problem::new(Code::Refused, what);
     Err(Failure {
-        problem: problem.next("see `mend` at each of them; --fix does what can be done from here"),
+        problem: problem.next(
+            "follow the `fix` line of each failed check, or add --fix to apply the automatic fixes",
+        ),
         exit: Exit::Failed,
     })
 }
@@ -284,7 +287,8 @@ fn outcome(report: &Report) -> Result<(), Failure> {
 )]
 fn unplanned(error: PlanError) -> Failure {
     Failure {
-        problem: Problem::new(Code::Refused, error.to_string()).next("nothing was changed"),
+        problem: Problem::new(Code::Refused, error.to_string())
+            .next("resolve this problem and run the command again; nothing was changed"),
         exit: Exit::Failed,
     }
 }
@@ -295,12 +299,15 @@ pub(crate) fn not_done(applied: &Applied) -> Result<(), Failure> {
     let Some(first) = failures.next() else {
         return Ok(());
     };
-    let mut problem = Problem::new(Code::Refused, format!("{}: {}", first.what, first.why));
+    let what = format!("cannot apply a fix: {}: {}", first.what, first.why);
+    let mut problem = Problem::new(Code::Refused, what);
     for failed in failures.take(limits::UNDO_LINES_MAX) {
         problem = problem.detail(format!("{}: {}", failed.what, failed.why));
     }
     Err(Failure {
-        problem: problem.next("mend that and run it again: what is done already is not done twice"),
+        problem: problem.next(
+            "resolve the cause and run the command again; completed changes are not repeated",
+        ),
         exit: Exit::Failed,
     })
 }

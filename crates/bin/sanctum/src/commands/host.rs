@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use api::Secret;
 use api::cluster::{HostView, Listen, NewToken, Token, TokenError, TokenPurpose};
 use api::people::ConsoleAt;
-use clap::{Subcommand, ValueEnum};
+use clap::{ArgGroup, Subcommand, ValueEnum};
 
 use crate::cli::Context;
 use crate::commands::{duration, listed, portal, remote};
@@ -18,48 +18,73 @@ pub(crate) const PORT: u16 = 7260;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows this host's name, where others reach it, and its clusters
+    /// Show this host's name, key fingerprint, addresses and clusters
+    #[command(after_help = "Examples:\n  sanctum host show")]
     Show,
-    /// Sets where other machines reach this host: one address for each network; what was set before
-    /// goes
+    /// Set the addresses for cluster traffic and for the web console and API
+    #[command(group = ArgGroup::new("addresses").required(true).multiple(true))]
+    #[command(after_help = "Examples:\n  \
+        sanctum host set --console 10.0.0.1\n  \
+        sanctum host set --listen 10.0.1.11 --listen 10.0.2.11\n  \
+        sanctum host set --console none")]
+    Set {
+        /// Listen for other cluster hosts on ADDRESS or ADDRESS:PORT (default port: 7260). Repeat for each
+        /// network. Replaces the current list; `none` clears it
+        #[arg(long, group = "addresses", value_name = "ADDRESS", value_parser = address_or_empty)]
+        listen: Vec<Given>,
+        /// Serve the web console and API on ADDRESS or ADDRESS:PORT (repeatable; default port: 7260). Replaces the
+        /// current list; `none` clears it
+        #[arg(long, group = "addresses", value_name = "ADDRESS", value_parser = address_or_empty)]
+        console: Vec<Given>,
+    },
+    /// Same as `host set --listen`
+    #[command(hide = true)]
     Listen {
-        /// ADDRESS or ADDRESS:PORT; an empty one alone means nowhere
+        /// ADDRESS or ADDRESS:PORT; an empty string clears the list
         #[arg(required = true, value_name = "ADDRESS", value_parser = address_or_empty)]
         addresses: Vec<Given>,
     },
-    /// Sets where people and programs reach this host's console and API; what was set before goes
+    /// Same as `host set --console`
+    #[command(hide = true)]
     Console {
-        /// ADDRESS or ADDRESS:PORT; an empty one alone means nowhere
+        /// ADDRESS or ADDRESS:PORT; an empty string clears the list
         #[arg(required = true, value_name = "ADDRESS", value_parser = address_or_empty)]
         addresses: Vec<Given>,
     },
-    /// Makes another host known, so that commands can go there
+    /// Create a one-time token, valid for ten minutes, that lets a cluster use this host
+    #[command(
+        after_help = "Examples:\n  sanctum host token --for join\n  sanctum host token --for witness"
+    )]
+    Token {
+        /// Purpose of the token
+        #[arg(long = "for", value_enum, value_name = "PURPOSE")]
+        purpose: Purpose,
+    },
+    /// Add a remote host to manage from here
     Add(Box<remote::Add>),
-    /// Lists the hosts that are known
+    /// List the hosts that you can manage from here
+    #[command(after_help = "Examples:\n  sanctum host list")]
     List,
-    /// Lets commands go to another host from now on; `local` is this one
+    /// Set the default host for later commands
+    #[command(after_help = "Examples:\n  sanctum host use san1\n  sanctum host use local")]
     Use {
-        /// Its name
+        /// Host name, or `local` for this host
         name: String,
     },
-    /// Puts another host into groups, for `sanctum apply`; those that it was in before go
+    /// Set the groups of a remote host, for `sanctum apply`
+    #[command(after_help = "Examples:\n  sanctum host group site1 branches europe")]
     Group {
-        /// Its name
+        /// Host name
         host: String,
-        /// The groups; none takes it out of all
+        /// Groups that replace the current ones; omit to remove the host from all groups
         #[arg(value_parser = remote::name)]
         groups: Vec<String>,
     },
-    /// Forgets another host
+    /// Remove a remote host from the list, and revoke your token on it
+    #[command(after_help = "Examples:\n  sanctum host remove san1")]
     Remove {
-        /// Its name
+        /// Host name
         name: String,
-    },
-    /// Makes a token, with which another host may ask something of this one, once and for ten minutes
-    Token {
-        /// What it is for
-        #[arg(long = "for", value_enum, value_name = "PURPOSE")]
-        purpose: Purpose,
     },
 }
 
@@ -69,13 +94,13 @@ type Given = Option<SocketAddr>;
 /// What a token is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Purpose {
-    /// This host becomes a node of a cluster (or is tested)
+    /// Add this host to a cluster as a node (also allows validation)
     Join,
-    /// This host is tested together with others
+    /// Include this host in a cluster validation
     Validate,
-    /// This host becomes a cluster's witness
+    /// Use this host as a cluster's witness
     Witness,
-    /// A cluster gets a LUN of this host
+    /// Use a LUN of this host as a cluster disk
     Disk,
 }
 
@@ -104,19 +129,21 @@ impl Purpose {
     /// Where its token is to be given.
     const fn use_it(self) -> &'static str {
         match self {
-            Self::Join => "sanctum cluster create --node TOKEN, or sanctum cluster node add TOKEN",
-            Self::Validate => "sanctum cluster validate --node TOKEN",
-            Self::Witness => {
-                "sanctum cluster create --witness TOKEN, or sanctum cluster witness set TOKEN"
+            Self::Join => {
+                "`sanctum cluster create --node TOKEN` or `sanctum cluster node add TOKEN`"
             }
-            Self::Disk => "sanctum cluster disk add --san TOKEN",
+            Self::Validate => "`sanctum cluster validate --node TOKEN`",
+            Self::Witness => {
+                "`sanctum cluster create --witness TOKEN` or `sanctum cluster witness set TOKEN`"
+            }
+            Self::Disk => "`sanctum cluster disk add NAME --san TOKEN`",
         }
     }
 }
 
 /// As [`address`], or nothing.
 fn address_or_empty(text: &str) -> Result<Given, String> {
-    if text.is_empty() {
+    if matches!(text, "" | "none") {
         return Ok(None);
     }
     address(text).map(Some)
@@ -141,7 +168,7 @@ pub(crate) fn read_token(given: &Secret, purposes: &[Purpose]) -> Result<Secret,
     };
     let words: Vec<&str> = purposes.iter().map(|purpose| purpose.word()).collect();
     let next = format!(
-        "make one on the host that is meant: sanctum host token --for {}",
+        "create a token on the other host with `sanctum host token --for {}`",
         words.first().unwrap_or(&"join")
     );
     let read: Result<Token, TokenError> = text.expose().parse();
@@ -151,9 +178,9 @@ pub(crate) fn read_token(given: &Secret, purposes: &[Purpose]) -> Result<Secret,
         return Ok(Secret::new(token.to_string()));
     }
     let what = format!(
-        "this is a {} token, and what is needed is one for {}",
-        token.purpose(),
-        words.join(" or ")
+        "wrong type of token: expected a {} token, got a {} token",
+        words.join(" or "),
+        token.purpose()
     );
     Err(Failure::usage(what, next))
 }
@@ -178,30 +205,14 @@ impl Command {
     }
 
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let client = &context.client;
         match self {
             Self::Show => {
-                let host = client.host().await?;
+                let host = context.client.host().await?;
                 context.output.one(&host, fields(&host))
             }
-            Self::Listen { addresses } => {
-                let to = Listen {
-                    addresses: addresses.into_iter().flatten().collect(),
-                };
-                let host = client.set_listen(&to).await?;
-                let place = listed(&words(&host.listen), "nowhere");
-                let sentence = format!("other machines reach this host at {place}");
-                context.output.done(&host, &sentence)
-            }
-            Self::Console { addresses } => {
-                let to = ConsoleAt {
-                    addresses: addresses.into_iter().flatten().collect(),
-                };
-                let host = client.set_console(&to).await?;
-                let place = listed(&words(&host.console), "nowhere");
-                let sentence = format!("people and programs reach this host at {place}");
-                context.output.done(&host, &sentence)
-            }
+            Self::Set { listen, console } => set(context, &listen, &console).await,
+            Self::Listen { addresses } => set(context, &addresses, &[]).await,
+            Self::Console { addresses } => set(context, &[], &addresses).await,
             Self::Add(host) => host.run(context).await,
             Self::List => remote::list(context),
             Self::Use { name } => remote::choose(context, &name),
@@ -210,6 +221,33 @@ impl Command {
             Self::Token { purpose } => token_for(context, purpose).await,
         }
     }
+}
+
+/// Replaces each address list for which values were given.
+async fn set(context: &Context, listen: &[Given], console: &[Given]) -> Result<(), Failure> {
+    let given = |list: &[Given]| list.iter().flatten().copied().collect();
+    let (mut host, mut lines) = (None, Vec::new());
+    if !listen.is_empty() {
+        let addresses = given(listen);
+        let changed = context.client.set_listen(&Listen { addresses }).await?;
+        let now = listed(&words(&changed.listen), "none");
+        lines.push(format!("cluster addresses set to {now}"));
+        host = Some(changed);
+    }
+    if !console.is_empty() {
+        let addresses = given(console);
+        let changed = context.client.set_console(&ConsoleAt { addresses }).await;
+        let changed = changed.map_err(|error| {
+            let mut failure = Failure::from(error);
+            // Report a change that has already succeeded.
+            failure.problem.details.append(&mut lines);
+            failure
+        })?;
+        let now = listed(&words(&changed.console), "none");
+        lines.push(format!("web console and API addresses set to {now}"));
+        host = Some(changed);
+    }
+    context.output.done(&host, &lines.join("\n"))
 }
 
 /// The token alone goes to standard output, so that it can be piped to where it is needed.
@@ -223,7 +261,7 @@ async fn token_for(context: &Context, purpose: Purpose) -> Result<(), Failure> {
     }
     output::text(&format!("{}\n", made.token.expose()))?;
     eprintln!(
-        "It works once, for {}. Give it to: {}",
+        "This one-time token expires in {}. On a cluster node, pass it to {}.",
         duration(made.seconds),
         purpose.use_it()
     );
@@ -235,10 +273,10 @@ fn words(addresses: &[SocketAddr]) -> Vec<String> {
 }
 
 fn console(host: &HostView) -> String {
-    let at = listed(&words(&host.console), "nowhere");
+    let at = listed(&words(&host.console), "none");
     match &host.console_fingerprint {
         Some(key) => {
-            format!("{at}\nwith a certificate of its own, whose key has the fingerprint {key}")
+            format!("{at}\ncustom certificate, key fingerprint {key}")
         }
         None => at,
     }
@@ -246,14 +284,14 @@ fn console(host: &HostView) -> String {
 
 fn fields(host: &HostView) -> Vec<(&'static str, String)> {
     let none = |text: &Option<String>| text.clone().unwrap_or_else(|| "none".to_owned());
-    let nowhere = "nowhere; set it with: sanctum host listen ADDRESS";
+    let nowhere = "none; set them with `sanctum host set --listen ADDRESS`";
     vec![
         ("name", host.name.clone()),
         ("fingerprint", host.fingerprint.clone()),
-        ("listens at", listed(&words(&host.listen), nowhere)),
-        ("console at", console(host)),
-        ("node of", none(&host.cluster)),
-        ("serves", listed(&host.serves, "no cluster")),
+        ("cluster addresses", listed(&words(&host.listen), nowhere)),
+        ("web console", console(host)),
+        ("member of cluster", none(&host.cluster)),
+        ("serves clusters", listed(&host.serves, "none")),
     ]
 }
 
@@ -274,12 +312,12 @@ mod tests {
         let failure = read_token(&given, &[Purpose::Validate, Purpose::Join]).unwrap_err();
         let text = failure.render(Format::Table, false);
         insta::assert_snapshot!(text, @r"
-        error: this is a witness token, and what is needed is one for validate or join
-        what to do: make one on the host that is meant: sanctum host token --for validate
+        error: wrong type of token: expected a validate or join token, got a witness token
+        what to do: create a token on the other host with `sanctum host token --for validate`
         ");
         let cut = Secret::new(&WITNESS[..60]);
         let failure = read_token(&cut, &[Purpose::Witness]).unwrap_err();
-        assert!(failure.problem.what.contains("copy the whole of it"));
+        assert!(failure.problem.what.contains("copy the whole token"));
     }
 
     #[test]
@@ -294,12 +332,12 @@ mod tests {
             serves: vec!["web".to_owned()],
         };
         insta::assert_snapshot!(output::block(fields(&host)), @r"
-        name         a
-        fingerprint  12ab
-        listens at   nowhere; set it with: sanctum host listen ADDRESS
-        console at   127.0.0.1:7260
-        node of      none
-        serves       web
+        name               a
+        fingerprint        12ab
+        cluster addresses  none; set them with `sanctum host set --listen ADDRESS`
+        web console        127.0.0.1:7260
+        member of cluster  none
+        serves clusters    web
         ");
     }
 }

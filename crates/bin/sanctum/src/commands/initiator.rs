@@ -1,13 +1,15 @@
 //! `sanctum initiator`: targets that this host uses.
 
+mod suffix;
+
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
+use api::Problem;
 use api::initiator::{
     AttachmentChange, AttachmentView, Chap, Connect, Digest, Discover, NewDiscoveryPortal, NewName,
     State, Way, Which,
 };
-use api::{Code, Problem};
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use crate::cli::Context;
@@ -18,56 +20,73 @@ use crate::{output, prompt, size};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows this host's name, where it looks for targets, and how LUNs become disks here
+    /// Show this host's initiator name, discovery portals and attach methods
+    #[command(after_help = "Examples:\n  sanctum initiator show")]
     Show,
-    /// Gives this host another name; not while something is attached
-    Name {
-        /// An iSCSI name, such as iqn.2026-11.local.sanctum:host1
+    /// Change this host's initiator name; fails while LUNs are attached
+    #[command(alias = "name")]
+    #[command(after_help = "Examples:\n  sanctum initiator rename iqn.2026-11.com.example:host1")]
+    Rename {
+        /// New initiator name (IQN)
         name: String,
     },
-    /// Where targets are looked for
+    /// Manage discovery portals
     #[command(subcommand)]
     Portal(Portal),
-    /// Targets that are there
+    /// Discover targets
     #[command(subcommand)]
     Target(Target),
-    /// Makes LUNs disks of this host
+    /// Log in to a target and attach its LUNs as disks of this host
+    #[command(alias = "login")]
     Connect(Box<ConnectArgs>),
-    /// Takes a disk offline and forgets it; refused while it is used
+    /// Detach a LUN and delete its attachment; fails while the disk is in use
+    #[command(alias = "logout")]
+    #[command(after_help = "Examples:\n  sanctum initiator disconnect data-0")]
     Disconnect {
-        /// Its id, the first column of `sanctum initiator list`
+        /// Attachment ID, from `sanctum initiator list`
         id: String,
     },
-    /// Lists what is attached, with its state
+    /// List attachments (connected LUNs) and their state
+    #[command(after_help = "Examples:\n  sanctum initiator list")]
     List,
-    /// Changes whether an attachment is restored at start, and its patience
-    Update {
-        /// Its id
+    /// Change an attachment's persistence or no-path timeout
+    #[command(alias = "update")]
+    #[command(after_help = "Examples:\n  \
+        sanctum initiator set data-0 --timeout 300\n  \
+        sanctum initiator set data-0 --persistent false")]
+    Set {
+        /// Attachment ID, from `sanctum initiator list`
         id: String,
-        /// Restored when the service starts (true) or not (false)
-        #[arg(long, value_name = "BOOL")]
+        /// Reconnect when the service starts
+        #[arg(long = "persistent", alias = "favourite", value_name = "BOOL")]
         favourite: Option<bool>,
-        /// Seconds that I/O waits while no path answers; 0 is for ever
-        #[arg(long, value_name = "SECONDS", value_parser = patience())]
+        /// How long I/O waits for a working path before it fails; 0 waits forever
+        #[arg(long = "timeout", alias = "patience", value_name = "SECONDS", value_parser = patience())]
         patience: Option<u32>,
     },
-    /// Lists the paths of all attachments with what went over them
+    /// List the iSCSI sessions (paths) of all attachments, with statistics
+    #[command(after_help = "Examples:\n  sanctum initiator sessions")]
     Sessions,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Portal {
-    /// Lists them
+    /// List discovery portals
+    #[command(after_help = "Examples:\n  sanctum initiator portal list")]
     List,
-    /// Adds one
+    /// Add a discovery portal
+    #[command(after_help = "Examples:\n  \
+        sanctum initiator portal add 10.0.2.1\n  \
+        sanctum initiator portal add 10.0.2.1:3261 --chap-user host1")]
     Add {
-        /// ADDRESS or ADDRESS:PORT; an IPv6 address with a port stands in brackets
+        /// ADDRESS or ADDRESS:PORT (default port: 3260); for IPv6 with a port, put the address in brackets
         #[arg(value_parser = address)]
         address: SocketAddr,
         #[command(flatten)]
         chap: ChapArgs,
     },
-    /// Removes one; what is attached stays
+    /// Remove a discovery portal; existing attachments stay connected
+    #[command(after_help = "Examples:\n  sanctum initiator portal remove 10.0.2.1")]
     Remove {
         /// ADDRESS or ADDRESS:PORT
         #[arg(value_parser = address)]
@@ -77,12 +96,15 @@ pub(crate) enum Portal {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Target {
-    /// Lists the targets that portals tell of, with their LUNs
+    /// List the targets that the discovery portals advertise, with their LUNs
+    #[command(after_help = "Examples:\n  \
+        sanctum initiator target list\n  \
+        sanctum initiator target list 10.0.2.1 --luns false")]
     List {
-        /// Asks there alone: ADDRESS or ADDRESS:PORT (default: all portals of the settings)
+        /// Query only this portal, as ADDRESS or ADDRESS:PORT (default: all discovery portals)
         #[arg(value_parser = address)]
         address: Option<SocketAddr>,
-        /// Asks each target for its LUNs (true) or not (false)
+        /// Log in to each target to list its LUNs
         #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
         luns: bool,
         #[command(flatten)]
@@ -90,31 +112,43 @@ pub(crate) enum Target {
     },
 }
 
-/// What to connect.
+/// Arguments of `initiator connect`.
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum initiator connect 10.0.2.1 --chap-user host1\n  \
+    sanctum initiator connect data --lun all --timeout 300\n  \
+    sanctum initiator connect iqn.2026-11.com.example:data --portal 10.0.2.1 --portal 10.0.3.1")]
 pub(crate) struct ConnectArgs {
-    /// The target's name; or the address of a portal that has one target
+    /// Target IQN, a unique suffix of a discovered IQN (the part after a colon), or the address or host name of a
+    /// portal with one target. If a suffix is also a host name, write it with the colon, such as `:data`
     target: String,
-    /// A portal of the target, one path each (default: those that it tells of itself)
+    /// Portal to connect through; repeat for multipath (default: the portals that the target advertises)
     #[arg(long = "portal", value_name = "ADDRESS", value_parser = address)]
     portals: Vec<SocketAddr>,
-    /// Which LUN: its number, or `all` (default: the only disk)
+    /// LUN number, or `all` (default: the target's only disk)
     #[arg(long, value_name = "N|all", value_parser = which)]
     lun: Option<Which>,
-    /// How it becomes a block device
-    #[arg(long, value_enum, default_value_t)]
+    /// Attach method
+    #[arg(
+        long = "method",
+        alias = "via",
+        value_name = "METHOD",
+        value_enum,
+        default_value_t
+    )]
     via: Via,
-    /// Digest of headers
-    #[arg(long, value_enum, default_value_t)]
+    /// CRC32C header digest
+    #[arg(long, value_name = "POLICY", value_enum, default_value_t)]
     header_digest: Crc,
-    /// Digest of data
-    #[arg(long, value_enum, default_value_t)]
+    /// CRC32C data digest
+    #[arg(long, value_name = "POLICY", value_enum, default_value_t)]
     data_digest: Crc,
-    /// Restored when the service starts (true) or not (false)
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    /// Reconnect when the service starts
+    #[arg(long = "persistent", alias = "favourite", value_name = "BOOL", default_value_t = true,
+          action = ArgAction::Set)]
     favourite: bool,
-    /// Seconds that I/O waits while no path answers; 0 is for ever (default: 120)
-    #[arg(long, value_name = "SECONDS", value_parser = patience())]
+    /// How long I/O waits for a working path before it fails; 0 waits forever (default: 120)
+    #[arg(long = "timeout", alias = "patience", value_name = "SECONDS", value_parser = patience())]
     patience: Option<u32>,
     #[command(flatten)]
     chap: ChapArgs,
@@ -124,16 +158,16 @@ pub(crate) struct ConnectArgs {
 /// host can read.
 #[derive(Args, Debug)]
 pub(crate) struct ChapArgs {
-    /// Proves itself as this user; the secret is asked for, or comes from a file
+    /// Authenticate with CHAP as this user; prompts for the secret unless --chap-secret-file is given
     #[arg(long, value_name = "USER")]
     chap_user: Option<String>,
-    /// File whose first line is the secret; `-` is standard input
+    /// Read the CHAP secret from the first line of FILE; `-` reads standard input
     #[arg(long, value_name = "FILE", requires = "chap_user")]
     chap_secret_file: Option<PathBuf>,
-    /// The target has to prove itself as this user
+    /// Require the target to authenticate as this user (mutual CHAP)
     #[arg(long, value_name = "USER", requires = "chap_user")]
     mutual_user: Option<String>,
-    /// File whose first line is the target's secret
+    /// Read the target's mutual CHAP secret from the first line of FILE
     #[arg(long, value_name = "FILE", requires = "mutual_user")]
     mutual_secret_file: Option<PathBuf>,
 }
@@ -147,36 +181,38 @@ fn address(text: &str) -> Result<SocketAddr, String> {
             port => port.parse().map_err(|_| wrong)?,
         };
         let found = (host, port).to_socket_addrs();
-        let mut found = found.map_err(|error| format!("{host}: {error}"))?;
-        found.next().ok_or_else(|| format!("{host} has no address"))
+        let mut found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
+        found
+            .next()
+            .ok_or_else(|| format!("cannot resolve {host}: no address found"))
     })
 }
 
 /// Ways to a block device.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 enum Via {
-    /// The best that works on this host
+    /// The best method available on this host
     #[default]
     Auto,
-    /// The kernel's own iSCSI
+    /// The kernel's iSCSI initiator (open-iscsi)
     Kernel,
-    /// A block device that our own process serves (ublk)
+    /// A ublk block device served by Sanctum
     Ublk,
-    /// A FUSE file with a loop device
+    /// A loop device on a FUSE file served by Sanctum
     Fuse,
-    /// No block device: an NBD socket, for virtual machines
+    /// An NBD socket for VMs, without a block device
     Nbd,
 }
 
 /// Whether PDUs carry CRC32C.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 enum Crc {
-    /// Only where the target insists
+    /// Use the digest only if the target requires it
     #[default]
     Avoid,
-    /// Where the target can
+    /// Use the digest if the target supports it
     Prefer,
-    /// Refuses to connect without it
+    /// Fail if the target does not support the digest
     Require,
 }
 
@@ -211,7 +247,7 @@ fn which(text: &str) -> Result<Which, String> {
         "all" => Ok(Which::All),
         number => match number.parse() {
             Ok(number) if number <= 16_383 => Ok(Which::Number(number)),
-            _ => Err("a number from 0 to 16383, or `all`".to_owned()),
+            _ => Err("expected a number from 0 to 16383, or `all`".to_owned()),
         },
     }
 }
@@ -246,10 +282,10 @@ impl Command {
         let client = &context.client;
         match self {
             Self::Show => show(context).await,
-            Self::Name { name } => {
+            Self::Rename { name } => {
                 let to = NewName { name };
                 let applied = client.set_initiator_name(&to).await?;
-                let sentence = format!("this host's initiator is {}", to.name);
+                let sentence = format!("initiator name set to {}", to.name);
                 context.output.done(&applied, &sentence)
             }
             Self::Portal(portal) => portal.run(context).await,
@@ -272,7 +308,7 @@ impl Command {
                 context.output.done(&applied, &format!("{id} disconnected"))
             }
             Self::List => list(context).await,
-            Self::Update {
+            Self::Set {
                 id,
                 favourite,
                 patience,
@@ -282,11 +318,13 @@ impl Command {
                     patience,
                 };
                 if to == AttachmentChange::default() {
-                    let next = "name what is to change; see --help";
+                    let next = "specify --persistent or --timeout";
                     return Err(Failure::usage("nothing to change", next));
                 }
                 let applied = client.change_attachment(&id, &to).await?;
-                context.output.done(&applied, &format!("{id} changed"))
+                context
+                    .output
+                    .done(&applied, &format!("attachment {id} updated"))
             }
             Self::Sessions => sessions(context).await,
         }
@@ -315,12 +353,12 @@ impl Portal {
                 let chap = chap.chap()?;
                 let portal = NewDiscoveryPortal { address, chap };
                 let applied = client.add_discovery_portal(&portal).await?;
-                let sentence = format!("targets are looked for at {address}");
+                let sentence = format!("discovery portal {address} added");
                 context.output.done(&applied, &sentence)
             }
             Self::Remove { address } => {
                 let applied = client.remove_discovery_portal(&address.to_string()).await?;
-                let sentence = format!("targets are looked for at {address} no more");
+                let sentence = format!("discovery portal {address} removed");
                 context.output.done(&applied, &sentence)
             }
         }
@@ -336,23 +374,18 @@ impl ConnectArgs {
                 .get(..4)
                 .is_some_and(|start| start.eq_ignore_ascii_case(kind))
         });
-        let portal = match is_name {
-            true => None,
-            false => Some(address(&self.target).map_err(|why| {
-                let what = format!(
-                    "`{}` is neither a target's name nor a portal: {why}",
-                    self.target
-                );
-                let problem = Problem::new(Code::InvalidRequest, what);
-                problem.next("see what there is: sanctum initiator target list")
-            })?),
-        };
-        let target = match portal {
-            Some(portal) => {
-                portals.insert(0, portal);
-                None
-            }
-            None => Some(self.target),
+        let target = match is_name {
+            true => Some(self.target),
+            false => match address(&self.target) {
+                Ok(portal) => {
+                    portals.insert(0, portal);
+                    None
+                }
+                Err(_) => {
+                    let client = &context.client;
+                    Some(suffix::resolve(client, &self.target, &portals, chap.as_ref()).await?)
+                }
+            },
         };
         let what = Connect {
             target,
@@ -368,7 +401,7 @@ impl ConnectArgs {
         let connected = context.client.connect(&what).await?;
         let lines: Vec<String> = connected.attachments.iter().map(told).collect();
         let sentence = match lines.as_slice() {
-            [] => "all its disks were attached already".to_owned(),
+            [] => "all disks of the target are already attached".to_owned(),
             lines => lines.join("\n"),
         };
         context.output.done(&connected, &sentence)
@@ -379,7 +412,7 @@ impl ConnectArgs {
 pub(crate) fn told(view: &AttachmentView) -> String {
     let id = &view.attachment.id;
     let Some(status) = &view.status else {
-        return format!("{id} is not known to the service yet");
+        return format!("{id} has not reported a state yet");
     };
     let place = status.device.as_ref().or(status.nbd.as_ref());
     let size = status.unit.as_ref().map(|unit| size::show(unit.size));
@@ -412,7 +445,11 @@ async fn show(context: &Context) -> Result<(), Failure> {
         .ways
         .iter()
         .map(|report| {
-            let can = if report.usable { "yes" } else { "no" };
+            let can = if report.usable {
+                "available"
+            } else {
+                "unavailable"
+            };
             format!("{}: {can} ({})", report.way.name(), report.reason)
         })
         .collect();
@@ -421,7 +458,7 @@ async fn show(context: &Context) -> Result<(), Failure> {
             "name",
             view.name
                 .clone()
-                .unwrap_or_else(|| "made when it is first needed".to_owned()),
+                .unwrap_or_else(|| "not set yet (generated on first use)".to_owned()),
         ),
         ("portals", listed(&portals, "none")),
         (
@@ -432,7 +469,7 @@ async fn show(context: &Context) -> Result<(), Failure> {
                 view.attachments.working
             ),
         ),
-        ("ways", ways.join("\n")),
+        ("methods", ways.join("\n")),
     ];
     context.output.one(&view, fields)
 }
@@ -512,7 +549,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
         "device",
         "size",
         "paths",
-        "favourite",
+        "persistent",
         "reason",
     ];
     context.output.list(&views, &header, rows)
@@ -557,9 +594,9 @@ async fn sessions(context: &Context) -> Result<(), Failure> {
         "commands",
         "read",
         "written",
-        "replays",
-        "losses",
-        "last trouble",
+        "retries",
+        "disconnects",
+        "last error",
     ];
     context.output.list(&views, &header, rows)
 }

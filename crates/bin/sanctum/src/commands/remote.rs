@@ -14,31 +14,34 @@ use crate::failure::Failure;
 use crate::hosts::{ALL, HERE, Hosts, Known};
 use crate::prompt;
 
-/// A host to be known.
+/// Arguments of `host add`.
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum host add san1 10.0.0.1 --user anna\n  \
+    sanctum host add site1 site1.example.com --group sites --ca-file ca.pem --token-file site1.token")]
 pub(crate) struct Add {
-    /// What it is to be called here
+    /// Name for the host, used with --on
     #[arg(value_parser = name)]
     name: String,
-    /// Its name or address, with :PORT where that is not 7260
+    /// Address of the host's API, as HOST or HOST:PORT (default port: 7260)
     #[arg(value_parser = address)]
     address: String,
-    /// A group that it belongs to, for `sanctum apply`; repeat for more
+    /// Add the host to this group, for `sanctum apply` (repeatable)
     #[arg(long, value_name = "NAME", value_parser = name)]
     group: Vec<String>,
-    /// Fingerprint of its key, as `sanctum host show` tells it there (default: asks whether the one found is right)
+    /// Expected key fingerprint, from `sanctum host show` on that host (default: show it and ask for confirmation)
     #[arg(long, value_name = "HEX", conflicts_with = "authorities")]
     fingerprint: Option<Fingerprint>,
-    /// PEM file with authorities that have signed its certificate, in place of a fingerprint
-    #[arg(long, value_name = "FILE")]
+    /// Verify the host's certificate with the CA certificates in this PEM file, instead of a fingerprint
+    #[arg(long = "ca-file", alias = "authorities", value_name = "FILE")]
     authorities: Option<PathBuf>,
-    /// Your name there
+    /// Your user name on that host
     #[arg(long, value_name = "NAME", required_unless_present = "token_file")]
     user: Option<String>,
-    /// File with your password there in its first line; - is standard input (default: asks)
+    /// Read your password from the first line of FILE; `-` reads standard input (default: prompt)
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
-    /// File with a token in its first line, in place of name and password; - is standard input
+    /// Authenticate with the API token in the first line of FILE, instead of a password; `-` reads standard input
     #[arg(long, value_name = "FILE", conflicts_with = "user")]
     token_file: Option<PathBuf>,
 }
@@ -46,10 +49,10 @@ pub(crate) struct Add {
 pub(crate) fn name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     match text {
-        HERE => Err(format!("`{HERE}` is this host")),
-        ALL => Err(format!("`{ALL}` are all hosts")),
+        HERE => Err(format!("`{HERE}` is reserved for this host")),
+        ALL => Err(format!("`{ALL}` is reserved for all hosts")),
         _ if !text.is_empty() && text.chars().all(fits) => Ok(text.to_owned()),
-        _ => Err("letters, digits, hyphens, underscores and dots".to_owned()),
+        _ => Err("use only letters, digits, hyphens, underscores and dots".to_owned()),
     }
 }
 
@@ -71,7 +74,7 @@ pub(crate) fn address(text: &str) -> Result<String, String> {
     };
     match port {
         Ok(port) if right && port != 0 => Ok(format!("{host}:{port}")),
-        _ => Err("a host's name or address, with :PORT where that is not 7260".to_owned()),
+        _ => Err("expected HOST or HOST:PORT (default port: 7260)".to_owned()),
     }
 }
 
@@ -94,7 +97,8 @@ impl Add {
         let who = newcomer.keep().await?;
         let (name, role) = (&self.name, who.role.name());
         let sentence = format!(
-            "{name} is known; you are {} there, {role}. Commands go there with: --on {name}, or sanctum host use {name}",
+            "host {name} added; you are signed in as {}, {role}. Manage it with `--on {name}` or `sanctum host \
+             use {name}`",
             who.name
         );
         context.output.done(&who, &sentence)
@@ -108,7 +112,7 @@ impl Add {
         };
         let file = self.password_file.as_deref();
         let password = prompt::secret(
-            &format!("password of {user} on {}", self.name),
+            &format!("password for {user} on {}", self.name),
             file,
             "--password-file",
         )?;
@@ -191,18 +195,19 @@ async fn compared(address: &str) -> Result<Fingerprint, Failure> {
     let found = Client::who_answers(address).await?;
     if !prompt::interactive() {
         return Err(Failure::usage(
-            "there is nobody to compare the host's key",
-            "look it up on that host, sanctum host show, and give it: --fingerprint HEX",
+            "cannot confirm the host's key fingerprint: no terminal",
+            "run `sanctum host show` on that host, and pass its fingerprint with --fingerprint",
         ));
     }
     eprintln!(
-        "At {address} answers the host with the key\n  {found}\nOn that host `sanctum host show` tells its fingerprint."
+        "The host at {address} has the key fingerprint\n  {found}\nCompare it with the output of `sanctum host \
+         show` on that host."
     );
-    match prompt::yes_or_no("are they the same?")? {
+    match prompt::yes_or_no("Do the fingerprints match?")? {
         true => Ok(found),
         false => Err(Failure::usage(
-            "another host answers there, or somebody is in between; nothing was sent",
-            "check the address",
+            "host not added: its key fingerprint was not confirmed, so no credentials were sent",
+            "check the address; if it is correct, the connection may be intercepted",
         )),
     }
 }
@@ -244,7 +249,7 @@ pub(crate) fn list(context: &Context) -> Result<(), Failure> {
     let cells = cells.collect();
     context
         .output
-        .list(&rows, &["name", "address", "groups", "used"], cells)
+        .list(&rows, &["name", "address", "groups", "default"], cells)
 }
 
 /// Sets the groups of a host.
@@ -270,12 +275,12 @@ pub(crate) fn choose(context: &Context, name: &str) -> Result<(), Failure> {
     };
     hosts.save()?;
     let note = match std::env::var_os("SANCTUM_SOCKET") {
-        Some(_) if name != HERE => "; but SANCTUM_SOCKET is set, and goes before it: unset it",
+        Some(_) if name != HERE => "; unset SANCTUM_SOCKET, which overrides the default host",
         _ => "",
     };
     context
         .output
-        .done(&name, &format!("commands go to {name} now{note}"))
+        .done(&name, &format!("the default host is now {name}{note}"))
 }
 
 /// Its token is given up, where it answers.
@@ -291,10 +296,12 @@ pub(crate) async fn remove(context: &Context, name: &str) -> Result<(), Failure>
     }
     hosts.save()?;
     let note = match left {
-        true => "; its token could not be given up there: sanctum token remove, on that host",
+        true => {
+            "; your token there could not be revoked. Revoke it with `sanctum token delete NAME` on that host"
+        }
         false => "",
     };
     context
         .output
-        .done(&name, &format!("{name} is forgotten{note}"))
+        .done(&name, &format!("host {name} removed{note}"))
 }

@@ -17,57 +17,70 @@ use crate::{input, output, prompt};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows the settings in force, or a kept generation
+    /// Show the active settings or an earlier revision
+    #[command(
+        after_help = "Examples:\n  sanctum settings show\n  sanctum settings show --revision 3"
+    )]
     Show {
-        /// A generation from the history
-        #[arg(long, value_name = "N")]
+        /// Revision number, from `sanctum settings history`
+        #[arg(long = "revision", alias = "generation", value_name = "N")]
         generation: Option<u64>,
     },
-    /// Writes the settings in force to a file, without secrets unless asked for
+    /// Export the active settings to a file
+    #[command(after_help = "Examples:\n  \
+        sanctum settings export settings.toml\n  \
+        sanctum settings export backup.toml --with-secrets")]
     Export {
-        /// The file; it must not exist. `-` writes to standard output
+        /// File to create; it must not exist. `-` writes to standard output
         file: PathBuf,
-        /// Puts the secrets in, encrypted under a passphrase that is asked for
+        /// Include the secrets, encrypted with a passphrase
         #[arg(long)]
         with_secrets: bool,
-        /// Reads the passphrase from the first line of standard input
+        /// Read the passphrase from the first line of standard input (default: prompt)
         #[arg(long, requires = "with_secrets")]
         passphrase_stdin: bool,
     },
-    /// Shows what applying a document would change; changes nothing
+    /// Compare a settings file with the active settings
+    #[command(after_help = "Examples:\n  sanctum settings diff settings.toml")]
     Diff {
         #[command(flatten)]
         document: Document,
     },
-    /// Applies a document: all of it, or nothing
+    /// Apply a settings file atomically: all changes take effect, or none
+    #[command(after_help = "Examples:\n  \
+        sanctum settings apply settings.toml --dry-run\n  \
+        sanctum settings apply settings.toml --expect 7")]
     Apply {
         #[command(flatten)]
         document: Document,
-        /// Shows what would change; changes nothing
+        /// Show the changes without applying them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Returns to a kept generation, as a new one
+    /// Roll back to an earlier revision; the result is saved as a new revision
+    #[command(after_help = "Examples:\n  sanctum settings rollback 3")]
     Rollback {
-        /// Its number in the history
+        /// Revision number, from `sanctum settings history`
+        #[arg(value_name = "REVISION")]
         generation: u64,
-        /// Refuses unless this generation is in force
-        #[arg(long, value_name = "N")]
+        /// Fail unless this revision is active
+        #[arg(long, value_name = "REVISION")]
         expect: Option<u64>,
     },
-    /// Lists kept generations
+    /// List the saved revisions
+    #[command(after_help = "Examples:\n  sanctum settings history")]
     History,
 }
 
 /// A document, and what is expected where it goes.
 #[derive(Args, Debug)]
 pub(crate) struct Document {
-    /// The document; `-` reads standard input
+    /// Settings file; `-` reads standard input
     file: PathBuf,
-    /// Refuses unless this generation is in force
-    #[arg(long, value_name = "N")]
+    /// Fail unless this revision is active
+    #[arg(long, value_name = "REVISION")]
     expect: Option<u64>,
-    /// Reads the passphrase of an export with secrets from the first line of standard input
+    /// Read the passphrase of an export with secrets from the first line of standard input
     #[arg(long)]
     passphrase_stdin: bool,
 }
@@ -80,7 +93,12 @@ impl Command {
                     Some(generation) => context.client.settings_of(generation).await?,
                     None => context.client.settings().await?,
                 };
-                context.output.done(&shown, shown.text.trim_end())
+                // An older service does not send the text with the standard key names.
+                let text = match shown.standard_text.as_str() {
+                    "" => shown.text.as_str(),
+                    standard => standard,
+                };
+                context.output.done(&shown, text.trim_end())
             }
             Self::Export {
                 file,
@@ -90,7 +108,7 @@ impl Command {
                 let passphrase = match (with_secrets, passphrase_stdin) {
                     (false, _) => None,
                     (true, true) => Some(prompt::secret_from_stdin()?),
-                    (true, false) => Some(prompt::hidden_twice("passphrase of the export")?),
+                    (true, false) => Some(prompt::hidden_twice("export passphrase")?),
                 };
                 let shown = context
                     .client
@@ -104,7 +122,7 @@ impl Command {
                 }
                 write_private(&file, shown.text.as_bytes())?;
                 let sentence = format!(
-                    "generation {} written to {}",
+                    "revision {} exported to {}",
                     shown.generation,
                     file.display()
                 );
@@ -147,17 +165,17 @@ async fn diff(context: &Context, document: &Document) -> Result<(), Failure> {
     let difference = context.client.diff_settings(&text).await?;
     let now = difference.generation;
     if let Some(expect) = document.expect.filter(|expect| *expect != now) {
-        let what = format!("generation {now} is in force, not {expect}");
+        let what = format!("the settings have changed: revision {now} is active, not {expect}");
         let problem = Problem::new(Code::GenerationConflict, what);
         return Err(problem
-            .next("read the settings again, compare, and repeat")
+            .next("review the changes with `sanctum settings history`, then try again with the active revision")
             .into());
     }
     let shown = if difference.changed {
         let (new, gone) = (&difference.secrets, &difference.secrets_removed);
         differences(&difference.text, new, gone).join("\n")
     } else {
-        format!("no difference to generation {now}")
+        format!("no differences from revision {now}")
     };
     context.output.done(&difference, &shown)
 }
@@ -169,13 +187,10 @@ fn differences(text: &str, secrets: &[String], removed: &[String]) -> Vec<String
         lines.push(text.trim_end().to_owned());
     }
     if !secrets.is_empty() {
-        lines.push(format!("secrets new or replaced: {}", secrets.join(", ")));
+        lines.push(format!("secrets added or replaced: {}", secrets.join(", ")));
     }
     if !removed.is_empty() {
-        lines.push(format!(
-            "secrets removed, as no account names them: {}",
-            removed.join(", ")
-        ));
+        lines.push(format!("unused secrets removed: {}", removed.join(", ")));
     }
     if lines.is_empty() {
         lines.push("only comments or layout differ".to_owned());
@@ -188,11 +203,11 @@ fn tell(context: &Context, applied: &SettingsApplied) -> Result<(), Failure> {
     let mut lines = if applied.changed {
         let (new, gone) = (&applied.secrets, &applied.secrets_removed);
         let mut lines = differences(&applied.text, new, gone);
-        lines.push(format!("generation {generation} is in force"));
+        lines.push(format!("revision {generation} is active"));
         lines
     } else {
         vec![format!(
-            "nothing to change; generation {generation} stays in force"
+            "nothing to change; revision {generation} is still active"
         )]
     };
     lines.extend(applied.notes.iter().map(|note| format!("note: {note}")));
@@ -204,7 +219,7 @@ async fn history(context: &Context) -> Result<(), Failure> {
     let rows = entries
         .iter()
         .map(|entry| {
-            let active = if entry.active { "in force" } else { "" };
+            let active = if entry.active { "active" } else { "" };
             vec![
                 entry.generation.to_string(),
                 to_the_second(&entry.time),
@@ -216,7 +231,7 @@ async fn history(context: &Context) -> Result<(), Failure> {
         .collect();
     context.output.list(
         &entries,
-        &["generation", "time", "who", "why", "state"],
+        &["revision", "time", "user", "reason", "state"],
         rows,
     )
 }
@@ -232,8 +247,8 @@ fn to_the_second(time: &str) -> String {
 fn read(file: &Path, passphrase_stdin: bool) -> Result<SettingsText, Failure> {
     if passphrase_stdin && file == Path::new("-") {
         return Err(Failure::usage(
-            "standard input cannot be both the document and its passphrase",
-            "name the document's file",
+            "cannot read both the settings and the passphrase from standard input",
+            "specify the settings file by name instead of `-`",
         ));
     }
     let text = input::text(file, limits::SETTINGS_BYTES_MAX)?;
@@ -252,7 +267,7 @@ fn passphrase(text: &str, from_stdin: bool) -> Result<Option<Secret>, Failure> {
     }
     let sealed = text.lines().any(|line| line.trim() == "[sealed_secrets]");
     if sealed && prompt::interactive() {
-        return prompt::hidden_once("passphrase of the export").map(Some);
+        return prompt::hidden_once("export passphrase").map(Some);
     }
     Ok(None)
 }

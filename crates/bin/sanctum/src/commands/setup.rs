@@ -4,17 +4,18 @@
 //! knows what a data directory holds. A second run on the same directory changes nothing and prints
 //! the same.
 
+mod summary;
+
 use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use api::view::SetupReport;
 use api::{Code, Problem};
 use clap::Args;
 
+use self::summary::Report;
 use crate::commands::{host, portal};
 use crate::failure::Failure;
 use crate::output::{self, Output};
@@ -22,32 +23,35 @@ use crate::unit::Unit;
 use crate::{limits, prompt, size};
 
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum setup\n  \
+    sanctum setup --non-interactive --role san --address 10.0.2.1 --console 10.0.0.1\n  \
+    sanctum setup --non-interactive --role node --listen 10.0.1.11 --listen 10.0.2.11")]
 pub(crate) struct Setup {
-    /// What this host does: san (serves LUNs to initiators), node (runs what fails over, in a
-    /// cluster), witness (has a vote in clusters of others) or branch (has a part in a branch cache);
-    /// kept in the settings
+    /// Role of this host: san (iSCSI target), node (cluster node), witness (quorum vote for clusters) or branch
+    /// (branch cache)
     #[arg(long, value_name = "ROLE", value_parser = role)]
     role: Option<Role>,
-    /// Directory for everything the service keeps
+    /// Data directory of the service
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// ADDRESS or ADDRESS:PORT that initiators connect to (san)
+    /// iSCSI portal, as ADDRESS or ADDRESS:PORT (role san; default: 127.0.0.1:3260)
     #[arg(long, value_name = "ADDRESS", value_parser = portal::address)]
     address: Option<SocketAddr>,
-    /// ADDRESS or ADDRESS:PORT that the other machines of a cluster reach this host at; repeat for
-    /// each network
+    /// Address for cluster traffic, as ADDRESS or ADDRESS:PORT; repeat for each network
     #[arg(long, value_name = "ADDRESS", value_parser = host::address)]
     listen: Vec<SocketAddr>,
-    /// ADDRESS or ADDRESS:PORT of the console and the API (default: 7260 of loopback, or the next free port)
+    /// Address of the web console and API, as ADDRESS or ADDRESS:PORT (default: 127.0.0.1:7260, or the next free
+    /// port)
     #[arg(long, value_name = "ADDRESS", value_parser = host::address)]
     console: Option<SocketAddr>,
-    /// Network interface that the portal is bound to (san; default: none, the address decides)
+    /// Bind the portal to this network interface (role san; default: any interface)
     #[arg(long, value_name = "NAME", value_parser = interface)]
     interface: Option<String>,
-    /// Size of the first, thin image (san)
+    /// Size of the first LUN, a thin-provisioned image (role san)
     #[arg(long, default_value = "8G", value_parser = size::positive)]
     size: u64,
-    /// Takes defaults in place of questions
+    /// Use defaults instead of prompting
     #[arg(long)]
     non_interactive: bool,
 }
@@ -82,7 +86,7 @@ fn role(text: &str) -> Result<Role, String> {
         "node" => Ok(Role::Node),
         "witness" => Ok(Role::Witness),
         "branch" => Ok(Role::Branch),
-        _ => Err("there is no such role; there are san, node, witness and branch".to_owned()),
+        _ => Err("unknown role: expected san, node, witness or branch".to_owned()),
     }
 }
 
@@ -108,12 +112,14 @@ impl Setup {
         };
         let mut report = init(&answers)?;
         if let Some(unit) = &answers.unit {
-            report.socket.clone_from(&unit.socket);
+            report.setup.socket.clone_from(&unit.socket);
         }
         if output.format == output::Format::Json {
             return output.one(&report, Vec::new());
         }
-        output::text(&show(&report, answers.role, answers.unit.as_ref()))
+        let default_socket = Some(api::default_socket()).filter(|socket| socket.exists());
+        let (unit, default_socket) = (answers.unit.as_ref(), default_socket.as_deref());
+        output::text(&summary::show(&report, answers.role, unit, default_socket))
     }
 
     fn defaults(self) -> Answers {
@@ -145,9 +151,9 @@ impl Setup {
         let open = self.role.is_none() || self.data_dir.is_none() || !place;
         if open && !prompt::interactive() {
             return Err(Failure::usage(
-                "there is no terminal to ask on",
-                "give --non-interactive, with --data-dir and --address (san) or --listen (others) where \
-                 the defaults do not do",
+                "cannot prompt for the setup options: no terminal",
+                "add --non-interactive, and override its defaults as needed with --role, --data-dir, --address \
+                 and --listen",
             ));
         }
         let role = match self.role {
@@ -178,11 +184,7 @@ impl Setup {
             (None, Some(unit)) => unit.data_dir.clone(),
             (None, None) => {
                 let default = api::default_data_dir().display().to_string();
-                prompt::ask(
-                    "Directory for everything the service keeps",
-                    &default,
-                    directory,
-                )?
+                prompt::ask("Data directory", &default, directory)?
             }
         };
         Ok(answers)
@@ -194,7 +196,7 @@ impl Answers {
     fn ask_portal(&mut self) -> Result<(), Failure> {
         if self.interface.is_none() {
             let names = interfaces().join(", ");
-            let question = format!("Network interface ({names}; any = the address decides)");
+            let question = format!("Network interface for the portal ({names}, or any)");
             self.interface = prompt::ask(&question, "any", |text| {
                 if text == "any" {
                     Ok(None)
@@ -204,9 +206,11 @@ impl Answers {
             })?;
         }
         let default = default_address().to_string();
-        self.address = prompt::ask("Address that initiators connect to", &default, |text| {
-            own(portal::address(text)?)
-        })?;
+        self.address = prompt::ask(
+            "Portal address that initiators connect to",
+            &default,
+            |text| own(portal::address(text)?),
+        )?;
         Ok(())
     }
 
@@ -214,7 +218,7 @@ impl Answers {
     fn ask_listen(&mut self) -> Result<(), Failure> {
         let default = main_address().map_or_else(|| "none".to_owned(), |ip| ip.to_string());
         self.listen = prompt::ask(
-            "Addresses that the nodes of a cluster reach this host at, one for each network, with commas",
+            "Addresses for cluster traffic (one per network, separated by commas)",
             &default,
             listen,
         )?;
@@ -261,7 +265,7 @@ fn interface(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!(
-        "there is no interface `{text}`; there are {}",
+        "unknown interface `{text}`; available interfaces: {}",
         known.join(", ")
     ))
 }
@@ -280,7 +284,7 @@ fn own(address: SocketAddr) -> Result<SocketAddr, String> {
 fn directory(text: &str) -> Result<PathBuf, String> {
     let path = std::path::absolute(text).map_err(|error| error.to_string())?;
     if path.exists() && !path.is_dir() {
-        return Err(format!("{} is no directory", path.display()));
+        return Err(format!("{} is not a directory", path.display()));
     }
     Ok(path)
 }
@@ -294,7 +298,7 @@ fn unit(role: Role, data_dir: Option<&Path>) -> Option<Unit> {
 }
 
 /// Runs `sanctumd init` and reads its report.
-fn init(answers: &Answers) -> Result<SetupReport, Failure> {
+fn init(answers: &Answers) -> Result<Report, Failure> {
     let program = service_program();
     let mut command = Command::new(&program);
     command
@@ -329,8 +333,9 @@ fn init(answers: &Answers) -> Result<SetupReport, Failure> {
     let read = read_output(&mut child);
     let status = child.wait();
     let text =
-        read.map_err(|error| Failure::local("cannot read what sanctumd init says", &error))?;
-    let status = status.map_err(|error| Failure::local("cannot wait for sanctumd init", &error))?;
+        read.map_err(|error| Failure::local("cannot read the output of `sanctumd init`", &error))?;
+    let status =
+        status.map_err(|error| Failure::local("cannot wait for `sanctumd init`", &error))?;
     if status.success()
         && let Ok(report) = serde_json::from_str(&text)
     {
@@ -338,7 +343,10 @@ fn init(answers: &Answers) -> Result<SetupReport, Failure> {
     }
     Err(serde_json::from_str::<Problem>(&text)
         .unwrap_or_else(|_| {
-            Problem::new(Code::Internal, format!("sanctumd init ended with {status}"))
+            Problem::new(
+                Code::Internal,
+                format!("`sanctumd init` did not return a report ({status})"),
+            )
         })
         .into())
 }
@@ -370,141 +378,14 @@ fn not_started(program: &OsString, error: &io::Error) -> Failure {
         error,
     );
     failure.problem.next_step =
-        "install sanctumd beside sanctum, or put it on the search path".to_owned();
+        "install sanctumd in the same directory as sanctum, or add its directory to PATH"
+            .to_owned();
     failure
-}
-
-fn show(report: &SetupReport, role: Role, unit: Option<&Unit>) -> String {
-    let mut fields = Vec::new();
-    if role == Role::San {
-        let name = |text: &Option<String>| text.clone().unwrap_or_else(|| "none".to_owned());
-        let portal = report.portal.map(|address| address.to_string());
-        fields.extend([
-            ("portal", name(&portal)),
-            ("target", name(&report.target)),
-            ("CHAP user", name(&report.user)),
-        ]);
-    }
-    fields.extend([
-        (
-            "secrets",
-            format!(
-                "{} (readable by its owner only)",
-                report.secrets_file.display()
-            ),
-        ),
-        ("data", report.data_dir.display().to_string()),
-    ]);
-    let mut text = output::block(fields);
-    for note in &report.notes {
-        let _ = writeln!(text, "note: {note}");
-    }
-    let last = match role {
-        Role::San => "sanctum status",
-        Role::Node => "sanctum host token --for join",
-        Role::Witness => "sanctum host token --for witness",
-        Role::Branch => "sanctum branch status",
-    };
-    if let Some(unit) = unit {
-        let _ = writeln!(text, "\nnext:\n  systemctl enable --now {}", unit.name);
-        // Commands go to the service that runs here already.
-        let other = match role {
-            // These commands find theirs.
-            Role::Branch => unit.socket.clone(),
-            _ => api::default_socket(),
-        };
-        if other.exists() && other != unit.socket {
-            let _ = writeln!(text, "  export SANCTUM_SOCKET={}", unit.socket.display());
-        }
-        let _ = writeln!(text, "  {last}");
-        return text;
-    }
-    let socket = api::quoted(&report.socket);
-    let _ = write!(
-        text,
-        "\nnext:\n  sanctumd run --data-dir {} &\n  export SANCTUM_SOCKET={socket}\n\
-         \x20 {last}\n",
-        api::quoted(&report.data_dir),
-    );
-    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn report(created: bool) -> SetupReport {
-        SetupReport {
-            created,
-            data_dir: "/var/lib/sanctum".into(),
-            portal: Some(([127, 0, 0, 1], 3261).into()),
-            target: Some("iqn.2026-11.local.sanctum:host-1f2e".to_owned()),
-            user: Some("initiator".to_owned()),
-            secrets_file: "/var/lib/sanctum/secrets/secrets.toml".into(),
-            socket: "/var/lib/sanctum/api.sock".into(),
-            notes: vec!["port 3260 is taken; the portal is on 3261".to_owned()],
-        }
-    }
-
-    #[test]
-    fn ends_with_what_to_type() {
-        insta::assert_snapshot!(show(&report(true), Role::San, None), @r"
-        portal     127.0.0.1:3261
-        target     iqn.2026-11.local.sanctum:host-1f2e
-        CHAP user  initiator
-        secrets    /var/lib/sanctum/secrets/secrets.toml (readable by its owner only)
-        data       /var/lib/sanctum
-        note: port 3260 is taken; the portal is on 3261
-
-        next:
-          sanctumd run --data-dir /var/lib/sanctum &
-          export SANCTUM_SOCKET=/var/lib/sanctum/api.sock
-          sanctum status
-        ");
-    }
-
-    #[test]
-    fn what_to_type_can_be_pasted() {
-        let odd = SetupReport {
-            data_dir: "/srv/my disks".into(),
-            socket: "/srv/my disks/api.sock".into(),
-            ..report(true)
-        };
-        let text = show(&odd, Role::San, None);
-        assert!(
-            text.contains("sanctumd run --data-dir '/srv/my disks' &"),
-            "{text}"
-        );
-        assert!(
-            text.contains("SANCTUM_SOCKET='/srv/my disks/api.sock'\n"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn a_node_has_no_portal_and_next_makes_a_token() {
-        let node = SetupReport {
-            portal: None,
-            target: None,
-            user: None,
-            notes: Vec::new(),
-            ..report(true)
-        };
-        let text = show(&node, Role::Node, None);
-        assert!(text.starts_with("secrets "), "{text}");
-        assert!(
-            text.ends_with("  sanctum host token --for join\n"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn a_second_run_prints_the_same() {
-        assert_eq!(
-            show(&report(true), Role::San, None),
-            show(&report(false), Role::San, None)
-        );
-    }
 
     #[test]
     fn roles_are_named() {
@@ -512,7 +393,7 @@ mod tests {
         assert_eq!(role("node"), Ok(Role::Node));
         assert_eq!(role("witness"), Ok(Role::Witness));
         assert_eq!(role("branch"), Ok(Role::Branch));
-        assert!(role("nas").unwrap_err().contains("no such role"));
+        assert!(role("nas").unwrap_err().contains("unknown role"));
     }
 
     #[test]

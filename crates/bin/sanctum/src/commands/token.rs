@@ -10,22 +10,29 @@ use crate::output::{self, Format};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists tokens; what is secret of them is not kept
+    /// List API tokens (their secret values are not stored)
+    #[command(after_help = "Examples:\n  sanctum token list")]
     List,
-    /// Makes a token, which is shown once
-    Add {
-        /// What it is for, such as backup
+    /// Create an API token and print it once
+    #[command(alias = "add")]
+    #[command(after_help = "Examples:\n  \
+        sanctum token create monitoring --role viewer\n  \
+        sanctum token create backup --role operator --days 90")]
+    Create {
+        /// Token name, such as backup
         name: String,
-        /// What it may do
+        /// Role that the token grants
         #[arg(long, value_enum)]
         role: Role,
-        /// How many days it counts (default: for ever)
+        /// Expire the token after this many days (default: never)
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         days: Option<u32>,
     },
-    /// Removes a token; it counts no more at once
-    Remove {
-        /// Its name
+    /// Delete an API token, revoking it immediately
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum token delete backup")]
+    Delete {
+        /// Token name
         name: String,
     },
 }
@@ -35,7 +42,7 @@ impl Command {
         let client = &context.client;
         match self {
             Self::List => list(context).await,
-            Self::Add { name, role, days } => {
+            Self::Create { name, role, days } => {
                 let role = role.into();
                 let made = client.add_token(&NewAccess { name, role, days }).await?;
                 if context.output.format == Format::Json {
@@ -43,12 +50,14 @@ impl Command {
                 }
                 // The token alone goes to standard output, so that it can be piped to where it is needed.
                 output::text(&format!("{}\n", made.token.expose()))?;
-                eprintln!("It is shown this once. Send it as: Authorization: Bearer TOKEN");
+                eprintln!(
+                    "Save the token now; it is not shown again. Send it in the header `Authorization: Bearer TOKEN`."
+                );
                 Ok(())
             }
-            Self::Remove { name } => {
+            Self::Delete { name } => {
                 client.remove_token(&name).await?;
-                context.output.done(&(), &format!("token {name} removed"))
+                context.output.done(&(), &format!("token {name} deleted"))
             }
         }
     }
@@ -60,12 +69,12 @@ async fn list(context: &Context) -> Result<(), Failure> {
         let ends = match (&token.expires, token.expired) {
             (None, _) => "never".to_owned(),
             (Some(end), false) => end.clone(),
-            (Some(_), true) => "has ended".to_owned(),
+            (Some(_), true) => "expired".to_owned(),
         };
-        let user = token.user.clone().unwrap_or_else(|| "nobody's".to_owned());
+        let user = token.user.clone().unwrap_or_else(|| "none".to_owned());
         vec![token.name.clone(), word(token.role).to_owned(), user, ends]
     });
     let rows = rows.collect();
-    let header = ["name", "role", "user", "ends"];
+    let header = ["name", "role", "user", "expires"];
     context.output.list(&tokens, &header, rows)
 }

@@ -25,48 +25,51 @@ const TURN: Duration = Duration::from_millis(100);
 /// Text that is gathered before it is written.
 const CHUNK: usize = 64 * 1024;
 
-/// Decodes iSCSI PDUs and SCSI CDBs, one line for each.
+/// Decode iSCSI PDUs and SCSI commands, one per line
 #[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    sanctum trace capture.pcap --errors-only\n  \
+    sanctum trace --interface eth1 --host 10.0.2.11 --duration 30 --write iscsi.pcap")]
 pub(crate) struct Trace {
-    /// Capture file (pcap or pcapng); - for standard input
+    /// Capture file (pcap or pcapng); `-` reads standard input
     #[arg(required_unless_present = "interface", conflicts_with = "interface")]
     file: Option<PathBuf>,
-    /// Listens to a network interface instead (as root); ctrl-C ends it
+    /// Capture live from a network interface until Ctrl-C (needs root or CAP_NET_RAW)
     #[arg(long)]
     interface: Option<String>,
-    /// TCP port of targets; several times for several (default: 3260, and in a file also
-    /// connections that begin with a login)
+    /// TCP port of the target (repeatable; default: 3260, and in a file also any connection that starts with an
+    /// iSCSI login)
     #[arg(long, alias = "port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     target_port: Vec<u16>,
-    /// Only connections of this host
+    /// Show only connections to or from this IP address
     #[arg(long, value_name = "ADDRESS", value_parser = user_text::address::ip)]
     host: Option<IpAddr>,
-    /// Only what belongs to this LUN
+    /// Show only traffic for this LUN
     #[arg(long)]
     lun: Option<u16>,
-    /// Only PDUs of this name (login, r2t), or of SCSI commands of this name (read, write16,
-    /// persistent) or operation code (0x88)
+    /// Show only this PDU type (login, r2t), SCSI command (read, write16, persistent) or operation code (0x88)
     #[arg(long, value_name = "NAME")]
     opcode: Option<String>,
-    /// Only the task with this initiator task tag, in hexadecimal as it is shown
+    /// Show only the task with this initiator task tag
     #[arg(long, value_name = "HEX", value_parser = tag)]
     itt: Option<u32>,
-    /// Only what went wrong
+    /// Show only errors
     #[arg(long)]
     errors_only: bool,
-    /// Shows keys of persistent reservations
+    /// Show persistent reservation keys
     #[arg(long)]
     show_keys: bool,
-    /// Shows only the summary
+    /// Show only the summary
     #[arg(long)]
     summary: bool,
-    /// Ends after so many lines
+    /// Stop after this many lines
     #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Ends after so many seconds
-    #[arg(long, conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Stop the live capture after this many seconds
+    #[arg(long = "duration", alias = "seconds", value_name = "SECONDS", conflicts_with = "file",
+          value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
-    /// Writes the packets to a new file (pcap), for its owner only: it holds all data and logins
+    /// Save the packets to a new pcap file. It contains all data and logins, so only its owner can read it
     #[arg(long, conflicts_with = "file", value_name = "FILE")]
     write: Option<PathBuf>,
 }
@@ -75,7 +78,9 @@ fn tag(text: &str) -> Result<u32, String> {
     let hex = text.strip_prefix("0x").unwrap_or(text);
     let is_hex = hex.bytes().all(|byte| byte.is_ascii_hexdigit());
     let parsed = u32::from_str_radix(hex, 16).ok().filter(|_| is_hex);
-    parsed.ok_or_else(|| format!("`{text}` is no task tag; write it as in the lines: 1000001f"))
+    parsed.ok_or_else(|| {
+        format!("invalid task tag `{text}`: expected up to 8 hexadecimal digits, such as 1000001f")
+    })
 }
 
 impl Trace {
@@ -92,7 +97,7 @@ impl Trace {
                 done = &mut work => return ended(done),
                 () = time(seconds) => {}
                 interrupt = tokio::signal::ctrl_c() => {
-                    interrupt.map_err(|error| Failure::local("cannot wait for ctrl-C", &error))?;
+                    interrupt.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
                 }
             }
             stop.store(true, Ordering::Relaxed);
@@ -125,8 +130,8 @@ impl Trace {
             (Some(interface), _) => self.live(interface, tracer, lines, stop),
             (None, Some(file)) => of_file(file, tracer, lines),
             (None, None) => Err(Failure::usage(
-                "there is nothing to trace",
-                "name a capture file, or an interface with --interface",
+                "no capture file or interface was specified",
+                "specify a capture file, or an interface with --interface",
             )),
         }
     }
@@ -150,7 +155,7 @@ impl Trace {
         };
         let shown: Vec<String> = ports.iter().map(u16::to_string).collect();
         eprintln!(
-            "listening on {interface}, port {}; ctrl-C ends it",
+            "listening on {interface}, port {}; press Ctrl-C to stop",
             shown.join(", ")
         );
         let mut go_on = true;
@@ -197,8 +202,7 @@ fn ended(done: Result<Result<(), Failure>, tokio::task::JoinError>) -> Result<()
 fn of_file(path: &Path, mut tracer: Tracer, mut lines: Lines) -> Result<(), Failure> {
     let shown = path.display();
     let bad = |error: &CaptureError| {
-        let next =
-            "make a capture with tcpdump -w FILE, or sanctum trace --interface … --write FILE";
+        let next = "create a capture with `tcpdump -w FILE` or `sanctum trace --interface NAME --write FILE`";
         Failure {
             problem: Problem::new(Code::Internal, format!("cannot read {shown}: {error}"))
                 .next(next),
@@ -227,7 +231,7 @@ fn of_file(path: &Path, mut tracer: Tracer, mut lines: Lines) -> Result<(), Fail
     }
     lines.end(tracer)?;
     if capture.is_cut_short() {
-        eprintln!("note: {shown} ends in the middle of a packet");
+        eprintln!("note: {shown} is truncated in the middle of a packet");
     }
     trouble.map_or(Ok(()), Err)
 }
@@ -366,7 +370,7 @@ fn told(summary: &Summary) -> String {
         (
             "packets",
             format!(
-                "{}, of them {} of {} iSCSI connections",
+                "{} total, {} iSCSI; connections: {}",
                 summary.packets, summary.segments, summary.connections
             ),
         ),
@@ -374,17 +378,17 @@ fn told(summary: &Summary) -> String {
         ("statuses", listed(&summary.statuses)),
     ];
     let troubles = [
-        ("without an answer", summary.unanswered),
+        ("unanswered requests", summary.unanswered),
         ("retransmissions", summary.retransmissions),
         ("out of order", summary.out_of_order),
-        ("wrong header digests", summary.header_digest_errors),
-        ("wrong data digests", summary.data_digest_errors),
-        ("searched for a PDU", summary.searches),
-        ("packets dropped while listening", summary.dropped),
-        ("packets captured in part", summary.cut_short),
-        ("IP fragments left out", summary.fragments),
-        ("packets of unknown links", summary.unknown_link),
-        ("segments out of any window", summary.strange),
+        ("header digest errors", summary.header_digest_errors),
+        ("data digest errors", summary.data_digest_errors),
+        ("PDU resynchronizations", summary.searches),
+        ("dropped packets", summary.dropped),
+        ("truncated packets", summary.cut_short),
+        ("skipped IP fragments", summary.fragments),
+        ("packets of unknown link type", summary.unknown_link),
+        ("out-of-window segments", summary.strange),
     ];
     for (name, count) in troubles {
         if count > 0 {
@@ -393,12 +397,19 @@ fn told(summary: &Summary) -> String {
     }
     if summary.gaps > 0 {
         let what = format!("{}, {} bytes", summary.gaps, summary.missing_bytes);
-        fields.push(("holes in the capture", what));
+        fields.push(("gaps in the capture", what));
     }
     let mut text = format!("\n{}", output::block(fields));
     if !summary.commands.is_empty() {
         let header = [
-            "command", "requests", "answers", "errors", "bytes", "p50 us", "p99 us", "max us",
+            "command",
+            "requests",
+            "responses",
+            "errors",
+            "bytes",
+            "p50 us",
+            "p99 us",
+            "max us",
         ];
         let rows = summary.commands.iter().map(|(name, of)| {
             vec![
@@ -421,12 +432,12 @@ fn told(summary: &Summary) -> String {
 /// Errors of the service, with what to do here.
 fn refused(error: &LiveError) -> Failure {
     let next = match error {
-        LiveError::NoInterface { .. } => "name one of these",
+        LiveError::NoInterface { .. } => "specify one of the listed interfaces with --interface",
         LiveError::Kind { .. } => {
-            "listen to the interface beneath it, or capture with tcpdump -w FILE and trace the file"
+            "capture on the underlying interface, or capture with `tcpdump -w FILE` and run `sanctum trace FILE`"
         }
-        LiveError::Open { .. } => "only root, or who has CAP_NET_RAW, may listen: use sudo",
-        LiveError::Read(_) => "see whether the interface is still there",
+        LiveError::Open { .. } => "run the command with sudo; capturing needs root or CAP_NET_RAW",
+        LiveError::Read(_) => "check that the interface still exists and is up",
     };
     Failure {
         problem: Problem::new(Code::Internal, error.to_string())
@@ -480,10 +491,10 @@ mod tests {
         summary.statuses.insert("GOOD", 3);
         let text = told(&summary);
         assert!(
-            text.contains("3 GOOD") && !text.contains("digests"),
+            text.contains("3 GOOD") && !text.contains("digest"),
             "{text}"
         );
         summary.data_digest_errors = 1;
-        assert!(told(&summary).contains("wrong data digests"));
+        assert!(told(&summary).contains("data digest errors"));
     }
 }

@@ -11,37 +11,47 @@ use crate::prompt;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists users, and where they are signed in
+    /// List users with their roles, sessions and tokens
+    #[command(after_help = "Examples:\n  sanctum user list")]
     List,
-    /// Adds a user
-    Add {
-        /// Name that they sign in with
+    /// Create a user
+    #[command(alias = "add")]
+    #[command(after_help = "Examples:\n  \
+        sanctum user create anna --role administrator\n  \
+        sanctum user create ben --role operator --generate")]
+    Create {
+        /// User name
         name: String,
-        /// What they may do
+        /// Role of the user
         #[arg(long, value_enum)]
         role: Role,
         #[command(flatten)]
         source: Source,
     },
-    /// Changes what a user may do; it counts at once
-    Update {
-        /// Their name
+    /// Change a user's role, with immediate effect
+    #[command(alias = "update")]
+    #[command(after_help = "Examples:\n  sanctum user set ben --role viewer")]
+    Set {
+        /// User name
         name: String,
-        /// What they may do
+        /// New role
         #[arg(long, value_enum)]
         role: Role,
     },
-    /// Sets a new password; they are signed out everywhere
+    /// Set a user's password and end all of the user's sessions
+    #[command(after_help = "Examples:\n  sanctum user set-password ben")]
     SetPassword {
-        /// Their name
+        /// User name
         name: String,
-        /// Reads the password from the first line of standard input (default: asks on the terminal)
+        /// Read the password from the first line of standard input (default: prompt)
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Removes a user with their tokens; they are signed out at once
-    Remove {
-        /// Their name
+    /// Delete a user, with the user's sessions and personal tokens
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum user delete ben")]
+    Delete {
+        /// User name
         name: String,
     },
 }
@@ -49,11 +59,11 @@ pub(crate) enum Command {
 /// What somebody may do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Role {
-    /// Looks, and changes nothing
+    /// Read-only access
     Viewer,
-    /// Also changes what is served and attached, and moves what a cluster runs
+    /// Can also manage targets, devices and attachments, and move cluster roles
     Operator,
-    /// Everything
+    /// Full access
     Administrator,
 }
 
@@ -70,10 +80,10 @@ impl From<Role> for UserRole {
 /// Where the password comes from. Never from the command line, which every user of the host can read.
 #[derive(Args, Debug)]
 pub(crate) struct Source {
-    /// Reads the password from the first line of standard input (default: asks on the terminal)
+    /// Read the password from the first line of standard input (default: prompt)
     #[arg(long, conflicts_with = "generate")]
     password_stdin: bool,
-    /// Lets the service make up a password, which is shown once
+    /// Generate a random password and print it once
     #[arg(long)]
     generate: bool,
 }
@@ -93,11 +103,11 @@ fn typed(name: &str, from_stdin: bool) -> Result<Secret, Failure> {
         return prompt::secret_from_stdin();
     }
     if prompt::interactive() {
-        return prompt::hidden_twice(&format!("password of {name}"));
+        return prompt::hidden_twice(&format!("password for {name}"));
     }
     Err(Failure::usage(
-        "there is no terminal to ask for the password on",
-        "pipe it in with --password-stdin",
+        "cannot prompt for the password: no terminal",
+        "pass the password on standard input with --password-stdin",
     ))
 }
 
@@ -106,7 +116,7 @@ impl Command {
         let (client, output) = (&context.client, &context.output);
         match self {
             Self::List => list(context).await,
-            Self::Add { name, role, source } => {
+            Self::Create { name, role, source } => {
                 let password = source.password(&name)?;
                 let role = role.into();
                 let made = client
@@ -117,20 +127,19 @@ impl Command {
                     })
                     .await?;
                 let shown = made.password.as_ref();
-                let shown = shown.map(|password| {
-                    format!("; the password, shown this once: {}", password.expose())
-                });
-                let sentence = format!("user {} added{}", made.name, shown.unwrap_or_default());
+                let shown = shown
+                    .map(|password| format!("; password (shown only once): {}", password.expose()));
+                let sentence = format!("user {} created{}", made.name, shown.unwrap_or_default());
                 output.done(&made, &sentence)
             }
-            Self::Update { name, role } => {
+            Self::Set { name, role } => {
                 let to = UserChange {
                     role: Some(role.into()),
                     password: None,
                 };
                 client.change_user(&name, &to).await?;
                 let role = UserRole::from(role).name();
-                output.done(&(), &format!("user {name} is {role} now"))
+                output.done(&(), &format!("user {name} is now {role}"))
             }
             Self::SetPassword {
                 name,
@@ -142,9 +151,9 @@ impl Command {
                     password: Some(password),
                 };
                 client.change_user(&name, &to).await?;
-                output.done(&(), &format!("user {name} has a new password"))
+                output.done(&(), &format!("password of user {name} changed"))
             }
-            Self::Remove { name } => {
+            Self::Delete { name } => {
                 client.remove_user(&name).await?;
                 // Programs go on when somebody leaves; whoever left may know their tokens.
                 let tokens = client.tokens().await.unwrap_or_default();
@@ -153,12 +162,12 @@ impl Command {
                 let left = match made.is_empty() {
                     true => String::new(),
                     false => format!(
-                        "; tokens that {name} made for programs still count: {}. Make new ones, and remove these: \
-                         sanctum token remove",
+                        "; the API tokens that {name} created are still valid: {}. Replace each one, then \
+                         revoke it with `sanctum token delete NAME`",
                         made.join(", ")
                     ),
                 };
-                output.done(&made, &format!("user {name} removed{left}"))
+                output.done(&made, &format!("user {name} deleted{left}"))
             }
         }
     }
@@ -175,7 +184,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
         ]
     });
     let rows = rows.collect();
-    let header = ["name", "role", "signed in", "tokens"];
+    let header = ["name", "role", "sessions", "tokens"];
     context.output.list(&users, &header, rows)
 }
 

@@ -54,8 +54,13 @@ fn strangers_are_kept_out_and_group_members_let_in() {
     }
     run(&mut stranger(&site, &service)).fails(3, &["Permission denied", "group"]);
     std::fs::set_permissions(&service.socket, PermissionsExt::from_mode(0o666)).unwrap();
-    run(&mut stranger(&site, &service))
-        .fails(1, &["may not use this service", "service.api_group"]);
+    run(&mut stranger(&site, &service)).fails(
+        1,
+        &[
+            "has no access to the management socket",
+            "service.api_group",
+        ],
+    );
 
     // The stranger's group is let in at once, and only by the mode that belongs to it.
     let text = service.json("settings show")["text"]
@@ -96,7 +101,7 @@ fn raw(service: &Running, request: &[u8]) -> String {
 fn a_generation_that_is_expected_counts_for_every_change() {
     let site = Site::new();
     let service = site.start();
-    service.run("device update disk0 --removable true").ok();
+    service.run("device set disk0 --removable true").ok();
     let ask = |method: &str, path: &str, body: &str, expect: u64| {
         let request = format!(
             "{method} /api/v1/{path}?expect={expect} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
@@ -122,7 +127,7 @@ fn a_generation_that_is_expected_counts_for_every_change() {
     let image = r#"{"name":"new","backing":{"kind":"image"}}"#;
     let answer = ask("POST", "devices", image, service.generation());
     assert!(
-        answer.starts_with("HTTP/1.1 400") && answer.contains("give its size"),
+        answer.starts_with("HTTP/1.1 400") && answer.contains("give the size"),
         "{answer}"
     );
     assert!(!site.dir().join("images/new.img").exists());

@@ -39,7 +39,9 @@ fn a_policy_is_kept_on_all_hosts() {
     let desk = Other::new(&here);
     let other = there.start();
     let port = free_port();
-    other.run(&format!("host console 127.0.0.1:{port}")).ok();
+    other
+        .run(&format!("host set --console 127.0.0.1:{port}"))
+        .ok();
     // The service opens the port up to half a second later. Each status request paces the loop.
     let opened = (0..10_000).any(|_| {
         other.run("status").ok();
@@ -47,7 +49,7 @@ fn a_policy_is_kept_on_all_hosts() {
     });
     assert!(opened, "the console's port does not open");
     let password = "twelve and more letters";
-    let mut add = other.command("user add anna --role administrator --password-stdin");
+    let mut add = other.command("user create anna --role administrator --password-stdin");
     run_with(&mut add, password).ok();
     let key = other.json("host show")["fingerprint"].clone();
     let key = key.as_str().unwrap();
@@ -76,17 +78,21 @@ fn a_policy_is_kept_on_all_hosts() {
         ))
         .ok();
     assert_eq!(
-        applied.out.matches("in force with generation").count(),
+        applied.out.matches("applied as revision").count(),
         2,
         "{applied:?}"
     );
     let again = desk.manages(&format!("apply {file} --to all")).ok();
-    assert!(again.out.contains("nothing had to change"), "{again:?}");
+    assert!(again.out.contains("no settings changed"), "{again:?}");
 
     // Nobody changes it there, in whatever way.
     other.run("settings rollback 1").fails(
         4,
-        &["policy `branches`", "service.spin_us", "fixed this to 20"],
+        &[
+            "policy `branches`",
+            "service.spin_us",
+            "requires this setting to be 20",
+        ],
     );
     other.run("device create ram scratch --size 8M").ok();
     let events = other.run("event list").ok();
@@ -99,13 +105,13 @@ fn a_policy_is_kept_on_all_hosts() {
     other.run("settings rollback 1").ok();
     desk.manages("host group other").ok();
     desk.manages(&format!("apply {file} --to branches"))
-        .fails(1, &["no group is called branches"]);
+        .fails(1, &["unknown host or group branches"]);
 
     // One that is down keeps the others from nothing.
     drop(other);
     let half = desk.manages(&format!("apply {file} --to all --to local"));
     let half = half.fails(3, &["1 of 2 hosts failed", "other: cannot reach"]);
-    assert!(half.out.contains("in force"), "{half:?}");
+    assert!(half.out.contains("applied"), "{half:?}");
 }
 
 #[test]
@@ -120,7 +126,7 @@ fn what_belongs_to_one_host_is_no_policy() {
         1,
         &[
             "1 of 1 host failed",
-            "iscsi.device: this belongs to one host",
+            "iscsi.device: this setting is specific to one host",
         ],
     );
 }

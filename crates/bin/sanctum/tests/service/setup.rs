@@ -3,8 +3,10 @@
 use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::Signal;
+use serde_json::json;
 
-use crate::harness::{Site, run, run_with, sanctum};
+use crate::fake::Fake;
+use crate::harness::{Site, free_port, run, run_with, sanctum};
 
 #[test]
 fn a_first_start_serves_and_a_second_setup_changes_nothing() {
@@ -37,7 +39,7 @@ fn a_first_start_serves_and_a_second_setup_changes_nothing() {
     let status = service.json("status");
     assert_eq!(status["portals"]["working"], 1);
     assert_eq!(status["devices"]["working"], 1);
-    assert_eq!(status["attention"], serde_json::json!([]));
+    assert_eq!(status["attention"], json!([]));
     let devices = service.json("device list");
     assert_eq!(devices[0]["live"]["state"], "ready");
     assert_eq!(devices[0]["live"]["size"], 64 << 20);
@@ -55,6 +57,9 @@ fn setup_says_what_to_type_next() {
         "secrets/secrets.toml",
         "sanctumd run --data-dir",
         "export SANCTUM_SOCKET=",
+        "sanctum user create admin --role administrator",
+        format!("https://{}\n", site.report["console"][0].as_str().unwrap()).as_str(),
+        "sanctum host set --console ADDRESS",
         "sanctum status",
     ] {
         assert!(text.contains(word), "`{word}` is missing: {text}");
@@ -68,13 +73,54 @@ fn setup_says_what_to_type_next() {
 }
 
 #[test]
+fn host_set_changes_only_the_given_addresses() {
+    let site = Site::new();
+    let service = site.start();
+    service.run("host set").fails(2, &["--listen", "--console"]);
+    let listen = format!("127.0.0.1:{}", free_port());
+    let host = service.json(&format!("host set --listen {listen}"));
+    assert_eq!(host["listen"], json!([listen]));
+    assert_eq!(host["console"], site.report["console"]);
+    let cleared = service.run("host set --listen none --console none").ok();
+    assert_eq!(cleared.out.matches("set to none").count(), 2, "{cleared:?}");
+}
+
+#[test]
+fn connect_expands_the_suffix_of_a_discovered_target() {
+    const TARGET: &str = "iqn.2026-11.a:data";
+    let fake = Fake::new(|what, _| match what.contains("/initiator/discover") {
+        true => (
+            200,
+            json!({ "targets": [{ "name": TARGET, "portals": [] }] }),
+        ),
+        false => (500, json!({})),
+    });
+    fake.run("initiator login :data --timeout 7", "");
+    let (_, request) = fake.asked().pop().unwrap();
+    assert_eq!(request["target"], TARGET);
+    assert_eq!(request["patience"], 7);
+    fake.run("initiator connect :logs", "")
+        .fails(1, &["`:logs` is neither", "sanctum initiator target list"]);
+}
+
+#[test]
+fn settings_show_prints_the_standard_key_names() {
+    let site = Site::new();
+    let service = site.start();
+    let shown = service.json("settings show");
+    let standard = shown["standard_text"].as_str().unwrap();
+    let printed = service.run("settings show").ok().out;
+    assert_eq!(printed.trim_end(), standard.trim_end());
+}
+
+#[test]
 fn the_role_is_kept_and_others_are_refused() {
     let site = Site::new();
     let settings = std::fs::read_to_string(site.current()).unwrap();
     assert!(settings.contains("role = \"san\""), "{settings}");
     let home = tempfile::tempdir().unwrap();
     let mut command = sanctum("setup --non-interactive --role nas --data-dir");
-    run(command.arg(home.path().join("data"))).fails(2, &["no such role", "san"]);
+    run(command.arg(home.path().join("data"))).fails(2, &["unknown role", "san"]);
     assert_eq!(home.path().read_dir().unwrap().count(), 0);
 }
 
