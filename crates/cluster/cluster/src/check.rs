@@ -179,6 +179,7 @@ fn resource(state: &State, own: &str, role: &Role, each: &str) -> Checked {
 fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
     let is_disk = |name: &str| matches!(role.resources[name].kind, Kind::Disk { .. });
     let is_address = |name: &str| matches!(role.resources[name].kind, Kind::Address { .. });
+    let not_a_disk = |name: &str| senseless(about, format!("{name} is not a disk resource"));
     match kind {
         Kind::Address { address, prefix } => role_address(state, about, *address, *prefix)?,
         Kind::Disk { disk } => {
@@ -191,10 +192,7 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
         }
         Kind::FileSystem { on, mount, .. } => {
             if !is_disk(on) {
-                return Err(senseless(
-                    about,
-                    format!("{on} is not a disk resource of this role"),
-                ));
+                return Err(not_a_disk(on));
             }
             if !mount.is_absolute() || mount.parent().is_none() {
                 return Err(senseless(
@@ -239,10 +237,7 @@ fn kind(state: &State, about: &str, role: &Role, kind: &Kind) -> Checked {
         Kind::Machine { machine } => {
             machine.check().map_err(|why| senseless(about, why))?;
             if let Some(other) = machine.disks().find(|disk| !is_disk(disk)) {
-                return Err(senseless(
-                    about,
-                    format!("{other} is not a disk resource of this role"),
-                ));
+                return Err(not_a_disk(other));
             }
             virtual_disks(about, role, kind)?;
             shared_disks(state, about, role, machine)?;

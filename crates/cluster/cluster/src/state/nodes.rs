@@ -132,10 +132,8 @@ impl State {
     fn remove_node(&mut self, at: Millis, node: NodeId) -> Result<(), Refusal> {
         let name = self.node_mut(node)?.name.clone();
         if self.nodes.len() == 1 {
-            return Err(check::senseless(
-                &name,
-                "cannot evict the last node: run `sanctum cluster destroy` instead",
-            ));
+            let why = "cannot evict the last node: run `sanctum cluster destroy` instead";
+            return Err(check::senseless(&name, why));
         }
         let mut roles = self.roles.iter();
         if let Some((role, _)) = roles.find(|(_, standing)| self.is_used(node, standing)) {
