@@ -43,7 +43,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<()
             return fail(
                 format!("chap[{n}].secret"),
                 format!(
-                    "the secret of CHAP account `{}` is missing from the secrets store; set it with `sanctum chap set`",
+                    "the secret of CHAP account `{}` is missing from the secrets store",
                     account.user
                 ),
             );
