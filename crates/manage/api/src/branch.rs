@@ -20,10 +20,10 @@ pub use branch_config::status::{
 
 use crate::Secret;
 
-/// The settings of the branch cache, and what a change of them can rest on.
+/// The branch cache settings and their revision.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct BranchSettings {
-    /// The generation of settings that they are of.
+    /// Settings revision.
     pub generation: u64,
     /// The settings.
     pub settings: Config,
@@ -33,72 +33,72 @@ pub struct BranchSettings {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewContent {
-    /// Where its addresses begin: `/` or `/images`.
+    /// URL path prefix, such as `/` or `/images`.
     pub path: String,
-    /// A directory of the host.
+    /// Directory on the host to publish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<PathBuf>,
-    /// Or a server before which this one stands: `http://…` or `https://…`.
+    /// Origin server to proxy instead of a directory: `http://…` or `https://…`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
-    /// Of what hashes are given.
+    /// Which files get content information.
     pub hashes: Hashed,
-    /// Names of files that are tagged, `*` for anything.
+    /// Patterns of tagged file names; `*` matches anything.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tagged: Vec<String>,
-    /// Match names whatever their letter case and Unicode normal form, as a Windows server does.
+    /// Ignore letter case and Unicode normalization in names, as a Windows server does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_case: bool,
-    /// Networks that may ask; all unless given.
+    /// Allowed client networks. Default: all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
     #[serde(deserialize_with = "user_text::de::networks")]
     pub networks: Vec<IpNet>,
-    /// Who may ask for a directory; everybody unless given.
+    /// Accounts that may access the directory. Default: no authentication.
     #[serde(rename = "account", skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<NewVisitor>,
-    /// Addresses for HTTP that are needed; those that are not listened at yet are added.
+    /// HTTP addresses to add to the listen addresses, if missing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "user_text::de::sockets::<80, _>")]
     pub listen: Vec<SocketAddr>,
-    /// The same for HTTPS.
+    /// HTTPS addresses to add to the listen addresses, if missing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "user_text::de::sockets::<443, _>")]
     pub listen_tls: Vec<SocketAddr>,
 }
 
-/// Somebody who may ask for content.
+/// An account that may access content.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewVisitor {
-    /// The user's name.
+    /// User name.
     pub user: String,
-    /// The password; that which they have here already where it is absent.
+    /// Password. If omitted, the account keeps its password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
 }
 
-/// Another key for the content server. All hashes are made anew, and branches fetch everything again.
+/// A new content server key. All hashes are regenerated, and branches fetch all content again.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(tag = "from", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum KeyChange {
-    /// One of chance.
+    /// Generate a random key.
     Random,
-    /// One made of a passphrase, the same on every server that is given it.
+    /// Derive the key from a passphrase. The same passphrase gives the same key on every server.
     Passphrase {
         /// The passphrase.
         passphrase: Secret,
     },
-    /// That of another server.
+    /// Import the key of another server.
     Exported {
-        /// What it exported, in base64.
+        /// The exported key, in Base64.
         key: Secret,
-        /// The passphrase that it was exported with.
+        /// The passphrase used for the export.
         passphrase: Secret,
     },
 }
 
-/// The passphrase that something is put under.
+/// The passphrase that encrypts an export.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct UnderPassphrase {
@@ -106,10 +106,10 @@ pub struct UnderPassphrase {
     pub passphrase: Secret,
 }
 
-/// The content server's key, under a passphrase.
+/// The content server key, encrypted with a passphrase.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct KeyExported {
-    /// The file for other servers, in base64.
+    /// Contents of the key file for other servers, in Base64.
     pub key: String,
 }
 
@@ -118,44 +118,44 @@ pub struct KeyExported {
 pub struct CertificateView {
     /// The certificate (PEM).
     pub certificate: String,
-    /// What clients know it by: SHA-256, in hexadecimal digits.
+    /// SHA-256 thumbprint, in hexadecimal.
     pub thumbprint: String,
 }
 
-/// A certificate together with its key.
+/// A certificate and its private key.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateWithKey {
-    /// Both, in PEM.
+    /// Certificate and key in PEM format.
     pub pem: Secret,
 }
 
-/// Which of what is published.
+/// The content to hash.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Published {
-    /// What lies under this path; everything where it is absent.
+    /// URL path of the content. Default: all content.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Hashes that are there are made again, and compared.
+    /// Recompute existing hashes and compare them.
     pub verify: bool,
 }
 
-/// A package of blocks to be written.
+/// A cache package to export.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PackageExport {
-    /// The file, on the host and not there yet.
+    /// Path of the new file on the host.
     pub file: PathBuf,
-    /// Of what lies under this path; of everything where it is absent.
+    /// URL path of the content to export. Default: all content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }
 
-/// A package of blocks to be taken into the cache.
+/// A cache package to import.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PackageImport {
-    /// The file, on the host.
+    /// Path of the file on the host.
     pub file: PathBuf,
 }

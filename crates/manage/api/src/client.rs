@@ -46,7 +46,7 @@ pub enum ClientError {
     #[error(transparent)]
     Problem(#[from] Problem),
     /// The exchange broke off, or the answer is not of this API.
-    #[error("the exchange with the service at {place} broke off")]
+    #[error("the request to the service at {place} failed")]
     Exchange {
         /// Where.
         place: Place,
@@ -54,7 +54,7 @@ pub enum ClientError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The client could not be made.
-    #[error("the HTTP client could not be set up")]
+    #[error("cannot set up the HTTP client")]
     Setup(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -152,7 +152,9 @@ impl Client {
         match (seen.fingerprint(), left) {
             (Some(found), _) => Ok(found),
             (None, Err(error)) => Err(error),
-            (None, Ok(_)) => Err(ClientError::Setup("nobody showed a certificate".into())),
+            (None, Ok(_)) => Err(ClientError::Setup(
+                "the server presented no certificate".into(),
+            )),
         }
     }
 
@@ -256,7 +258,7 @@ impl Client {
             .map_err(|error| self.failure(error))?
         {
             if answer.len() + chunk.len() > limits::ANSWER_BYTES_MAX {
-                return Err(self.broken("the answer is longer than this client takes"));
+                return Err(self.broken("the response exceeds the client's size limit"));
             }
             answer.extend_from_slice(&chunk);
         }
@@ -272,9 +274,9 @@ impl Client {
             serde_json::from_slice(&answer).unwrap_or_else(|_| {
                 Problem::new(
                     Code::Internal,
-                    format!("the service answered with status {status}"),
+                    format!("the service returned HTTP status {status}"),
                 )
-                .next("check that client and service are of the same version")
+                .next("check that the client and the service are the same version")
             }),
         ))
     }

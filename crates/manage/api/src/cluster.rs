@@ -20,57 +20,56 @@ pub use trust::{Token, TokenError};
 use crate::Secret;
 use crate::initiator::Chap;
 
-/// What other machines know this host by.
+/// Identity and addresses of this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct HostView {
-    /// Its label.
+    /// Host name.
     pub name: String,
-    /// Fingerprint of its key.
+    /// Fingerprint of the host key.
     pub fingerprint: String,
-    /// Where other machines reach it; empty: nowhere.
+    /// Listen addresses for cluster traffic.
     pub listen: Vec<SocketAddr>,
-    /// Where people and programs reach its console and API; empty: nowhere.
+    /// Addresses of the web console and API. Empty if they are disabled.
     #[serde(default)]
     pub console: Vec<SocketAddr>,
-    /// Fingerprint of the key that is shown there, where that is not the host's own: of the certificate that the
-    /// settings name.
+    /// Fingerprint of the key of the configured console certificate, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_fingerprint: Option<String>,
-    /// The cluster that it is a node of.
+    /// The cluster in which this host is a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// Clusters whose witness it is, or that use its LUNs.
+    /// Clusters that use this host as a witness or SAN.
     pub serves: Vec<String>,
 }
 
-/// Where other machines reach this host.
+/// Listen addresses for cluster traffic.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listen {
-    /// Addresses, one for each network; empty: nowhere.
+    /// One address for each network. An empty list disables listening.
     pub addresses: Vec<SocketAddr>,
 }
 
-/// Which cluster a host forgets.
+/// The cluster to forget.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Forget {
-    /// One that it is the witness of, by name; else the one that it is a node of.
+    /// Name of a cluster that uses this host as its witness. Default: the cluster in which this host is a node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub witness_of: Option<String>,
 }
 
-/// What a token allows.
+/// Purpose of a host token.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TokenPurpose {
-    /// To take this host into a cluster.
+    /// Add this host to a cluster as a node.
     Join,
-    /// To test it together with others.
+    /// Include this host in a validation.
     Validate,
-    /// To make it the witness of a cluster.
+    /// Make this host the witness of a cluster.
     Witness,
-    /// To give a cluster one of its LUNs.
+    /// Add a LUN of this host to a cluster.
     Disk,
 }
 
@@ -85,44 +84,44 @@ impl From<TokenPurpose> for trust::Purpose {
     }
 }
 
-/// A token to make.
+/// A host token to create.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// What it allows.
+    /// Purpose of the token.
     pub purpose: TokenPurpose,
 }
 
-/// A token: works once, and for ten minutes.
+/// A host token. It can be used once, within ten minutes.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct TokenMade {
-    /// What is to be given where it is asked for.
+    /// The token.
     pub token: Secret,
-    /// For how many seconds.
+    /// Lifetime in seconds.
     pub seconds: u64,
 }
 
-/// A cluster to make, of this host and others.
+/// A cluster to create from this host and others.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewCluster {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// The addresses that it answers at, such as `10.0.0.100/24`.
+    /// Cluster addresses, such as `10.0.0.100/24`.
     #[serde(default)]
     pub addresses: Vec<String>,
-    /// From this every time derives.
+    /// Heartbeat timeout, from which the other cluster timeouts are derived.
     #[serde(default)]
     pub sensitivity: Sensitivity,
     /// Join tokens of the other nodes.
     #[serde(default)]
     pub nodes: Vec<Secret>,
-    /// Witness token of a host that is no node.
+    /// Witness token of a host that is not a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<Secret>,
 }
 
-/// What to change of a cluster; what is absent stays.
+/// Changes to a cluster. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterChange {
@@ -132,7 +131,7 @@ pub struct ClusterChange {
     /// New addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Vec<String>>,
-    /// New sensitivity.
+    /// New heartbeat timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sensitivity: Option<Sensitivity>,
     /// New disk timeout, in seconds.
@@ -140,202 +139,201 @@ pub struct ClusterChange {
     pub disk_timeout: Option<u32>,
 }
 
-/// A host to take into the cluster.
+/// A host to add to the cluster.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Admit {
-    /// Its token.
+    /// The host's token.
     pub token: Secret,
 }
 
-/// What to change of a node.
+/// Changes to a node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeChange {
-    /// Whether it takes roles.
+    /// Requested state: active, paused or drained.
     pub wish: NodeWish,
 }
 
-/// Query of a removal that something may stand against.
+/// Options for a removal.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Removal {
-    /// Done all the same: roles end with it, and members that do not answer are left behind.
+    /// Proceed even if roles are running or members do not respond. The roles are stopped.
     #[serde(default)]
     pub force: bool,
 }
 
-/// What a network is to be for.
+/// The new use of a cluster network.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkChange {
-    /// Its subnet, such as `10.0.1.0/24`.
+    /// Subnet, such as `10.0.1.0/24`.
     pub subnet: String,
-    /// What it is for.
+    /// Traffic that the network carries.
     pub role: NetworkRole,
 }
 
-/// A key that a DNS server knows roles by (TSIG, RFC 8945).
+/// A TSIG key (RFC 8945) for the DNS updates of roles.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyText {
-    /// Its secret in Base64, after `ALGORITHM:` where that is not `hmac-sha256`.
+    /// The secret in Base64. Prefix it with `ALGORITHM:` for an algorithm other than `hmac-sha256`.
     pub secret: Secret,
 }
 
-/// A quorum to force: the node goes on without those that it does not reach.
+/// A request to force quorum: this node continues without the unreachable members.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForceQuorum {
-    /// The cluster's name once more, so that it happens to no other one.
+    /// The cluster name, as confirmation.
     pub confirm: String,
 }
 
-/// What a piece of work with several steps came to.
+/// The result of an operation with several steps.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ProcessReport {
-    /// What was done, in this order. Nothing was tried after a step that had to succeed and failed.
+    /// The steps in order. The operation stops when a required step fails.
     pub steps: Vec<ProcessStep>,
-    /// What to do next, a sentence or command each.
+    /// Recommended next steps, each a sentence or a command.
     #[serde(default)]
     pub next_steps: Vec<String>,
 }
 
-/// A step of a piece of work.
+/// One step of an operation.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ProcessStep {
-    /// What was done, and to what.
+    /// Description of the step.
     pub what: String,
-    /// What came of it; why it failed, where it did.
+    /// Result of the step, or the cause of its failure.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
-    /// How long it took.
+    /// Duration in milliseconds.
     #[serde(default)]
     pub milliseconds: u64,
-    /// It failed.
+    /// Whether the step failed.
     #[serde(default)]
     pub failed: bool,
 }
 
-/// A LUN to make a cluster disk.
+/// A LUN to add as a cluster disk.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewDisk {
-    /// What it is to be called.
+    /// Name of the cluster disk.
     pub name: String,
-    /// Disk token of the SAN that has it, where that is one of ours: it lets all nodes in, and keeps
-    /// the disk's epoch.
+    /// Disk token, if the SAN runs Sanctum. The SAN then grants all nodes access and enforces the disk's epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub san: Option<Secret>,
-    /// The target.
+    /// Target name.
     pub target: String,
-    /// The LUN's number.
+    /// LUN number.
     #[serde(default)]
     pub lun: u16,
-    /// The target's portals; needed where the SAN is not one of ours.
+    /// Portals of the target. Required for a third-party SAN.
     #[serde(default)]
     pub portals: Vec<SocketAddr>,
-    /// The account that nodes prove themselves with, where the SAN is not one of ours.
+    /// CHAP user name of the nodes, for a third-party SAN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chap_user: Option<String>,
-    /// Its secret.
+    /// CHAP secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chap_secret: Option<Secret>,
-    /// Makes a file system on it: `ext4` or `xfs`. Refused where there is something on it already.
+    /// File system to create: `ext4` or `xfs`. Refused if the disk is not blank.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<String>,
 }
 
-/// What fails over, as people write it: nodes by name.
+/// The definition of a role, with nodes given by name.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RoleText {
-    /// What it is made of, by name.
+    /// Resources, by name.
     pub resources: BTreeMap<String, Resource>,
-    /// Nodes that may have it; empty: all.
+    /// Possible owners. Empty means all nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub possible: Vec<String>,
-    /// Nodes that should have it, the best one first.
+    /// Preferred owners, in order of preference.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub preferred: Vec<String>,
-    /// How soon it is placed.
+    /// Placement priority.
     pub priority: Priority,
-    /// Roles that share one of these words are kept apart.
+    /// Anti-affinity groups. Roles in the same group are placed on different nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub apart: Vec<String>,
-    /// How often it may move because it failed.
+    /// Maximum number of failovers in a period.
     pub moves: Threshold,
-    /// When it goes back to its preferred node.
+    /// When the role fails back to its preferred owner.
     pub failback: Failback,
-    /// Roles that run before it is started, where they can.
+    /// Roles that start before this role, if they can.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
-    /// For how many seconds they have to.
+    /// Seconds that those roles must have run before this role starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<u32>,
 }
 
-/// A role to make.
+/// A role to create.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewRole {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// What it is.
+    /// Definition of the role.
     pub role: RoleText,
-    /// It is not started yet.
+    /// Create it without starting it.
     #[serde(default)]
     pub offline: bool,
 }
 
-/// Where a role is to go.
+/// The destination of a role.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MoveRole {
-    /// The node; the best other one where it is absent.
+    /// Destination node. Default: the best other node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// It is a virtual machine whose guest may change over before all its memory has: for one that changes its memory faster
-    /// than it can be copied. If the connection or the old node fails meanwhile, the guest is started anew from its disks.
+    /// Allow post-copy live migration, for a VM that changes its memory faster than it can be copied. If the connection
+    /// or the source node fails during post-copy, the VM restarts from its disks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub post_copy: bool,
 }
 
-/// A failure to try out.
+/// A failure to simulate.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct FailResource {
-    /// The resource that is to fail.
+    /// Name of the resource.
     pub resource: String,
 }
 
-/// The cluster at a glance.
+/// Cluster status.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct ClusterView {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// Its identity.
+    /// Unique identifier.
     pub id: String,
-    /// Where it answers as one.
+    /// Cluster addresses.
     pub addresses: Vec<String>,
-    /// From this every time derives.
+    /// Heartbeat timeout, from which the other cluster timeouts are derived.
     pub sensitivity: Sensitivity,
-    /// Seconds for which I/O on a cluster disk waits for a SAN that no node reaches.
+    /// Seconds that I/O on a cluster disk waits while no node can reach the SAN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_timeout: Option<u32>,
-    /// How often people have changed what the cluster is. A change that names it (`if-match`) is refused once
-    /// somebody else has made one.
+    /// Version of the cluster configuration. A change that sends it as `If-Match` is refused if the configuration has
+    /// changed since.
     #[serde(default)]
     pub version: u64,
-    /// What all members can do.
+    /// Feature level of the cluster.
     pub feature_level: u32,
-    /// The node that says so.
+    /// The node that reported this status.
     pub told_by: String,
-    /// Who leads.
+    /// The leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Whether the cluster can decide, seen from that node.
+    /// Whether the cluster has quorum, as seen by the reporting node.
     pub quorum: bool,
-    /// Those whose votes count.
+    /// Voting members.
     pub voters: Vec<VoterView>,
     /// Nodes.
     pub nodes: Vec<NodeView>,
@@ -345,27 +343,27 @@ pub struct ClusterView {
     pub disks: Vec<ClusterDiskView>,
     /// Roles.
     pub roles: Vec<RoleView>,
-    /// The rules for moves of virtual machines.
+    /// Live migration settings.
     #[serde(default)]
     pub moves: Moves,
-    /// What the loss of one node would leave without a place, for want of room; absent: nothing.
+    /// What could not fail over for lack of capacity if one node failed. Omitted if capacity is sufficient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<String>,
-    /// Names of keys that DNS servers know roles by.
+    /// Names of the TSIG keys for DNS updates.
     #[serde(default)]
     pub keys: Vec<String>,
-    /// The last events, oldest first.
+    /// Recent events, oldest first.
     pub events: Vec<ClusterEvent>,
 }
 
 /// A voter.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct VoterView {
-    /// Its host's name.
+    /// Host name.
     pub name: String,
-    /// It is no node.
+    /// Whether the voter is the witness.
     pub witness: bool,
-    /// Why it did not answer last; told by the leader.
+    /// Why the voter did not respond to the leader's last request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent: Option<String>,
 }
@@ -373,77 +371,77 @@ pub struct VoterView {
 /// A node.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct NodeView {
-    /// Its name.
+    /// Name.
     pub name: String,
     /// `up`, `down`, `paused`, `draining`, `quarantined` or `joining`.
     pub state: String,
-    /// Its release.
+    /// Sanctum version.
     pub version: String,
-    /// Where it is reached.
+    /// Addresses of the node.
     pub addresses: Vec<SocketAddr>,
-    /// Roles that it has.
+    /// Roles that the node owns.
     pub roles: Vec<String>,
-    /// What it has for virtual machines; absent: it has not told yet.
+    /// Capacity for VMs. Omitted until the node has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machines: Option<NodeRoom>,
-    /// Networks and bridges of roles on which it has no link.
+    /// Networks and bridges that roles use and whose link is down on this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links_down: Vec<String>,
-    /// Roles that it cannot take because their disk is still in use there, each with the user of the disk.
+    /// Roles that the node cannot run because their disk is still in use on it, each with the user of the disk.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub leftovers: BTreeMap<String, String>,
 }
 
-/// What a node has for virtual machines.
+/// A node's capacity for VMs.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct NodeRoom {
     /// Memory, in MiB.
     pub memory: u32,
-    /// What of it is not promised to one, in MiB.
+    /// Memory not assigned to VMs, in MiB.
     pub free: u64,
-    /// Processors.
+    /// Number of CPUs.
     pub processors: u16,
-    /// Bridges for their network cards.
+    /// Bridges available for NICs.
     pub bridges: Vec<String>,
-    /// Release of QEMU; absent: it is not installed, and none can run there.
+    /// QEMU version. Omitted if QEMU is not installed; the node then cannot run VMs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qemu: Option<String>,
-    /// Guests use the processor itself (KVM); else they are some ten times slower.
+    /// Whether KVM is available. Without it, guests are about ten times slower.
     pub accelerated: bool,
 }
 
 /// A network.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct NetworkView {
-    /// Its subnet.
+    /// Subnet.
     pub subnet: String,
-    /// What it is for.
+    /// Traffic that the network carries.
     pub role: NetworkRole,
     /// `up`, `partly` or `down`.
     pub state: String,
-    /// Nodes that the telling node does not hear over it.
+    /// Nodes from which the reporting node receives no heartbeats on this network.
     pub silent: Vec<String>,
 }
 
 /// A cluster disk.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ClusterDiskView {
-    /// Its name.
+    /// Name.
     pub name: String,
     /// Target and LUN.
     pub unit: String,
-    /// What the unit says it is.
+    /// SCSI identifier of the LUN.
     pub identity: String,
-    /// The role that uses it.
+    /// The role that uses the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The node that may write to it.
+    /// The node that owns the disk and may write to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// The SAN that keeps its epoch.
+    /// The Sanctum SAN that enforces the disk's epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub san: Option<String>,
-    /// The portals through which nodes attach it.
+    /// The portals through which nodes attach the disk.
     #[serde(default)]
     pub portals: Vec<SocketAddr>,
 }
@@ -451,27 +449,27 @@ pub struct ClusterDiskView {
 /// A role.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct RoleView {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// `online`, `offline`, `starting`, `stopping`, `partly` or `failed`; `paused`: a virtual machine that somebody has paused.
+    /// `online`, `offline`, `starting`, `stopping`, `partly`, `failed`, or `paused` for a paused VM.
     pub state: String,
-    /// Why it is not online; absent also where it is offline because somebody stopped it.
+    /// Why the role is not online. Omitted if a user stopped it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// The node that has it.
+    /// Owner node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The number of its placement.
+    /// Epoch, which increases each time the role is assigned to a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u32>,
-    /// Why it has not moved, where it is a virtual machine that was to move last and runs on where it was.
+    /// Why the last live migration failed, if the VM still runs on its source node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stayed: Option<String>,
-    /// What it is made of.
+    /// Resources.
     pub resources: Vec<ResourceView>,
-    /// What it was told to be.
+    /// Definition of the role.
     pub role: RoleText,
-    /// It has a virtual machine that still runs as it was told before: it has to be started anew to be like this.
+    /// Whether the role's VM has changes that take effect at its next start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
 }
@@ -479,157 +477,156 @@ pub struct RoleView {
 /// A resource.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ResourceView {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// What it is, in a few words.
+    /// Short description.
     pub what: String,
-    /// How it stands; absent: it is on no node.
+    /// State. Omitted if the resource is not on any node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<Reached>,
 }
 
-/// An event of the cluster.
+/// A cluster event.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ClusterEvent {
-    /// Its place in the list of all.
+    /// Sequence number.
     pub id: u64,
-    /// When, in milliseconds since 1970.
+    /// Time in milliseconds since the Unix epoch.
     pub at: u64,
-    /// What kind of event: a number that never changes.
+    /// Stable number of the event type.
     pub number: u32,
     /// `info`, `warning` or `error`.
     pub severity: String,
-    /// What it is about.
+    /// Subject.
     pub subject: String,
-    /// What happened.
+    /// Description of the event.
     pub message: String,
-    /// Why.
+    /// Cause.
     pub cause: String,
-    /// What to do.
+    /// Recommended action.
     pub next_step: String,
 }
 
-/// Which events of the cluster.
+/// Filter for cluster events.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ClusterEventQuery {
-    /// Those that follow this one, the next ones first; absent: the last ones.
+    /// Return the events after this one, oldest first. Default: the most recent events.
     #[serde(default)]
     pub after: Option<u64>,
-    /// At most so many.
+    /// Maximum number of events.
     #[serde(default)]
     pub limit: Option<usize>,
 }
 
-/// Whom to ask for the cluster's state.
+/// Where to query the cluster status.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct ClusterQuery {
-    /// Whoever answers at this address of the cluster; else this host says what it knows.
+    /// A cluster address to query. Default: this host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<IpAddr>,
 }
 
-/// Which part of the members' logs.
+/// Time range of the cluster log.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct LogQuery {
-    /// What was written within so many seconds.
+    /// Return the lines of this many past seconds.
     pub seconds: u64,
 }
 
 /// The logs of all members.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct LogView {
-    /// One for each.
+    /// One log for each member.
     pub nodes: Vec<NodeLog>,
 }
 
 /// The log of a member.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct NodeLog {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// Lines, oldest first. Each begins with its time (RFC 3339, UTC); one that does not belongs to
-    /// the line before it.
+    /// Lines, oldest first. Each starts with its time (RFC 3339, UTC); a line without a time continues the previous
+    /// line.
     pub lines: Vec<String>,
-    /// Why there are none, or not all.
+    /// Why the log is missing or incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
 }
 
-/// Hosts to test together.
+/// A validation to run.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewValidation {
-    /// Validate or join tokens of other hosts, which are tested with this one; empty: the nodes of
-    /// this host's cluster.
+    /// Validate or join tokens of the hosts to test with this host. Default: the nodes of this host's cluster.
     pub nodes: Vec<Secret>,
-    /// Only tests and categories of these names; empty: all.
+    /// Run only these tests and categories. Default: all.
     pub only: Vec<String>,
-    /// None of these.
+    /// Skip these tests and categories.
     pub skip: Vec<String>,
-    /// Where LUNs are that could become cluster disks. Those of the cluster are known.
+    /// Candidate LUNs for cluster disks. Existing cluster disks need not be listed.
     pub disks: Vec<DisksToTest>,
-    /// How hosts prove themselves there.
+    /// CHAP credentials for the candidate LUNs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chap: Option<Chap>,
-    /// LUNs may be reserved and written to. What was there is put back; those that something uses are
-    /// left alone.
+    /// Allow tests that reserve and write to LUNs. The data is restored afterwards, and LUNs in use are skipped.
     pub consent: bool,
-    /// Witness and SAN may live on a node.
+    /// Accept a witness or SAN that runs on a node.
     pub accept_single_failure: bool,
 }
 
-/// LUNs that a portal shows.
+/// LUNs to test on one portal.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DisksToTest {
-    /// The portal.
+    /// Portal address.
     pub portal: SocketAddr,
-    /// Only of this target.
+    /// Test only this target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// Only this one.
+    /// Test only this LUN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lun: Option<u16>,
 }
 
-/// Tests that have begun.
+/// A validation that has started.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ValidationStarted {
-    /// Their number, also that of the report.
+    /// ID of the validation and of its report.
     pub id: u64,
 }
 
-/// Query of tests under way.
+/// How to wait for a validation.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ValidationQuery {
-    /// So many lines are known already: answers when there are more, or the tests are done, or at a
-    /// bound.
+    /// Number of progress lines already received. The request waits for more lines, the end of the validation, or a
+    /// timeout.
     #[serde(default)]
     pub after: usize,
 }
 
-/// How tests stand.
+/// Progress of a validation.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct ValidationView {
-    /// What was done since, a line each.
+    /// New progress lines.
     pub progress: Vec<String>,
-    /// Nothing more will come.
+    /// Whether the validation has ended.
     pub done: bool,
-    /// The report, once they are done: as `sanctum doctor` writes it as JSON. None where they were given up.
+    /// The final report, in the JSON format of `sanctum doctor`. Omitted while the validation runs, or if it was
+    /// canceled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<Value>,
 }
 
-/// A report that is kept.
+/// A stored validation report.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ValidationEntry {
-    /// Its number.
+    /// Number.
     pub id: u64,
-    /// When the tests began, RFC 3339.
+    /// Start time (RFC 3339).
     pub taken: String,
-    /// What it is about.
+    /// Subject.
     pub title: String,
-    /// The worst that was found, as a word.
+    /// The worst result.
     pub verdict: String,
 }

@@ -17,30 +17,30 @@ use crate::{Problem, Secret};
 /// The initiator of this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct InitiatorView {
-    /// The name that targets know this host by; none before it is first needed.
+    /// Initiator name. Omitted until it is generated at first use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Where targets are looked for.
+    /// Discovery portal settings.
     pub portals: Vec<DiscoveryPortalView>,
-    /// Ways from a LUN to a block device, best first.
+    /// Attach methods, in order of preference.
     pub ways: Vec<WayReport>,
-    /// Attachments, and how many of them are online.
+    /// Number of attachments, total and online.
     pub attachments: crate::view::Count,
 }
 
-/// Where targets are looked for.
+/// Discovery portal settings.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct DiscoveryPortalView {
     /// Address and port.
     pub address: SocketAddr,
-    /// The user that this host proves itself as.
+    /// CHAP user name of this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The target has to prove itself, too.
+    /// Whether mutual CHAP is required.
     pub mutual: bool,
 }
 
-/// A new name of this host.
+/// A new initiator name.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewName {
@@ -48,76 +48,76 @@ pub struct NewName {
     pub name: String,
 }
 
-/// How this host proves itself, and the target to it.
+/// CHAP credentials of this host and, for mutual CHAP, of the target.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Chap {
-    /// CHAP_N of this host.
+    /// CHAP user name of this host.
     pub user: String,
-    /// Its secret.
+    /// CHAP secret.
     pub secret: Secret,
-    /// CHAP_N that the target has to give.
+    /// CHAP user name of the target, for mutual CHAP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutual_user: Option<String>,
-    /// The target's secret.
+    /// CHAP secret of the target, for mutual CHAP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutual_secret: Option<Secret>,
 }
 
-/// A portal to look for targets at.
+/// A discovery portal to add.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewDiscoveryPortal {
     /// Address and port.
     pub address: SocketAddr,
-    /// What is proven there.
+    /// CHAP credentials for discovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chap: Option<Chap>,
 }
 
-/// Where to look for targets.
+/// A discovery request.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Discover {
-    /// There alone; all portals of the settings where it is absent.
+    /// Portal address. Default: all configured discovery portals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
-    /// What is proven there, and to the targets found.
+    /// CHAP credentials for discovery and for the discovered targets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chap: Option<Chap>,
-    /// Logs in to each target and asks for its LUNs.
+    /// Log in to each target and list its LUNs.
     pub luns: bool,
 }
 
-/// What was found.
+/// The result of discovery.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Discovered {
     /// Targets.
     pub targets: Vec<TargetFound>,
-    /// Portals that did not answer as they should.
+    /// Errors of the portals on which discovery failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
 }
 
-/// A target that was found.
+/// A discovered target.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct TargetFound {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// Its portals.
+    /// Portals.
     pub portals: Vec<SocketAddr>,
-    /// Its LUNs, where they were asked for.
+    /// LUNs, if requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub luns: Vec<LunSeen>,
-    /// Why they are not known.
+    /// Why the LUNs could not be listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
 }
 
-/// A LUN that a target has.
+/// A LUN of a discovered target.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct LunSeen {
-    /// Its number.
+    /// Number.
     pub number: u16,
     /// SCSI device type: 0 disk, 5 optical drive.
     pub device_type: u8,
@@ -125,58 +125,58 @@ pub struct LunSeen {
     pub model: String,
     /// Unit serial number.
     pub serial: String,
-    /// Name of the unit.
+    /// SCSI identifier.
     pub identity: String,
-    /// Size in bytes, where it tells.
+    /// Size in bytes, if reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
-    /// The attachment that it is on this host.
+    /// ID of the attachment, if the LUN is attached to this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attachment: Option<String>,
 }
 
-/// Which LUNs of a target.
+/// The LUNs to connect.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Which {
-    /// The one disk that it has; refused where it has several.
+    /// The target's only disk. Refused if it has several.
     #[default]
     Only,
-    /// All disks that it has.
+    /// All disks of the target.
     All,
-    /// That of this number.
+    /// The LUN with this number.
     Number(u16),
 }
 
-/// LUNs to become disks of this host.
+/// LUNs to attach to this host.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Connect {
-    /// The target's name; where it is absent the one target at the portals.
+    /// Target name. May be omitted if the portals have only one target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// Its portals, one path each; where there are none the target is looked for.
+    /// Portals, one for each path. If empty, discovery finds them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub portals: Vec<SocketAddr>,
-    /// Which LUNs.
+    /// The LUNs to connect.
     #[serde(default)]
     pub lun: Which,
-    /// How they become block devices.
+    /// Attach method.
     #[serde(default)]
     pub way: Way,
-    /// What is proven.
+    /// CHAP credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chap: Option<Chap>,
-    /// Digest of headers.
+    /// Header digest.
     #[serde(default)]
     pub header_digest: Digest,
-    /// Digest of data.
+    /// Data digest.
     #[serde(default)]
     pub data_digest: Digest,
-    /// Restored when the service starts.
+    /// Persistent: reconnect when the service starts.
     #[serde(default = "yes")]
     pub favourite: bool,
-    /// How long I/O waits without a path, in seconds; 0 is for ever.
+    /// No-path timeout: seconds that I/O waits without a path. 0 waits forever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patience: Option<u32>,
 }
@@ -185,85 +185,85 @@ const fn yes() -> bool {
     true
 }
 
-/// What was connected.
+/// The result of connecting LUNs.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Connected {
-    /// The generation that is active now.
+    /// The settings revision that is now active.
     pub generation: u64,
-    /// The attachments, as they stand.
+    /// The attachments and their states.
     pub attachments: Vec<AttachmentView>,
 }
 
-/// An attachment, and how it stands.
+/// An attachment and its state.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct AttachmentView {
-    /// As configured.
+    /// Configuration.
     pub attachment: Attachment,
-    /// How it stands.
+    /// Current state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<Status>,
 }
 
-/// What to change of an attachment; what is absent stays.
+/// Changes to an attachment. Omitted fields are unchanged.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AttachmentChange {
-    /// Restored when the service starts.
+    /// Persistent: reconnect when the service starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub favourite: Option<bool>,
-    /// How long I/O waits without a path, in seconds; 0 is for ever. Counts from the next time that
-    /// it comes online.
+    /// No-path timeout: seconds that I/O waits without a path. 0 waits forever. Takes effect the next time the disk
+    /// comes online.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub patience: Option<u32>,
 }
 
-/// Which disks.
+/// Filter for disks.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct DiskQuery {
-    /// Loop devices that are not ours, too.
+    /// Include loop devices that Sanctum did not create.
     pub all: bool,
 }
 
-/// A disk to be given a partition table, one partition and a file system.
+/// Options for creating a partition table, one partition and a file system on a disk.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Initialize {
-    /// The file system.
+    /// File system type.
     pub file_system: FileSystem,
-    /// Its label.
+    /// File system label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// What a person typed to have data destroyed: the disk's serial number, or its kernel name.
+    /// Confirmation that existing data may be destroyed: the disk's serial number or kernel name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destroy_data: Option<String>,
-    /// The size that the disk must have, in bytes.
+    /// Expected disk size in bytes. The request is refused if the size differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect_size: Option<u64>,
 }
 
-/// A disk to be made blank.
+/// Options for wiping a disk.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Wipe {
-    /// What a person typed to have data destroyed: the disk's serial number, or its kernel name.
+    /// Confirmation that existing data may be destroyed: the disk's serial number or kernel name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destroy_data: Option<String>,
-    /// The size that the disk must have, in bytes.
+    /// Expected disk size in bytes. The request is refused if the size differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect_size: Option<u64>,
-    /// How much of it.
+    /// How much of the disk to erase.
     pub zeroing: Zeroing,
 }
 
-/// A disk after it was looked at anew.
+/// A disk after a rescan.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Rescanned {
     /// The disk.
     pub disk: Disk,
-    /// Its size before, in bytes.
+    /// Previous size in bytes.
     pub before: u64,
-    /// What a person does next, where it has grown.
+    /// How to use the new space, if the disk has grown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
 }

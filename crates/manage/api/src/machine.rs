@@ -16,143 +16,143 @@ pub const PIECES: &str = "binary";
 /// A virtual machine.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct MachineView {
-    /// The role that it is.
+    /// Name of the VM and of its role.
     pub role: String,
-    /// How that stands: `online`, `paused`, `offline`, `starting`, `stopping`, `partly` or `failed`.
+    /// State: `online`, `paused`, `offline`, `starting`, `stopping`, `partly` or `failed`.
     pub state: String,
-    /// Why it is not online; absent also where it is offline because somebody stopped it.
+    /// Why the role is not online. Omitted if a user stopped it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// The node that has it.
+    /// Owner node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The number of its placement: another one after each start and each move.
+    /// Epoch, which increases with each start and migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u32>,
-    /// The node that it moves to.
+    /// Destination node of the migration in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_to: Option<String>,
-    /// The node from which the rest of its memory still follows it (post-copy): the machine needs that node as long.
+    /// Source node of a post-copy migration in progress. The VM depends on this node until its memory is transferred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows_from: Option<String>,
-    /// What it waits for that is to move and has not begun to.
+    /// What a queued migration is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<Waits>,
-    /// What it has.
+    /// Hardware.
     pub machine: Machine,
-    /// What it has from its next start on, where its definition was changed since the last one.
+    /// Hardware from the next start, if the definition has changed since the last start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Machine>,
-    /// The cluster disks that are its disks, in the order of these.
+    /// Names of the cluster disks, in the order of the VM's disks.
     pub disks: Vec<String>,
-    /// The other nodes, and whether it can go there now. Only where one machine is asked for.
+    /// The other nodes, and whether the VM can migrate to them. Returned only for a single VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub places: Vec<MachinePlace>,
-    /// How it is where it runs. Only where one machine is asked for.
+    /// Runtime status. Returned only for a single VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest: Option<Guest>,
-    /// Why that is not known, though it runs.
+    /// Why the runtime status of a running VM is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untold: Option<String>,
 }
 
-/// A node that a virtual machine could go to, or could not.
+/// A possible destination of a VM.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct MachinePlace {
-    /// The node.
+    /// Node name.
     pub node: String,
-    /// Why it cannot have the machine now; absent: it can.
+    /// Why the node cannot run the VM now. Omitted if it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// A virtual machine to end in a way of one's own.
+/// How to stop a VM.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EndMachine {
-    /// The way.
+    /// Stop method.
     pub ending: Ending,
-    /// What comes then.
+    /// Action after the VM has stopped.
     pub next: Then,
-    /// The node that it goes to where it is to be `elsewhere`; the best other one where this is absent.
+    /// Destination node for `elsewhere`. Default: the best other node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
 }
 
-/// What comes after the end of a virtual machine.
+/// Action after a VM has stopped.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestThen")]
 pub enum Then {
-    /// It stays off until somebody starts it.
+    /// Leave the VM off.
     #[default]
     Off,
-    /// It starts again, on the same node if that can have it.
+    /// Restart the VM, on the same node if possible.
     Again,
-    /// It starts on another node, or goes on there where its memory is kept.
+    /// Start the VM on another node, or resume it there from its saved state.
     Elsewhere,
 }
 
-/// A virtual machine to make. It gets an identity, and its network cards get addresses.
+/// A VM to create. Its UUID and any omitted MAC addresses are generated.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewMachine {
-    /// Its name, and that of its role.
+    /// Name of the VM and of its role.
     pub name: String,
-    /// Its processors.
+    /// Number of vCPUs.
     #[serde(default = "processors")]
     pub processors: u16,
-    /// Its memory, in MiB.
+    /// Memory in MiB.
     #[serde(default = "memory")]
     pub memory: u32,
-    /// Cluster disks that no role has yet; it starts from the first one that can be started from.
+    /// Cluster disks that no other role uses. The VM boots from the first bootable disk.
     #[serde(default)]
     pub disks: Vec<String>,
-    /// How its guest reaches these.
+    /// Bus type of the disks.
     #[serde(default)]
     pub bus: Bus,
-    /// Cluster disks that are in optical drives: images that systems are installed from.
+    /// Cluster disks to attach as CD-ROM drives, such as installation images.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub optical: Vec<String>,
-    /// Its network cards.
+    /// NICs.
     #[serde(default)]
     pub cards: Vec<NewCard>,
-    /// What it starts with.
+    /// Firmware.
     #[serde(default)]
     pub firmware: Firmware,
-    /// The cluster disk on which UEFI keeps what it notes.
+    /// EFI disk: the cluster disk that stores the UEFI variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variables: Option<String>,
-    /// The cluster disk on which its memory is kept while it is off.
+    /// State disk: the cluster disk that stores the memory of a saved VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_on: Option<String>,
-    /// It has a screen, a keyboard and a pointer.
+    /// Whether the VM has a graphical console with keyboard and pointer.
     #[serde(default = "yes")]
     pub screen: bool,
-    /// Its clock begins with the time of its node's zone, as Windows wants it.
+    /// Start the VM's clock at the node's local time, as Windows expects.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local_time: bool,
-    /// The model of its processors; one that all nodes have unless said.
+    /// CPU model. Default: a model that all nodes support.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// The kind of machine with its version; one that all nodes have unless said.
+    /// Versioned machine type. Default: a type that all nodes support.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// What else is said of its role, such as where it may run and what starts before it.
+    /// Other settings of the role, such as possible owners and start order.
     #[serde(default)]
     pub role: RoleText,
-    /// It is not started yet.
+    /// Create it without starting it.
     #[serde(default)]
     pub offline: bool,
 }
 
-/// A network card to make.
+/// A NIC to create.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewCard {
-    /// The bridge that it is plugged into, which all nodes have under the same name.
+    /// Bridge to connect to. It must have the same name on all nodes.
     pub bridge: String,
-    /// Its hardware address; one that no other machine has unless said.
+    /// MAC address. Default: a generated, unique address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub address: Option<Mac>,

@@ -54,7 +54,7 @@ pub fn document() -> Value {
         "info": {
             "title": "Sanctum",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "The management API of a host. Every answer that is no success is a `Problem`.",
+            "description": "The management API of a Sanctum host. Every error response is a `Problem`.",
             "license": { "name": "MIT OR Apache-2.0", "identifier": "MIT OR Apache-2.0" },
         },
         "servers": [{ "url": "/" }],
@@ -63,14 +63,14 @@ pub fn document() -> Value {
         "components": {
             "schemas": schemas,
             "securitySchemes": {
-                "token": { "type": "http", "scheme": "bearer", "description": "For programs." },
+                "token": { "type": "http", "scheme": "bearer", "description": "API token, for programs." },
                 "session": {
                     "type": "apiKey", "in": "cookie", "name": COOKIE,
-                    "description": "For browsers; counts together with the guard alone.",
+                    "description": "Session cookie, for browsers. Valid only together with the guard header.",
                 },
                 "guard": {
                     "type": "apiKey", "in": "header", "name": GUARD,
-                    "description": "What signing in has answered as `guard`.",
+                    "description": "CSRF token: the `guard` field of the sign-in response.",
                 },
             },
         },
@@ -192,7 +192,7 @@ fn described(
     requests: &mut SchemaGenerator,
     problem: &Value,
 ) -> Value {
-    let done = |kind: &str, schema: Value| json!({ "description": "Done", "content": { kind: { "schema": schema } } });
+    let done = |kind: &str, schema: Value| json!({ "description": "Success", "content": { kind: { "schema": schema } } });
     let (status, done) = match operation.answer {
         Answer::Json(shape) => ("200", done("application/json", plain(shape(answers)))),
         Answer::Stream(shape) => ("200", done("text/event-stream", plain(shape(answers)))),
@@ -217,11 +217,14 @@ fn described(
         "tags": [operation.path.split('/').nth(1)],
         "responses": {
             status: done,
-            "default": { "description": "Not done", "content": { "application/json": { "schema": problem } } },
+            "default": { "description": "Error", "content": { "application/json": { "schema": problem } } },
         },
     });
     match operation.least {
-        Some(least) => described["description"] = json!(format!("Needs {}.", least.name())),
+        Some(least) => {
+            described["description"] =
+                json!(format!("The caller must be at least {}.", least.name()))
+        }
         None => described["security"] = json!([]),
     }
     if !parameters.is_empty() {
@@ -383,7 +386,10 @@ mod tests {
     fn the_document_is_up_to_date() {
         let kept = include_str!("../../../../docs/openapi.json");
         let kept: Value = serde_json::from_str(kept).unwrap();
-        assert!(kept == document(), "write it anew: cargo xtask fix");
+        assert!(
+            kept == document(),
+            "docs/openapi.json is out of date; run `cargo xtask fix`"
+        );
     }
 
     #[test]

@@ -11,17 +11,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
-/// What somebody may do, from least to most.
+/// User roles, from least to most privileged.
 #[derive(
     Clone, Copy, Debug, Deserialize, Eq, Hash, JsonSchema, Ord, PartialEq, PartialOrd, Serialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum UserRole {
-    /// Looks, and changes nothing.
+    /// Read-only access.
     Viewer,
-    /// Also changes what is served and attached, and moves what a cluster runs.
+    /// Can also change targets, devices and attachments, and start, stop and move cluster roles.
     Operator,
-    /// Everything.
+    /// Full access.
     Administrator,
 }
 
@@ -46,167 +46,167 @@ pub const GUARD_PROTOCOL: &str = "sanctum-guard.";
 /// Where a browser keeps its session. The prefix has browsers refuse one that another host has set.
 pub const COOKIE: &str = "__Host-sanctum";
 
-/// Who asks.
+/// The authenticated user.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Session {
-    /// Their name.
+    /// User name.
     pub name: String,
-    /// What they may do.
+    /// User role.
     pub role: UserRole,
-    /// For the header [`GUARD`]; told once, to the page that signs in.
+    /// CSRF token for the header [`GUARD`]. Returned only at sign-in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
 }
 
-/// Whether a service has no users yet, and how the first one is made.
+/// Whether the first administrator must still be created.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Beginning {
-    /// It waits for its first administrator.
+    /// True if the service has no administrator yet.
     pub needed: bool,
-    /// Its label.
+    /// Host name.
     pub host: String,
 }
 
-/// Makes the first administrator.
+/// The first administrator to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Begin {
-    /// What stands in the file `people/setup-secret` of the data directory.
+    /// Contents of the file `people/setup-secret` in the data directory.
     pub secret: Secret,
-    /// Their name.
+    /// User name.
     pub user: String,
-    /// Their password.
+    /// Password.
     pub password: Secret,
 }
 
-/// A name and a password.
+/// Sign-in credentials.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct SignIn {
-    /// The name.
+    /// User name.
     pub user: String,
-    /// The password.
+    /// Password.
     pub password: Secret,
 }
 
-/// A new password of one's own.
+/// A change of the caller's own password.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct OwnPassword {
-    /// The one of now.
+    /// Current password.
     pub old: Secret,
-    /// The one to be.
+    /// New password.
     pub new: Secret,
 }
 
-/// A user, without their password.
+/// A user.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct UserView {
-    /// Their name.
+    /// User name.
     pub name: String,
-    /// What they may do.
+    /// User role.
     pub role: UserRole,
-    /// Where they are signed in now.
+    /// Number of open sessions.
     pub sessions: usize,
-    /// Their tokens.
+    /// Names of the user's API tokens.
     pub tokens: Vec<String>,
 }
 
-/// A user to be.
+/// A user to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
-    /// Their name.
+    /// User name.
     pub name: String,
-    /// What they may do.
+    /// User role.
     pub role: UserRole,
-    /// Their password; one of chance unless given.
+    /// Password. Generated if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
 }
 
-/// What changes of a user; what is absent stays.
+/// Changes to a user. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UserChange {
-    /// What they may do.
+    /// User role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<UserRole>,
-    /// Their password. They are signed out everywhere, and their tokens go.
+    /// New password. Ends all of the user's sessions and deletes the user's API tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
 }
 
-/// A user that was made.
+/// A user that was created.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct UserMade {
-    /// Their name.
+    /// User name.
     pub name: String,
-    /// Their password where it is one of chance: it is shown once.
+    /// The password, if it was generated. It is returned only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
 }
 
-/// A token, without its secret.
+/// An API token, without its secret.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct TokenView {
-    /// What it is for.
+    /// Token name.
     pub name: String,
-    /// What it may do.
+    /// Role of the token.
     pub role: UserRole,
-    /// Whose it is.
+    /// The user who owns the token, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Who made it; empty where that is not known.
+    /// The user who created the token. Empty if unknown.
     #[serde(default)]
     pub made_by: String,
-    /// When it ends (RFC 3339); never where absent.
+    /// Expiry time (RFC 3339). Omitted if the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// It has ended.
+    /// Whether the token has expired.
     pub expired: bool,
 }
 
-/// A token to be.
+/// An API token to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewAccess {
-    /// What it is for.
+    /// Token name.
     pub name: String,
-    /// What it may do.
+    /// Role of the token.
     pub role: UserRole,
-    /// How many days it counts; for ever unless given.
+    /// Lifetime in days. Default: no expiry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub days: Option<u32>,
 }
 
-/// A token of one's own, for a program that signs in with one's password once.
+/// A personal API token to create, authenticated by the user's password.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct OwnAccess {
-    /// One's name.
+    /// User name.
     pub user: String,
-    /// One's password.
+    /// Password.
     pub password: Secret,
-    /// Which program it is for, and where.
+    /// Description of the client, such as the program and its host.
     pub name: String,
 }
 
-/// A token that was made. It is shown once.
+/// A new API token. It is returned only once.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct AccessMade {
-    /// What it is for.
+    /// Token name.
     pub name: String,
-    /// To be sent as `Authorization: Bearer …`.
+    /// The token. Send it as `Authorization: Bearer …`.
     pub token: Secret,
-    /// What it may do.
+    /// Role of the token.
     pub role: UserRole,
 }
 
-/// Where people and programs reach the API.
+/// Addresses of the web console and API.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConsoleAt {
-    /// The addresses; empty: nowhere.
+    /// Listen addresses. An empty list disables network access.
     pub addresses: Vec<SocketAddr>,
 }

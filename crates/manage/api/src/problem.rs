@@ -1,52 +1,51 @@
 //! The one error of the API: what failed, on what, and what to do.
 //!
 //! [`Code`] is the part a program reads; its HTTP status is in one table ([`Code::status`], shown
-//! in `docs/api-errors.md`, where a test holds the two together).
+//! in `docs/reference/api-errors.md`, where a test holds the two together).
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Why a request failed, for programs. New codes may be added; an unknown one reads as
-/// [`Code::Internal`].
+/// Machine-readable error code. New codes may be added; treat an unknown code as `internal`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Code {
-    /// The request itself is wrong: bad JSON, a missing field, a value out of range.
+    /// The request is invalid: malformed JSON, a missing field, or a value out of range.
     InvalidRequest,
-    /// The settings that would result are wrong; `details` holds the place.
+    /// The resulting settings would be invalid; `details` gives the location.
     InvalidSettings,
-    /// Nobody knows who asks: a password, session or token is missing or wrong.
+    /// The password, session or token is missing or invalid.
     Unauthorized,
-    /// The caller may not do this.
+    /// The caller lacks permission.
     Forbidden,
-    /// What the request names does not exist.
+    /// The object does not exist.
     NotFound,
-    /// The path exists, the method does not.
+    /// The path does not support this method.
     MethodNotAllowed,
-    /// A thing of this name exists.
+    /// An object with this name already exists.
     AlreadyExists,
-    /// Something else still uses it.
+    /// The object is in use.
     InUse,
     /// The settings changed since the caller read them.
     GenerationConflict,
-    /// The service cannot do this in the state it is in (reservations held, port taken, file
-    /// missing).
+    /// The current state does not allow the operation, for example because of a reservation, a port in use or a missing
+    /// file.
     Refused,
     /// The request body is larger than the limit.
     TooLarge,
-    /// The work did not end in time.
+    /// The operation timed out.
     TimedOut,
-    /// Too many tries that failed; the next one has to wait.
+    /// Too many failed attempts; wait before trying again.
     SlowDown,
-    /// Too much is going on; try again.
+    /// The service is busy; try again later.
     Busy,
     /// The file system is full.
     NoSpace,
-    /// The work was cancelled by request.
+    /// The operation was canceled.
     Cancelled,
-    /// A fault of the service or its host.
+    /// An internal error of the service or its host.
     #[serde(other)]
     Internal,
 }
@@ -123,18 +122,18 @@ impl fmt::Display for Code {
     }
 }
 
-/// A failed request, for people and programs.
+/// An error response.
 #[derive(Clone, Debug, Deserialize, Eq, thiserror::Error, JsonSchema, PartialEq, Serialize)]
 #[error("{what}")]
 pub struct Problem {
-    /// For programs.
+    /// Machine-readable error code.
     pub code: Code,
-    /// What failed and on what, as a sentence without a full stop.
+    /// What failed and on which object, without a final period.
     pub what: String,
-    /// What to do about it; empty when there is nothing to do but report it.
+    /// Recommended action. Omitted if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub next_step: String,
-    /// More lines: a place in the settings, a cause from the operating system.
+    /// Further lines, such as a location in the settings or an operating system error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
 }
@@ -197,7 +196,7 @@ mod tests {
 
     #[test]
     fn the_table_in_the_documents_is_this_table() {
-        let page = include_str!("../../../../docs/api-errors.md");
+        let page = include_str!("../../../../docs/reference/api-errors.md");
         let rows: Vec<(String, u16)> = page
             .lines()
             .filter_map(|line| {

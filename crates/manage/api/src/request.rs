@@ -14,56 +14,56 @@ use crate::config::{
     ReservationsBy, Target,
 };
 
-/// Query of every changing request.
+/// Query parameters of every change.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Change {
-    /// Why, recorded in the settings history and the events; at most
+    /// Reason for the change, recorded in the settings history and the event log; at most
     /// [`REASON_BYTES_MAX`](crate::limits::REASON_BYTES_MAX) bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The generation the caller read; the change is refused when another is active by then.
+    /// Expected settings revision. The change is refused if another revision is active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<u64>,
 }
 
-/// What to change of a target; what is absent stays.
+/// Changes to a target. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TargetChange {
-    /// New alias; empty removes it.
+    /// New alias. An empty string removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
-    /// Several initiators at once, or one.
+    /// Whether several initiators may be logged in at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_multiple: Option<bool>,
-    /// TCP connections that one session may have, 1 to 16. Counts from the next login.
+    /// Maximum TCP connections per session, 1 to 16. Applies to new logins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_connections: Option<u16>,
-    /// Highest error recovery level, 0 to 2, for initiators that ask for one. Counts from the next login.
+    /// Highest error recovery level to negotiate, 0 to 2. Applies to new logins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_recovery_level: Option<u8>,
     /// Portals by name; empty means all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub portals: Option<Vec<String>>,
-    /// CHAP accounts by user; empty asks no proof.
+    /// User names of the allowed CHAP accounts. An empty list disables authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Vec<String>>,
-    /// Account the target proves itself with; empty removes it.
+    /// The target's account for mutual CHAP. An empty string removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mutual: Option<String>,
-    /// Whether an initiator must ask for the target's proof.
+    /// Whether initiators must use mutual CHAP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mutual_required: Option<bool>,
-    /// CHAP hashes that are allowed; empty means all.
+    /// Allowed CHAP algorithms; empty means all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub algorithms: Option<Vec<ChapAlgorithm>>,
-    /// Where initiators are sent at login; empty: nowhere.
+    /// Login redirects. An empty list removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redirects: Option<Vec<Redirect>>,
     /// Whether initiators may change the access states of portal groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explicit_alua: Option<bool>,
-    /// What is said of one portal group, in place of what was said before; others stay as they are.
+    /// New ALUA settings of one portal group. Other groups are unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<PortalGroup>,
 }
@@ -121,62 +121,61 @@ impl TargetChange {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewLun {
-    /// Device by name.
+    /// Device name.
     pub device: String,
-    /// Its number; the lowest free one when absent.
+    /// LUN number. Default: the lowest free number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u16>,
-    /// Nobody writes through this LUN.
+    /// Whether the LUN is read-only.
     #[serde(default)]
     pub read_only: bool,
 }
 
-/// What to change of a LUN.
+/// Changes to a LUN.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct LunChange {
-    /// Nobody writes through this LUN.
+    /// Whether the LUN is read-only.
     pub read_only: bool,
 }
 
-/// A device to add; what is absent is as the settings have it by default.
-///
-/// Its backing has a key of its own: serde cannot refuse unknown keys where one is flattened in.
+/// A device to create. Omitted fields have the defaults of the settings file.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewDevice {
     /// Name.
     pub name: String,
-    /// What it is made of.
+    /// Backing store.
     pub backing: NewBacking,
     /// Cache mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheMode>,
-    /// Bytes written in write-back that may wait in memory to be made stable.
+    /// Maximum dirty bytes in the write-back cache.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_limit: Option<u64>,
-    /// Told to initiators as removable.
+    /// Report the device as removable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removable: Option<bool>,
-    /// Several operations at once, or one.
+    /// Whether operations run concurrently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asynchronous: Option<bool>,
-    /// Operations at once.
+    /// Maximum concurrent operations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_depth: Option<u16>,
-    /// Tell initiators of physical blocks larger than the logical ones.
+    /// Report a physical block size that is larger than the logical block size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub physical_blocks: Option<bool>,
-    /// Encrypt what is stored, by a key that the service makes and keeps. What is encrypted already stays so without this.
+    /// Encrypt the data with a key that the service generates and stores. An image that is already encrypted stays
+    /// encrypted without this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypt: bool,
-    /// Whom persistent reservations belong to.
+    /// Whether persistent reservations belong to the initiator port or to the initiator name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reservations_by: Option<ReservationsBy>,
-    /// Claim SPC-3, for old hosts.
+    /// Report SPC-3 instead of SPC-4, for old initiators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spc3: Option<bool>,
-    /// Warn when the file system beneath an image has less than so many bytes to give; 0: never.
+    /// Warn when the file system of an image has fewer free bytes than this. 0 disables the warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub space_threshold: Option<u64>,
     /// Serve an existing image file as a raw disk even if it looks like qcow2, VHDX or another format.
@@ -209,7 +208,7 @@ impl NewDevice {
     }
 }
 
-/// What a device to add is made of.
+/// Backing store of a new device.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum NewBacking {
@@ -219,14 +218,14 @@ pub enum NewBacking {
     Block {
         /// The device node.
         path: PathBuf,
-        /// Logical block size told to initiators; the disk's own when absent.
+        /// Logical block size reported to initiators. Default: that of the disk.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         block_size: Option<u32>,
-        /// Refuse writes.
+        /// Reject writes.
         #[serde(default)]
         read_only: bool,
     },
-    /// Memory.
+    /// A RAM disk.
     Ram {
         /// Size in bytes.
         size: u64,
@@ -237,67 +236,66 @@ pub enum NewBacking {
     },
     /// An ISO image as a read-only optical drive.
     Iso {
-        /// The file.
+        /// Path of the ISO file.
         path: PathBuf,
     },
 }
 
-/// An image file to make, or one that is there.
+/// A new or existing image file.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewImage {
-    /// The file; `NAME.img` in the service's own image directory when absent.
+    /// Path of the file. Default: `NAME.img` in the service's image directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<PathBuf>,
-    /// Size in bytes; when absent that of the file, which must be there then.
+    /// Size in bytes. Default: the size of the existing file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
-    /// The file is there already and keeps its contents. Otherwise it is made, and must not be
-    /// there.
+    /// Use an existing file and keep its contents. If false, the file is created and must not exist.
     pub existing: bool,
-    /// Thin, or all space reserved.
+    /// Thin or thick (`preallocated`) provisioning.
     pub provisioning: Provisioning,
     /// Logical block size in bytes; [`BLOCK_SIZE_DEFAULT`](crate::limits::BLOCK_SIZE_DEFAULT) when
     /// absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub block_size: Option<u32>,
-    /// Refuse writes.
+    /// Reject writes.
     pub read_only: bool,
 }
 
-/// What to change of a device; what is absent stays.
+/// Changes to a device. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeviceChange {
-    /// New size in bytes; never smaller than it is.
+    /// New size in bytes. A device cannot shrink.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
     /// New cache mode; refused while reservations are held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheMode>,
-    /// Bytes written in write-back that may wait in memory to be made stable.
+    /// Maximum dirty bytes in the write-back cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache_limit: Option<u64>,
-    /// Several operations at once, or one.
+    /// Whether operations run concurrently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asynchronous: Option<bool>,
-    /// Operations at once.
+    /// Maximum concurrent operations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue_depth: Option<u16>,
-    /// Told to initiators as removable.
+    /// Report the device as removable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removable: Option<bool>,
-    /// Tell initiators of physical blocks larger than the logical ones.
+    /// Report a physical block size that is larger than the logical block size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub physical_blocks: Option<bool>,
-    /// Whom persistent reservations belong to. Those in force go over where it is clear whose they are; else that
-    /// waits until nobody is registered.
+    /// Whether persistent reservations belong to the initiator port or to the initiator name. Existing registrations
+    /// are converted if they are unambiguous; otherwise the change waits until there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reservations_by: Option<ReservationsBy>,
-    /// Claim SPC-3, for old hosts.
+    /// Report SPC-3 instead of SPC-4, for old initiators.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spc3: Option<bool>,
-    /// Warn when the file system beneath an image has less than so many bytes to give; 0: never.
+    /// Warn when the file system of an image has fewer free bytes than this. 0 disables the warning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub space_threshold: Option<u64>,
 }
@@ -317,19 +315,19 @@ impl DeviceChange {
     }
 }
 
-/// Query of a device's removal.
+/// Options for deleting a device.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct DeviceRemoval {
-    /// Removes the image file as well, with what lies beside it. Never done unless asked.
+    /// Also delete the image file and its sidecar files.
     #[serde(default)]
     pub delete_file: bool,
 }
 
-/// What to change of a portal; what is absent stays.
+/// Changes to a portal. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PortalChange {
-    /// Listening or not. A portal that stops listening ends its sessions.
+    /// Whether the portal listens. Disabling a portal ends its sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// New address and port. Sessions at the old address end.
@@ -342,13 +340,13 @@ pub struct PortalChange {
     pub advertise: Option<String>,
 }
 
-/// A CHAP account to add.
+/// A CHAP account to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewAccount {
-    /// CHAP_N.
+    /// CHAP user name.
     pub user: String,
-    /// The secret; generated when absent.
+    /// The secret. Generated if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
 }
@@ -357,7 +355,7 @@ pub struct NewAccount {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewSecret {
-    /// The secret; generated when absent.
+    /// The secret. Generated if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
 }
@@ -366,26 +364,26 @@ pub struct NewSecret {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewRule {
-    /// Position it takes, from 1; last when absent.
+    /// Position in the list, from 1. Default: last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<usize>,
     /// The rule.
     pub rule: AccessRule,
 }
 
-/// Where an access rule goes.
+/// The new position of an access rule.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct MoveRule {
-    /// Position it takes, from 1.
+    /// Position in the list, from 1.
     pub to: usize,
 }
 
-/// How settings are taken away.
+/// Options for exporting the settings.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Export {
-    /// Puts all secrets into the document, under this passphrase; without it they stay out.
+    /// Include all secrets, encrypted with this passphrase. If omitted, no secrets are exported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passphrase: Option<Secret>,
 }
@@ -394,72 +392,72 @@ pub struct Export {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct SettingsText {
-    /// The document, in TOML.
+    /// The document in TOML, with standard or released key names.
     pub text: String,
-    /// Opens the secrets that an export holds; they replace those of the same names.
+    /// Passphrase of the secrets in an export. They replace stored secrets with the same names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passphrase: Option<Secret>,
-    /// The file it came from, for messages only.
+    /// Name of the source file, used only in messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
 }
 
-/// A policy to put in force, or to compare.
+/// A policy to apply or compare.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyText {
-    /// What it is called: 1 to 64 letters, digits, `-`, `_`, `.`.
+    /// Policy name: 1 to 64 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// The settings that it fixes, as a part of a document in TOML.
+    /// The settings to lock, as a partial settings document in TOML.
     pub text: String,
 }
 
-/// A generation to return to.
+/// A revision to roll back to.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rollback {
-    /// Its number in the history.
+    /// Revision number.
     pub generation: u64,
 }
 
-/// Which part of a list. The answer's header `link` leads to the next part, where there is one.
+/// Pagination. The `Link` response header points to the next page, if any.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Page {
-    /// What follows this one, by its name or number.
+    /// Return the items after the one with this name or number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// At most so many; all where absent.
+    /// Maximum number of items. Default: all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
 }
 
-/// An initiator that may come.
+/// An initiator to test against the access rules.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Visitor {
-    /// Its name.
+    /// Initiator name.
     pub initiator: String,
-    /// Its address.
+    /// IP address of the initiator.
     pub address: IpAddr,
 }
 
-/// Which directory of this host.
+/// The directory to list.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct FolderQuery {
-    /// The directory; that of the service's own images where absent.
+    /// Absolute path. Default: the service's image directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub folder: Option<PathBuf>,
 }
 
-/// Which figures.
+/// The statistics to return.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct PerformanceQuery {
-    /// Of this device; of all together where absent.
+    /// Device name. Default: the total of all devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
-    /// The last day, in larger steps, in place of the last hour.
+    /// Return the last day at a lower resolution instead of the last hour.
     pub day: bool,
 }
 
@@ -470,7 +468,7 @@ pub use events::Filter as EventQuery;
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct TaskQuery {
-    /// Answer only once the task's version is past this one, or at
+    /// Wait until the task's version is higher than this, for at most
     /// [`TASK_WAIT_MAX`](crate::limits::TASK_WAIT_MAX).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,

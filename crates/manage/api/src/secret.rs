@@ -7,8 +7,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroize;
 
-/// A CHAP secret in a request. It serializes as a plain string (the socket is private to the host)
-/// and shows nothing in `Debug`.
+/// A secret, such as a password, token or CHAP secret, as a plain string.
 #[derive(Clone, JsonSchema, Serialize)]
 #[serde(transparent)]
 #[schemars(extend("format" = "password"))]
@@ -31,7 +30,7 @@ impl<'de> Deserialize<'de> for Secret {
         // The usual message repeats what it found.
         let text = String::deserialize(deserializer);
         text.map(Self)
-            .map_err(|_| D::Error::custom("a secret is a text in quotes"))
+            .map_err(|_| D::Error::custom("a secret must be a quoted string"))
     }
 }
 

@@ -15,178 +15,178 @@ use crate::Problem;
 use crate::config::{AccessRule, Device, Portal, Target};
 use crate::initiator::Initialized;
 
-/// A change that is in force and stored.
+/// A change that was applied and stored.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Applied {
-    /// The generation that is active now.
+    /// The settings revision that is now active.
     pub generation: u64,
 }
 
-/// The whole service at a glance.
+/// Service status.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Status {
     /// Version of the service.
     pub version: String,
-    /// What the service does.
+    /// Role of the service.
     #[serde(default)]
     pub role: ServiceRole,
-    /// Process id.
+    /// Process ID.
     pub pid: u32,
     /// Seconds since the service started.
     pub uptime_seconds: u64,
-    /// Where it keeps everything.
+    /// Data directory.
     pub data_dir: PathBuf,
-    /// The generation of settings in force.
+    /// Active settings revision.
     pub generation: u64,
-    /// Shards that serve initiators.
+    /// Number of data path threads.
     pub shards: usize,
-    /// How disks and sockets are driven.
+    /// I/O interface in use for disks and sockets.
     pub driver: String,
-    /// Why io_uring is not used, where it is not.
+    /// Why io_uring is not in use, if it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver_reason: Option<String>,
-    /// Portals, and how many of them listen.
+    /// Number of portals, total and listening.
     pub portals: Count,
-    /// Devices, and how many of them are ready.
+    /// Number of devices, total and ready.
     pub devices: Count,
-    /// Targets served.
+    /// Number of targets.
     pub targets: usize,
-    /// LUNs of all targets.
+    /// Number of LUNs.
     pub luns: usize,
-    /// Sessions open now.
+    /// Number of open sessions.
     pub sessions: usize,
-    /// What needs a person: a device that is not ready, a portal that does not listen.
+    /// Problems that need attention, such as a device that is not ready.
     pub attention: Vec<String>,
 }
 
-/// What a service does. Each role is a process of its own.
+/// Role of a service. Each role runs as a separate process.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceRole {
     /// Serves LUNs to initiators.
     #[default]
     San,
-    /// Runs what fails over, with others in a cluster.
+    /// Runs roles as a node of a failover cluster.
     Node,
-    /// Has a vote in clusters of others, and nothing else to do.
+    /// Provides a quorum vote to clusters.
     Witness,
-    /// Has a part in a branch cache.
+    /// Runs a branch cache.
     Branch,
 }
 
-/// Things, and how many of them work.
+/// A count of objects, total and working.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Count {
-    /// That work.
+    /// Number that are working.
     pub working: usize,
-    /// That are configured and enabled.
+    /// Number that are configured and enabled.
     pub total: usize,
 }
 
 /// A target and its sessions.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct TargetView {
-    /// As configured.
+    /// Configuration.
     #[serde(flatten)]
     pub target: Target,
-    /// Sessions open now.
+    /// Number of open sessions.
     pub sessions: usize,
 }
 
 /// A LUN that was added.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct LunAdded {
-    /// The number it got.
+    /// LUN number.
     pub number: u16,
-    /// The generation that is active now.
+    /// The settings revision that is now active.
     pub generation: u64,
 }
 
-/// Where a device is seen.
+/// The target and LUN number of a device.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct LunPlace {
-    /// Target by name.
+    /// Target name.
     pub target: String,
-    /// Number of the LUN.
+    /// LUN number.
     pub number: u16,
 }
 
-/// A device, where it is seen, and how it does.
+/// A device with its LUN and status.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct DeviceView {
-    /// As configured.
+    /// Configuration.
     #[serde(flatten)]
     pub device: Device,
-    /// The LUN it backs.
+    /// The LUN that the device backs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lun: Option<LunPlace>,
-    /// As the service runs it; absent while the service does not know it.
+    /// Runtime status. Omitted if the data path has not loaded the device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<DeviceInfo>,
 }
 
-/// A portal and whether it listens.
+/// A portal and its status.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct PortalView {
-    /// As configured.
+    /// Configuration.
     #[serde(flatten)]
     pub portal: Portal,
-    /// Connections are accepted.
+    /// Whether the portal is listening.
     pub listening: bool,
-    /// Connections open now.
+    /// Number of open connections.
     pub connections: usize,
 }
 
-/// The iSNS server that is told of portals and targets, if there is one.
+/// The iSNS configuration.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct IsnsShown {
-    /// As configured, and whether it knows all.
+    /// The iSNS server and the registration status, if a server is configured.
     pub isns: Option<IsnsInfo>,
 }
 
 /// A CHAP account.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct AccountView {
-    /// CHAP_N.
+    /// CHAP user name.
     pub user: String,
-    /// Name of its secret in the secrets store.
+    /// Name of the account's secret in the secrets store.
     pub secret: String,
-    /// The store holds a secret of that name.
+    /// Whether the secret exists.
     pub secret_stored: bool,
-    /// Targets and rules that name the account.
+    /// Targets and access rules that use the account.
     pub used_by: Vec<String>,
 }
 
-/// An account that was added or got a new secret.
+/// The result of creating a CHAP account or changing its secret.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct SecretStored {
     /// Name of the secret.
     pub secret: String,
-    /// The file, readable by the service's user only, that holds it.
+    /// The file that stores the secret. Only the service user can read it.
     pub file: PathBuf,
-    /// It was made up by the service.
+    /// Whether the service generated the secret.
     pub generated: bool,
-    /// What a person should know of it: an initiator that will not take it, and so on.
+    /// A warning about the secret, for example that some initiators reject it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
-    /// The generation that is active now.
+    /// The settings revision that is now active.
     pub generation: u64,
 }
 
 /// An access rule at its position.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct RuleView {
-    /// From 1; the first rule that matches decides.
+    /// Position, from 1. The first matching rule applies.
     pub position: usize,
     /// The rule.
     #[serde(flatten)]
     pub rule: AccessRule,
 }
 
-/// The settings in force.
+/// A settings document.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct SettingsShown {
-    /// Their generation.
+    /// Revision number.
     pub generation: u64,
     /// The settings document (TOML) as it is stored, with the key names of the first release.
     pub text: String,
@@ -195,20 +195,19 @@ pub struct SettingsShown {
     pub standard_text: String,
 }
 
-/// What applying a document would change.
+/// The changes that applying a document would make.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Difference {
-    /// The generation it was compared with.
+    /// The revision that the document was compared with.
     pub generation: u64,
-    /// Applying the document would make a generation.
+    /// Whether applying the document would create a revision.
     pub changed: bool,
-    /// Lines that go and come, in unified form; empty where settings stay as they are, though
-    /// secrets, comments or layout may differ.
+    /// Unified diff, with the standard key names. Empty if at most secrets, comments or layout differ.
     pub text: String,
-    /// Names of the secrets that would be new or replaced.
+    /// Names of the secrets that would be created or replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<String>,
-    /// Names of the secrets that would be removed: no account of the document names them.
+    /// Names of the secrets that would be deleted because no account uses them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets_removed: Vec<String>,
 }
@@ -216,20 +215,19 @@ pub struct Difference {
 /// The result of applying a document.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct SettingsApplied {
-    /// The generation that is active now.
+    /// The settings revision that is now active.
     pub generation: u64,
-    /// It was made by this change; otherwise all was in force already.
+    /// Whether a new revision was created.
     pub changed: bool,
-    /// Lines that went and came, in unified form; empty where the settings are as they were, though
-    /// secrets, comments or layout may have changed.
+    /// Unified diff, with the standard key names. Empty if at most secrets, comments or layout changed.
     pub text: String,
-    /// Names of the secrets that are new or replaced.
+    /// Names of the secrets that were created or replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<String>,
-    /// Names of the secrets that were removed: no account names them any more.
+    /// Names of the secrets that were deleted because no account uses them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets_removed: Vec<String>,
-    /// What comes into force later: what only a start of the service reads.
+    /// Notes, such as settings that take effect at the next restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -237,112 +235,112 @@ pub struct SettingsApplied {
 /// The policy of a host, if it has one.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct PolicyShown {
-    /// The one in force.
+    /// The active policy.
     pub policy: Option<PolicyView>,
 }
 
-/// Settings that somebody has fixed from elsewhere.
+/// Centrally managed settings that are locked on this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct PolicyView {
-    /// What it is called.
+    /// Policy name.
     pub name: String,
-    /// When it was put in force, RFC 3339.
+    /// When the policy was applied (RFC 3339).
     pub time: String,
-    /// Who did.
+    /// The user who applied the policy.
     pub who: String,
-    /// What it fixes, such as `service.spin_us` or `iscsi.chap[backup]`.
+    /// Paths of the locked settings, such as `service.spin_us` or `iscsi.chap[backup]`.
     pub fixes: Vec<String>,
-    /// As it was written.
+    /// The policy in TOML, with the key names of the first release.
     pub text: String,
 }
 
-/// A kept generation of settings.
+/// A stored settings revision.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct HistoryEntry {
-    /// Its number.
+    /// Number.
     pub generation: u64,
-    /// When it was written, RFC 3339.
+    /// When the revision was created (RFC 3339).
     pub time: String,
-    /// Who changed it.
+    /// The user who made the change.
     pub who: String,
-    /// Why.
+    /// Reason for the change.
     pub why: String,
-    /// It is the one in force.
+    /// Whether this is the active revision.
     pub active: bool,
 }
 
-/// Events after a number, once there are some.
+/// The next events after a given event.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct NextEvents {
-    /// Those that the query wants, oldest first; none where none came in time.
+    /// Matching events, oldest first. Empty if none occurred before the timeout.
     pub events: Vec<events::Event>,
-    /// The number to ask after next: of the last event looked at, wanted or not.
+    /// ID of the last event examined, matching or not. Send it as `since_id` in the next request.
     pub last_id: u64,
-    /// Events that were overwritten before they could be looked at.
+    /// Number of events that were overwritten before they could be read.
     pub missed: u64,
 }
 
-/// News, told as they come.
+/// A message of the event stream.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct News {
     /// Events, oldest first.
     pub events: Vec<events::Event>,
-    /// Events that came too fast to be told.
+    /// Number of events dropped because the client was too slow.
     pub missed: u64,
-    /// The generation of settings in force.
+    /// Active settings revision.
     pub generation: u64,
 }
 
 /// A network interface of this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct InterfaceView {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// It is the host's own, which nobody else reaches.
+    /// Whether this is a loopback interface.
     pub loopback: bool,
-    /// Switched on, with somebody at the other end.
+    /// Whether the interface is up and has a link.
     pub up: bool,
-    /// Bytes that a packet may have.
+    /// MTU in bytes.
     pub mtu: u32,
-    /// Its addresses, with the length of their networks' prefix.
+    /// Addresses with their prefix lengths.
     pub addresses: Vec<String>,
 }
 
 /// A directory of this host.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Folder {
-    /// The directory itself.
+    /// Path of the directory.
     pub path: PathBuf,
-    /// What is in it that could be of use: directories, files, disks.
+    /// Subdirectories, files and block devices.
     pub entries: Vec<FolderEntry>,
-    /// There is more than can be told.
+    /// Whether the list was truncated.
     pub more: bool,
 }
 
-/// Something in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct FolderEntry {
-    /// Its name.
+    /// Name.
     pub name: String,
-    /// It is a directory itself.
+    /// Whether the entry is a directory.
     pub folder: bool,
-    /// Size in bytes, of a file.
+    /// File size in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
 }
 
-/// What went over a device, or over all.
+/// I/O statistics of one device or of all devices.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Performance {
-    /// Seconds from one point to the next.
+    /// Seconds between points.
     pub step: u32,
-    /// When the last point was taken, RFC 3339.
+    /// Time of the last point (RFC 3339).
     pub end: String,
-    /// Oldest first; none before the service has run for a step.
+    /// Points, oldest first. Empty until the service has run for one step.
     pub points: Vec<Rates>,
 }
 
-/// What went over a device in a second, on average.
+/// Average I/O rates per second.
 #[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Rates {
     /// Read operations.
@@ -353,56 +351,56 @@ pub struct Rates {
     pub bytes_read: f32,
     /// Bytes written.
     pub bytes_written: f32,
-    /// Mean time of a command, in milliseconds; 0 where there was none.
+    /// Mean command latency in milliseconds; 0 if there were no commands.
     pub latency: f32,
-    /// Reads that came from the page cache.
+    /// Page cache hits.
     #[serde(default)]
     pub cache_hits: f32,
-    /// Reads that the page cache did not have.
+    /// Page cache misses.
     #[serde(default)]
     pub cache_misses: f32,
 }
 
-/// How a task stands.
+/// State of a task.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskState {
-    /// At work.
+    /// In progress.
     Running,
-    /// Ended well.
+    /// Completed successfully.
     Done,
-    /// Ended badly; the problem says why. Nothing of it is left.
+    /// Failed; `problem` gives the cause.
     Failed,
-    /// Ended by request. Nothing of it is left.
+    /// Canceled by request.
     Cancelled,
 }
 
-/// Work that takes long.
+/// A long-running operation.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Task {
-    /// Its number.
+    /// Number.
     pub id: u64,
-    /// What it does, for people.
+    /// Description.
     pub what: String,
-    /// How it stands.
+    /// Current state.
     pub state: TaskState,
-    /// What it is at, where it has several steps.
+    /// Current step, if the task has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
-    /// Bytes done.
+    /// Bytes processed.
     pub done: u64,
-    /// Bytes to do; 0 when unknown.
+    /// Total bytes; 0 if unknown.
     pub total: u64,
-    /// The file system that its end made.
+    /// The file system that the task created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initialized: Option<Initialized>,
-    /// Why it failed.
+    /// Why the task failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
-    /// The generation that its end made active.
+    /// The settings revision that was active when the task finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Rises with every change of the fields above.
+    /// Increases whenever another field changes.
     pub version: u64,
 }
 

@@ -106,8 +106,11 @@ impl Accounts {
     /// Adds a user with an unused name.
     pub fn add_user(&mut self, user: User) -> Result<(), Problem> {
         if self.user(&user.name).is_some() {
-            let what = format!("user {} exists already", user.name);
-            let next = format!("change that one: sanctum user update {}", user.name);
+            let what = format!("user {} already exists", user.name);
+            let next = format!(
+                "choose another name, or change the user with `sanctum user set {}`",
+                user.name
+            );
             return Err(Problem::new(Code::AlreadyExists, what).next(next));
         }
         room(self.users.len(), limits::USERS_MAX, "users")?;
@@ -144,8 +147,11 @@ impl Accounts {
         self.tokens
             .retain(|other| !other.expired() || (other.user.is_none() && other.name != token.name));
         if self.token(&token.name).is_some() {
-            let what = format!("token {} exists already", token.name);
-            let next = format!("remove that one first: sanctum token remove {}", token.name);
+            let what = format!("token {} already exists", token.name);
+            let next = format!(
+                "choose another name, or delete the token with `sanctum token delete {}`",
+                token.name
+            );
             return Err(Problem::new(Code::AlreadyExists, what).next(next));
         }
         room(self.tokens.len(), limits::TOKENS_MAX, "tokens")?;
@@ -154,7 +160,7 @@ impl Accounts {
             room(
                 self.tokens_of(user).count(),
                 limits::OWN_TOKENS_MAX,
-                "tokens of one user",
+                "tokens per user",
             )?;
         }
         self.tokens.push(token);
@@ -180,9 +186,9 @@ impl Accounts {
         if users.any(|user| user.role == UserRole::Administrator) {
             return Ok(());
         }
-        let what = "no administrator would remain";
+        let what = "the last administrator cannot be deleted or given another role";
         Err(Problem::new(Code::Refused, what).next(
-            "make another one an administrator first: sanctum user update NAME --role administrator",
+            "first make another user an administrator with `sanctum user set NAME --role administrator`",
         ))
     }
 
@@ -192,7 +198,7 @@ impl Accounts {
         let tokens: BTreeSet<&str> = self.tokens.iter().map(|token| &*token.name).collect();
         match users.len() == self.users.len() && tokens.len() == self.tokens.len() {
             true => Ok(()),
-            false => Err("a user or a token stands there twice".to_owned()),
+            false => Err("a user or token is listed twice".to_owned()),
         }
     }
 }
@@ -205,21 +211,31 @@ pub fn check_name(name: &str) -> Result<(), Problem> {
         return Ok(());
     }
     let most = limits::USER_NAME_BYTES;
-    let rule = format!("a name is 1 to {most} letters, digits, hyphens, underscores and dots");
-    Err(Problem::new(Code::InvalidRequest, "this is no name of a user or a token").next(rule))
+    let rule = format!("use 1 to {most} letters, digits, \"-\", \"_\" and \".\"");
+    Err(Problem::new(Code::InvalidRequest, "invalid user name").next(rule))
+}
+
+/// As [`check_name`], for a user or token to create. The error repeats the start of the name.
+pub fn check_new_name(kind: &str, name: &str) -> Result<(), Problem> {
+    let shown: String = name.chars().take(limits::USER_NAME_BYTES + 1).collect();
+    check_name(name).map_err(|problem| Problem {
+        what: format!("invalid {kind} name {shown:?}"),
+        ..problem
+    })
 }
 
 fn room(have: usize, most: usize, things: &str) -> Result<(), Problem> {
     if have < most {
         return Ok(());
     }
-    let what = format!("there are {have} {things} already, and no more fit");
-    Err(Problem::new(Code::Refused, what).next("remove those that nobody uses"))
+    let what = format!("the limit of {have} {things} is reached");
+    Err(Problem::new(Code::Refused, what)
+        .next("delete unused users or tokens; see `sanctum user list` and `sanctum token list`"))
 }
 
 fn none(kind: &str, name: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("there is no {kind} {name}"))
-        .next(format!("list what there is: sanctum {kind} list"))
+    Problem::new(Code::NotFound, format!("{kind} {name} does not exist"))
+        .next(format!("check the name with `sanctum {kind} list`"))
 }
 
 #[cfg(test)]
@@ -303,5 +319,7 @@ mod tests {
         assert_eq!(book.tokens.len(), 2);
         assert!(check_name("correct horse battery").is_err());
         assert!(check_name("anna.b-c_1").is_ok());
+        let refused = check_new_name("user", "bob@corp.local").unwrap_err();
+        assert_eq!(refused.what, "invalid user name \"bob@corp.local\"");
     }
 }

@@ -96,9 +96,9 @@ impl Authenticator {
 
     fn read(&self) -> Result<(), Problem> {
         let failed = |error: &dyn std::fmt::Display| {
-            Problem::new(Code::Internal, "users and tokens cannot be read")
+            Problem::new(Code::Internal, "cannot read the users and tokens")
                 .detail(error.to_string())
-                .next("put that right, or remove the file; then start the service again")
+                .next("repair or remove the file in people/ in the data directory, then restart the service")
         };
         files::make_directory(&self.directory).map_err(|error| failed(&error))?;
         let file = self.file();
@@ -148,10 +148,10 @@ impl Authenticator {
         files::write(&self.file(), &text).map_err(|error| {
             Problem::new(
                 Code::Internal,
-                "users and tokens could not be written; nothing was changed",
+                "cannot write the users and tokens; nothing was changed",
             )
             .detail(error.to_string())
-            .next("see to the disk of the data directory")
+            .next("check the disk of the data directory, then try again")
         })?;
         let has_begun = !book.users.is_empty();
         *self.book.write() = Arc::new(book);
@@ -167,10 +167,10 @@ impl Authenticator {
         let wanted = self.setup.lock().clone();
         let wanted = wanted.ok_or_else(|| {
             let next =
-                "sign in; or make a user on that host: sanctum user add NAME --role administrator";
+                "sign in, or create a user on the host with `sanctum user create NAME --role administrator`";
             Problem::new(
                 Code::Refused,
-                "this service has its first administrator already",
+                "the first administrator has already been created",
             )
             .next(next)
         })?;
@@ -179,10 +179,10 @@ impl Authenticator {
         }
         let file = self.setup_file();
         let next = format!(
-            "it stands on that host in {}, for root and the service's user",
+            "read the secret from {} on the host, as root or as the service user",
             file.display()
         );
-        Err(Problem::new(Code::Unauthorized, "this is not the setup secret").next(next))
+        Err(Problem::new(Code::Unauthorized, "incorrect setup secret").next(next))
     }
 
     /// Each try counts as a failure until it is none, so that many at once are no way around it.
@@ -191,7 +191,7 @@ impl Authenticator {
         let mut attempts = self.attempts.lock();
         let wait = of.iter().filter_map(|of| attempts.wait(of, now)).max();
         if let Some(wait) = wait {
-            let what = "there were too many wrong passwords";
+            let what = "too many failed sign-in attempts";
             let seconds = wait.as_secs() + 1;
             return Err(
                 Problem::new(Code::SlowDown, what).next(format!("try again in {seconds} s"))
@@ -230,11 +230,14 @@ impl Authenticator {
             (_, user) => {
                 // A name that is none may be a password.
                 let subject = user.map_or_else(|| "sign-in".to_owned(), |user| user.name);
-                let message = format!("Somebody at {} gave a wrong name or password", from.0);
+                let message = format!(
+                    "Sign-in from {} failed: incorrect user name or password",
+                    from.0
+                );
                 let draft = Draft::warning("sign-in-refused", &subject, &message);
                 events.record(draft.provoked());
                 Err(
-                    Problem::new(Code::Unauthorized, "name or password are wrong")
+                    Problem::new(Code::Unauthorized, "incorrect user name or password")
                         .next("try again"),
                 )
             }
@@ -270,10 +273,10 @@ impl Authenticator {
         let book = self.book();
         if headers.contains_key(header::AUTHORIZATION) {
             let token = book.shown(bearer(headers));
-            let token = token.ok_or_else(|| unknown("the token is wrong, or was removed"))?;
+            let token = token.ok_or_else(|| unknown("the API token is invalid or was deleted"))?;
             let role = book
                 .role_of(token)
-                .ok_or_else(|| unknown("the token has expired"))?;
+                .ok_or_else(|| unknown("the API token has expired"))?;
             let name = match &token.user {
                 Some(user) => format!("{user} ({})", token.name),
                 None => format!("token {}", token.name),
@@ -284,7 +287,7 @@ impl Authenticator {
                 proof: Credential::Token(token.name.clone(), token.user.clone()),
             });
         }
-        let nobody = || unknown("nobody is signed in");
+        let nobody = || unknown("not signed in, or the session has expired");
         let id = cookie(headers).ok_or_else(nobody)?;
         let guard = headers.get(GUARD).and_then(|guard| guard.to_str().ok());
         let guard = guard.or_else(|| guard_of_socket(headers));
@@ -313,7 +316,10 @@ impl Authenticator {
         if now >= caller.role {
             return Ok(());
         }
-        let what = format!("{} may not do this any more", caller.name);
+        let what = format!(
+            "{} no longer has permission for this operation",
+            caller.name
+        );
         Err(Problem::new(Code::Forbidden, what).next("ask an administrator of this host"))
     }
 
@@ -338,7 +344,7 @@ impl Authenticator {
 
 /// The problem for a request without valid credentials.
 pub fn unknown(what: &str) -> Problem {
-    Problem::new(Code::Unauthorized, what).next("sign in")
+    Problem::new(Code::Unauthorized, what).next("sign in, or use a valid API token")
 }
 
 /// The token that a program shows.

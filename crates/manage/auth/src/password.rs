@@ -15,19 +15,18 @@ pub fn check(password: &Secret) -> Result<(), Problem> {
     let characters = password.expose().chars().count();
     if characters < limits::PASSWORD_CHARS_MIN {
         let what = format!(
-            "a password has at least {} characters, and this one {characters}",
+            "the password is too short: it needs at least {} characters and has {characters}",
             limits::PASSWORD_CHARS_MIN
         );
-        return Err(
-            Problem::new(Code::InvalidRequest, what).next("take a longer one: a sentence, say")
-        );
+        return Err(Problem::new(Code::InvalidRequest, what)
+            .next("choose a longer password, such as a phrase of several words"));
     }
     if password.expose().len() > limits::PASSWORD_BYTES_MAX {
         let what = format!(
-            "a password has at most {} bytes",
+            "the password is longer than {} bytes",
             limits::PASSWORD_BYTES_MAX
         );
-        return Err(Problem::new(Code::InvalidRequest, what).next("take a shorter one"));
+        return Err(Problem::new(Code::InvalidRequest, what).next("choose a shorter password"));
     }
     Ok(())
 }

@@ -52,8 +52,8 @@ impl Quota {
         let mut taken = self.taken.lock();
         let own = taken.get(&who).copied().unwrap_or_default();
         if own >= self.each || taken.values().sum::<usize>() >= self.all {
-            let what = format!("{who} asks for too much at once");
-            return Err(Problem::new(Code::Busy, what).next("try again a little later"));
+            let what = format!("too many concurrent requests from {who}");
+            return Err(Problem::new(Code::Busy, what).next("try again later"));
         }
         *taken.entry(who.clone()).or_default() += 1;
         drop(taken);

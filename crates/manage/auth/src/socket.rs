@@ -37,12 +37,12 @@ impl Socket {
             return Err(Problem::new(
                 Code::InvalidRequest,
                 format!(
-                    "the socket's path {} is longer than the system allows ({} bytes)",
+                    "socket path {} is longer than the system limit of {} bytes",
                     path.display(),
                     limits::SOCKET_PATH_BYTES_MAX
                 ),
             )
-            .next("choose a shorter one with --socket"));
+            .next("choose a shorter path with --socket"));
         }
         check_free(&path)?;
         let private = Private::make(&path)?;
@@ -137,16 +137,16 @@ fn check_free(path: &Path) -> Result<(), Problem> {
     if !data.file_type().is_socket() {
         return Err(Problem::new(
             Code::AlreadyExists,
-            format!("{} is there and is no socket", path.display()),
+            format!("{} exists and is not a socket", path.display()),
         )
-        .next("remove it, or choose another place with --socket"));
+        .next("remove the file, or choose another path with --socket"));
     }
     match UnixStream::connect(path) {
         Ok(_) => Err(Problem::new(
             Code::InUse,
-            format!("another service answers on {}", path.display()),
+            format!("another service is listening on {}", path.display()),
         )
-        .next("stop it first, or choose another place with --socket")),
+        .next("stop that service, or choose another path with --socket")),
         // Nobody listens: what an ended service left.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
         Err(error) => Err(failed(path, &error)),
@@ -156,10 +156,10 @@ fn check_free(path: &Path) -> Result<(), Problem> {
 fn failed(path: &Path, error: &io::Error) -> Problem {
     Problem::new(
         Code::Internal,
-        format!("cannot listen on the socket {}", path.display()),
+        format!("cannot listen on socket {}", path.display()),
     )
     .detail(error.to_string())
-    .next("check that its directory exists and that this user may write there")
+    .next("check that the socket's directory exists and is writable by this user")
 }
 
 fn no_group(path: &Path, group: Option<Gid>, error: &io::Error) -> Problem {
@@ -169,10 +169,13 @@ fn no_group(path: &Path, group: Option<Gid>, error: &io::Error) -> Problem {
     );
     Problem::new(
         Code::Refused,
-        format!("cannot open the socket {} to {group}", path.display()),
+        format!(
+            "cannot change the group of socket {} to {group}",
+            path.display()
+        ),
     )
     .detail(error.to_string())
-    .next("make the service's user a member of that group, or choose another service.api_group")
+    .next("add the service user to that group, or change service.api_group")
 }
 
 #[cfg(test)]

@@ -75,7 +75,11 @@ impl SocketAccess {
         match timeout(bound, looked).await {
             Ok(Ok(caller)) => caller,
             left => {
-                tracing::warn!(?left, ?peer, "cannot look at the system's users and groups");
+                tracing::warn!(
+                    ?left,
+                    ?peer,
+                    "cannot read the system's user and group databases"
+                );
                 peer.by_number()
             }
         }
@@ -90,8 +94,11 @@ impl SocketAccess {
             return self.give_to(None);
         };
         let group = group_id(name).ok_or_else(|| {
-            Problem::new(Code::Refused, format!("this host has no group `{name}`"))
-                .next("make the group, or choose another service.api_group")
+            Problem::new(
+                Code::Refused,
+                format!("group `{name}` does not exist on this host"),
+            )
+            .next("create the group, or change service.api_group")
         })?;
         self.give_to(Some(group))
     }

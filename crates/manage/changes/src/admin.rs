@@ -273,7 +273,8 @@ impl Admin {
     /// The settings in force.
     pub fn current(&self) -> Result<Arc<Loaded>, Problem> {
         self.store().current().ok_or_else(|| {
-            Problem::new(Code::Internal, "the service has no settings").next("start it again")
+            Problem::new(Code::Internal, "the service has not loaded any settings")
+                .next("restart the service")
         })
     }
 
@@ -417,13 +418,13 @@ impl Admin {
         match by.expect {
             Some(expect) if expect != now.number => Err(Problem::new(
                 Code::GenerationConflict,
-                format!("the settings were changed since generation {expect} was read"),
+                format!("the settings have changed since revision {expect}"),
             )
             .detail(format!(
-                "generation {} is in force, made by {} ({})",
+                "the active revision is {}, created by {} ({})",
                 now.number, now.who, now.why
             ))
-            .next("read the settings again, compare, and repeat")),
+            .next("review the current settings with `sanctum settings show`, then try again")),
             _ => Ok(()),
         }
     }

@@ -74,14 +74,14 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(Problem::new(
                     Code::NotFound,
-                    format!("there is no data directory {}", path.display()),
+                    format!("data directory {} does not exist", path.display()),
                 )
                 .next(format!(
-                    "make one: sanctum setup --data-dir {}",
+                    "create it with `sanctum setup --data-dir {}`",
                     api::quoted(&path)
                 )));
             }
-            Err(error) => return Err(failed("look at", &path, &error)),
+            Err(error) => return Err(failed("access", &path, &error)),
         };
         if !data.is_dir() {
             return Err(no_directory(&path));
@@ -93,7 +93,7 @@ impl DataDir {
             match folder.symlink_metadata() {
                 Ok(_) => only_ours(&folder)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(failed("look at", &folder, &error)),
+                Err(error) => return Err(failed("access", &folder, &error)),
             }
         }
         Ok(Self(path))
@@ -106,7 +106,7 @@ impl DataDir {
     pub fn make(path: &Path) -> Result<Self, Problem> {
         let path = whole(path)?;
         if !path.exists() {
-            private_dir(&path).map_err(|error| failed("make", &path, &error))?;
+            private_dir(&path).map_err(|error| failed("create", &path, &error))?;
         }
         Self::open(&path)
     }
@@ -130,11 +130,11 @@ impl DataDir {
             Err(TryLockError::WouldBlock) => Err(Problem::new(
                 Code::InUse,
                 format!(
-                    "another sanctumd uses the data directory {}",
+                    "another sanctumd is using data directory {}",
                     self.0.display()
                 ),
             )
-            .next("stop it first, or name another --data-dir; two services never share one")),
+            .next("stop the other sanctumd, or choose another --data-dir")),
             Err(TryLockError::Error(error)) => Err(failed("lock", &path, &error)),
         }
     }
@@ -189,14 +189,14 @@ impl DataDir {
         match self.own_file(file) {
             Ok(None) => Ok(()),
             Ok(Some(own)) => Err(format!(
-                "it leads to {}, a file of the service itself; find out who put it there and who \
-                 may write to the folder of {}, put the image back, then load the device",
+                "the path is a link to {}, one of the service's own files; find out who created the link and who \
+                 can write to the directory of {}, restore the image, then load the device",
                 own.display(),
                 path.display()
             )),
             Err(error) => Err(format!(
-                "it cannot be compared with the service's own files in {} ({error}); see to it that \
-                 the service's user can read them, then load the device",
+                "cannot compare the file with the service's own files in {} ({error}); make them readable by the \
+                 service user, then load the device",
                 self.0.display()
             )),
         }
@@ -242,7 +242,7 @@ impl DataDir {
     fn folder(&self, name: &str) -> Result<PathBuf, Problem> {
         let path = self.0.join(name);
         if !path.is_dir() {
-            private_dir(&path).map_err(|error| failed("make", &path, &error))?;
+            private_dir(&path).map_err(|error| failed("create", &path, &error))?;
         }
         Ok(path)
     }
@@ -258,7 +258,7 @@ impl DataDir {
 /// Refuses a directory in which another user could put what this one then writes or serves: it is
 /// theirs, they made the link that leads to it, or its mode lets them.
 fn only_ours(path: &Path) -> Result<(), Problem> {
-    let look = |error| failed("look at", path, &error);
+    let look = |error| failed("access", path, &error);
     let entry = path.symlink_metadata().map_err(look)?;
     let data = path.metadata().map_err(look)?;
     if !data.is_dir() {
@@ -267,23 +267,22 @@ fn only_ours(path: &Path) -> Result<(), Problem> {
     let own = geteuid().as_raw();
     if let Some(owner) = stranger(&[entry.uid(), data.uid()], own) {
         let what = format!(
-            "the directory {} belongs to another user (number {owner})",
+            "directory {} is owned by another user (uid {owner})",
             path.display()
         );
         return Err(Problem::new(Code::Refused, what).next(format!(
-            "run this as that user; or look at what they may have put into it, then: \
-                 chown -R {own} {}",
+            "run the command as that user, or check the directory's contents and run `chown -R {own} {}`",
             api::quoted(path)
         )));
     }
     let mode = data.mode() & 0o7777;
     if mode & OTHERS_WRITE != 0 {
         let what = format!(
-            "the directory {} may be written by other users (mode {mode:04o})",
+            "directory {} is writable by other users (mode {mode:04o})",
             path.display()
         );
         return Err(Problem::new(Code::Refused, what).next(format!(
-            "look at what others may have changed in it, then: chmod 700 {}",
+            "check the directory's contents, then run `chmod 700 {}`",
             api::quoted(path)
         )));
     }
@@ -299,8 +298,11 @@ fn stranger(owners: &[u32], own: u32) -> Option<u32> {
 }
 
 fn no_directory(path: &Path) -> Problem {
-    Problem::new(Code::Refused, format!("{} is no directory", path.display()))
-        .next("name another --data-dir")
+    Problem::new(
+        Code::Refused,
+        format!("{} is not a directory", path.display()),
+    )
+    .next("choose another --data-dir")
 }
 
 fn private_dir(path: &Path) -> io::Result<()> {
@@ -314,7 +316,7 @@ fn whole(path: &Path) -> Result<PathBuf, Problem> {
 fn failed(verb: &str, path: &Path, error: &io::Error) -> Problem {
     Problem::new(Code::Internal, format!("cannot {verb} {}", path.display()))
         .detail(error.to_string())
-        .next("check that the directory exists and that this user may use it")
+        .next("check that the directory exists and that this user has access to it")
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use api::{Code, Problem};
 use iscsi_target::provision::{Fault, ProvisionError};
 use iscsi_target::{Refusal, ServiceError};
 use settings::{
-    ActivateError, CommitError, ExportError, GenerationError, ImportError, LoadError, ProposeError,
-    SecretsError, StageError,
+    ActivateError, CommitError, Document, ExportError, GenerationError, ImportError, LoadError,
+    ProposeError, SecretsError, StageError,
 };
 use tasks::internal;
 
@@ -20,77 +20,107 @@ pub fn service(error: &ServiceError) -> Problem {
     match error {
         ServiceError::Config(error) => settings_refused(&[format!("iscsi.{error}")]),
         ServiceError::NotFound { what, .. } => Problem::new(Code::NotFound, text)
-            .next(format!("list what there is: sanctum {what} list")),
+            .next(format!("check the name with `sanctum {what} list`")),
         ServiceError::Stuck { .. } => Problem::new(Code::TimedOut, text)
-            .next("the change itself holds; look at `sanctum device list` and at the system log"),
+            .next("the change was applied; check `sanctum device list` and the system log"),
         ServiceError::Unflushed { .. } => Problem::new(Code::Internal, text)
-            .next("the change itself holds; look at the disk and at the system log"),
+            .next("the change was applied; check the disk and the system log"),
         ServiceError::NotSwitched { .. } => Problem::new(Code::Busy, text)
-            .next("nothing was changed; look at `sanctum device list` and at the system log"),
+            .next("check `sanctum device list` and the system log; nothing was changed"),
         ServiceError::NotUndone { .. } => Problem::new(Code::Internal, text)
-            .next("apply the settings once more when the disk answers"),
+            .next("apply the settings again when the disk responds"),
         ServiceError::LoadFailed { device, .. } => Problem::new(Code::Refused, text)
-            .next(format!("correct this, then: sanctum device load {device}")),
+            .next(format!("fix the cause, then run `sanctum device load {device}`")),
         ServiceError::Reserved { device, .. } => Problem::new(Code::Refused, text).next(format!(
-            "see who holds them: sanctum device show {device}; to have them gone: \
-                 sanctum device clear-reservations {device}"
+            "list the reservation holders with `sanctum device show {device}`; release the reservations on those \
+             initiators, or run `sanctum device clear-reservations {device}`"
         )),
         ServiceError::Gate { device, refusal } => gate(text, device, refusal),
         ServiceError::Listen { portal, .. } => Problem::new(Code::Refused, text)
             .causes(error)
             .next(format!(
-                "check address and port of portal {portal}; nothing was changed"
+                "check that the address of portal {portal} exists on this host and that no other program uses the \
+                 port; nothing was changed"
             )),
         ServiceError::Device {
             fault: Fault::NoSpace,
             ..
         } => Problem::new(Code::NoSpace, text)
             .causes(error)
-            .next("free space, or choose a smaller size; nothing was changed"),
+            .next("free some space or choose a smaller size; nothing was changed"),
         ServiceError::Device { device, .. } => Problem::new(Code::Refused, text)
             .causes(error)
             .next(format!(
-                "correct this for {device} and repeat; nothing was changed"
+                "fix the error of device {device} and try again; nothing was changed"
             )),
         _ => Problem::new(Code::Internal, text)
             .causes(error)
-            .next("see the service's log; the cause is on this host"),
+            .next("see the service log on this host"),
     }
+}
+
+/// As [`service`], but names the portal of the `active` settings that holds the port of another portal.
+pub(crate) fn prepare(error: &ServiceError, active: &Document) -> Problem {
+    if let ServiceError::Listen {
+        portal,
+        address,
+        source,
+    } = error
+        && source.kind() == std::io::ErrorKind::AddrInUse
+        && let Some(holder) = active.iscsi.portals.iter().find(|other| {
+            let overlaps = other.address == address.ip()
+                || other.address.is_unspecified()
+                || address.ip().is_unspecified();
+            other.enabled && other.port == address.port() && overlaps
+        })
+    {
+        let (name, held) = (&holder.name, holder.socket_address());
+        let what = format!(
+            "portal {portal} cannot listen on {address}: portal {name} uses this port on {held}"
+        );
+        return Problem::new(Code::Refused, what).next(format!(
+            "choose another port, or run `sanctum portal disable {name}` and try again; nothing was changed"
+        ));
+    }
+    service(error)
 }
 
 /// A disk stays with its cluster, or out of one.
 fn gate(text: String, device: &str, refusal: &Refusal) -> Problem {
     let (code, next_step) = match refusal {
-        Refusal::NotEnrolled => (Code::Refused, "give it to the cluster first".to_owned()),
+        Refusal::NotEnrolled => (
+            Code::Refused,
+            "add the disk to the cluster first with `sanctum cluster disk add`".to_owned(),
+        ),
         Refusal::Taken { .. } => (
             Code::InUse,
             format!(
-                "remove it there, or, where that cluster is gone: sanctum device release {device}"
+                "remove the disk from that cluster; if the cluster no longer exists, run `sanctum device release {device}`"
             ),
         ),
         Refusal::Forged => (
             Code::Forbidden,
-            "see whether the cluster was made anew since the disk was given to it".to_owned(),
+            "check whether the cluster was re-created after the disk was added to it".to_owned(),
         ),
         Refusal::Late { .. } => (
             Code::Refused,
-            "nothing: another node has it by now".to_owned(),
+            "no action is needed: another node now owns the disk".to_owned(),
         ),
-        Refusal::NotWritable => (Code::Refused, "choose another device".to_owned()),
+        Refusal::NotWritable => (Code::Refused, "choose a writable device".to_owned()),
         Refusal::Senseless => (
             Code::InvalidRequest,
             "run the same release on all hosts".to_owned(),
         ),
         Refusal::Full => (
             Code::Refused,
-            "take the disk out of the cluster while no machine uses it, and give it to it again"
+            "stop the VMs that use the disk, remove the disk from the cluster, and add it again"
                 .to_owned(),
         ),
         Refusal::Reserved => (
             Code::Refused,
             format!(
-                "see who uses it: sanctum device show {device}; once nobody does: \
-                 sanctum device clear-reservations {device}"
+                "list the reservation holders with `sanctum device show {device}`; when the device is unused, run \
+                 `sanctum device clear-reservations {device}`"
             ),
         ),
     };
@@ -100,7 +130,7 @@ fn gate(text: String, device: &str, refusal: &Refusal) -> Problem {
 /// The service stopped, but not all of it ended.
 pub(crate) fn unfinished(left: &iscsi_target::Unfinished) -> Problem {
     Problem::new(Code::TimedOut, left.to_string())
-        .next("look at these disks and at the system log before the service is started again")
+        .next("check these disks and the system log before you restart the service")
 }
 
 /// What backs a device could not be made, looked at or removed.
@@ -108,24 +138,24 @@ pub fn provision(error: &ProvisionError) -> Problem {
     let (code, next_step) = match error.fault() {
         Fault::Exists => (
             Code::AlreadyExists,
-            "choose another --path, or use the file with --existing",
+            "choose another --path, or add --existing to use the file",
         ),
         Fault::Leftover => (
             Code::AlreadyExists,
-            "bring the image back that it belongs to, remove it when that image is gone for \
-             good, or choose another --path",
+            "restore the image that the sidecar file belongs to, delete the sidecar file if that image no longer \
+             exists, or choose another --path",
         ),
         Fault::NoSpace => (
             Code::NoSpace,
-            "free space, choose a smaller size, or make the image thin",
+            "free some space, choose a smaller size, or use `--provisioning thin`",
         ),
         Fault::Missing => (
             Code::NotFound,
-            "check the path; a file to be made anew needs no --existing",
+            "check the path; to create a new file, omit --existing",
         ),
         Fault::Cancelled => (Code::Cancelled, ""),
         Fault::Invalid => (Code::InvalidRequest, "choose another size"),
-        _ => (Code::Refused, "correct this, or choose another --path"),
+        _ => (Code::Refused, "fix the error, or choose another --path"),
     };
     Problem::new(code, error.to_string())
         .causes(error)
@@ -136,19 +166,18 @@ pub fn provision(error: &ProvisionError) -> Problem {
 pub fn settings_refused(lines: &[String]) -> Problem {
     let mut problem = Problem::new(
         Code::InvalidSettings,
-        "the settings would be wrong; nothing was changed",
+        "invalid settings; nothing was changed",
     )
-    .next("correct what is named above and try again");
+    .next("correct the listed settings and try again");
     problem.details.extend_from_slice(lines);
     problem
 }
 
 /// A change of what a policy has fixed.
 pub(crate) fn locked(policy: &str, lines: &[String]) -> Problem {
-    let what = format!("this host's policy `{policy}` does not allow that; nothing was changed");
+    let what = format!("policy `{policy}` does not allow this change; nothing was changed");
     let mut problem = Problem::new(Code::Refused, what).next(
-        "whoever looks after the policy can change it (sanctum apply FILE --to HOSTS) or take it away \
-         (sanctum apply --remove --to HOSTS)",
+        "change the policy with `sanctum apply FILE --to HOSTS`, or remove it with `sanctum apply --remove --to HOSTS`",
     );
     problem.details.extend_from_slice(lines);
     problem
@@ -163,14 +192,14 @@ pub(crate) fn plan_refused(lines: &[String], users: &[&str]) -> Problem {
     let mut add: Vec<String> = users
         .iter()
         .take(limits::ACCOUNTS_NAMED_MAX)
-        .map(|user| format!("sanctum chap add {}", api::quoted(Path::new(user))))
+        .map(|user| format!("`sanctum chap create {}`", api::quoted(Path::new(user))))
         .collect();
     if users.len() > add.len() {
         add.push(format!("and {} more", users.len() - add.len()));
     }
     problem.next(format!(
-        "an account has no secret here: add it first ({}), or name a secret that is there \
-         (sanctum chap list)",
+        "a CHAP account has no secret on this host: create the account first ({}), or use a secret that `sanctum \
+         chap list` shows",
         add.join("; ")
     ))
 }
@@ -193,13 +222,11 @@ pub fn propose(error: &ProposeError) -> Problem {
 /// A generation cannot be had.
 pub fn generation(error: &GenerationError) -> Problem {
     match error {
-        GenerationError::Unknown { .. } => {
-            Problem::new(Code::NotFound, error.to_string()).next("see sanctum settings history")
-        }
+        GenerationError::Unknown { .. } => Problem::new(Code::NotFound, error.to_string())
+            .next("list the revisions with `sanctum settings history`"),
         GenerationError::Unusable { number, problems } => {
-            let mut problem =
-                Problem::new(Code::Refused, format!("generation {number} is damaged"))
-                    .next("choose another one: sanctum settings history");
+            let mut problem = Problem::new(Code::Refused, format!("revision {number} is damaged"))
+                .next("choose another revision from `sanctum settings history`");
             problem.details = places(problems);
             problem
         }
@@ -211,7 +238,7 @@ pub fn generation(error: &GenerationError) -> Problem {
 pub fn export(error: &ExportError) -> Problem {
     match error {
         ExportError::WeakPassphrase => {
-            Problem::new(Code::InvalidRequest, error.to_string()).next("choose a longer one")
+            Problem::new(Code::InvalidRequest, error.to_string()).next("choose a longer passphrase")
         }
         ExportError::Crypto | ExportError::Write(_) => internal(error),
     }
@@ -223,7 +250,7 @@ pub fn import(error: &ImportError) -> Problem {
         ImportError::Invalid(problems) => settings_refused(&places(problems)),
         ImportError::PassphraseNeeded | ImportError::WrongPassphrase => {
             Problem::new(Code::InvalidRequest, error.to_string())
-                .next("give the passphrase that the export was made with; nothing was changed")
+                .next("enter the passphrase that was used for the export; nothing was changed")
         }
         ImportError::Secrets(error) => secrets(error),
         ImportError::Sealed { .. } | ImportError::Write(_) => {
@@ -237,9 +264,10 @@ pub(crate) fn stage(error: &StageError) -> Problem {
     match error {
         StageError::Refused(problems) => settings_refused(&places(problems)),
         StageError::Conflict { .. } => Problem::new(Code::GenerationConflict, error.to_string())
-            .next("read the settings again, compare, and repeat"),
+            .next("review the current settings with `sanctum settings show`, then try again"),
         StageError::ChangedOutside => Problem::new(Code::Refused, error.to_string())
-            .next("apply your edits with `sanctum settings apply FILE`; the file under settings/ is the service's own"),
+            .next("do not edit that file; use `sanctum settings apply FILE`. Restart the service to see how to adopt or \
+             restore the file"),
         StageError::Busy => Problem::new(Code::Busy, error.to_string()).next("try again"),
         StageError::Write(source) => full(source, unwritten(error)),
     }
@@ -267,7 +295,7 @@ pub fn commit(error: &CommitError) -> Problem {
 fn unwritten(error: &dyn Error) -> Problem {
     Problem::new(Code::Internal, error.to_string())
         .causes(error)
-        .next("check the disk of the data directory, then repeat")
+        .next("check the disk of the data directory, then try again")
 }
 
 /// A full disk is something that a person can do something about.
@@ -277,7 +305,7 @@ fn full(source: &std::io::Error, mut problem: Problem) -> Problem {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded
     ) {
         problem.code = Code::NoSpace;
-        problem.next_step = "free space on the file system of the data directory".to_owned();
+        problem.next_step = "free some space on the file system of the data directory".to_owned();
     }
     problem
 }
@@ -298,19 +326,18 @@ pub fn secrets(error: &SecretsError) -> Problem {
     };
     let next_step = match error {
         SecretsError::Value { .. } => {
-            "choose a secret of 12 to 16 letters and digits, which every initiator takes, or let \
-             one be made: --generate"
+            "use 12 to 16 letters and digits, which every initiator accepts, or use --generate"
         }
-        SecretsError::Damaged { .. } => {
-            "correct that line of the file; the service starts when it can be read"
-        }
+        SecretsError::Damaged { .. } => "correct that line of the file, then start the service",
         SecretsError::Name { .. } => "choose another name",
-        SecretsError::Unknown { .. } => "see which accounts name it: sanctum chap list",
-        SecretsError::TooMany => "remove accounts that nobody uses: sanctum chap remove USER",
-        SecretsError::TooOpen { .. } | SecretsError::NotOurs { .. } => {
-            "put the file right as said, then repeat"
+        SecretsError::Unknown { .. } => {
+            "check which accounts use the secret with `sanctum chap list`"
         }
-        _ => "check the disk of the data directory; see the service's log",
+        SecretsError::TooMany => "delete unused accounts with `sanctum chap delete USER`",
+        SecretsError::TooOpen { .. } | SecretsError::NotOurs { .. } => {
+            "correct the owner and mode of the file, then try again"
+        }
+        _ => "check the disk of the data directory and the service log",
     };
     Problem::new(code, error.to_string())
         .causes(error)
@@ -322,14 +349,15 @@ pub fn load(error: &LoadError, data_dir: &Path) -> Problem {
     let dir = api::quoted(data_dir);
     let back = |restorable: Option<&settings::Generation>| match restorable {
         Some(generation) => format!(
-            "to return to generation {} ({}): sanctumd restore --data-dir {dir}",
+            "restore revision {} ({}) with `sanctumd restore --data-dir {dir}`",
             generation.number, generation.why
         ),
-        None => "no kept generation is whole; write the file anew from an export".to_owned(),
+        None => "re-create the file from an export (no intact revision is available)".to_owned(),
     };
     match error {
-        LoadError::Absent { .. } => Problem::new(Code::NotFound, error.to_string())
-            .next(format!("make them: sanctum setup --data-dir {dir}")),
+        LoadError::Absent { .. } => Problem::new(Code::NotFound, error.to_string()).next(format!(
+            "create the settings with `sanctum setup --data-dir {dir}`"
+        )),
         LoadError::Missing { path, restorable } => Problem::new(
             Code::InvalidSettings,
             format!("{} is missing", path.display()),
@@ -342,10 +370,10 @@ pub fn load(error: &LoadError, data_dir: &Path) -> Problem {
         } => {
             let mut problem = Problem::new(
                 Code::InvalidSettings,
-                format!("{} cannot be used", path.display()),
+                format!("{} is invalid", path.display()),
             )
             .next(format!(
-                "correct the file, then: sanctumd adopt --data-dir {dir}; or {}",
+                "correct the file and run `sanctumd adopt --data-dir {dir}`, or {}",
                 back(restorable.as_deref())
             ));
             problem.details = places(problems);
@@ -357,14 +385,11 @@ pub fn load(error: &LoadError, data_dir: &Path) -> Problem {
             restorable,
         } => Problem::new(
             Code::InvalidSettings,
-            format!(
-                "{} was changed by something else than the service",
-                path.display()
-            ),
+            format!("{} was modified outside the service", path.display()),
         )
         .detail(problem.to_string())
         .next(format!(
-            "if you edited it: sanctumd adopt --data-dir {dir}; if not, {}",
+            "if you edited the file, run `sanctumd adopt --data-dir {dir}`; otherwise {}",
             back(restorable.as_deref())
         )),
         LoadError::Read { .. } => internal(error),
@@ -398,6 +423,27 @@ mod tests {
         };
         assert_eq!(failed(Fault::NoSpace).code, Code::NoSpace);
         assert_eq!(failed(Fault::Other).code, Code::Refused);
+    }
+
+    #[test]
+    fn a_port_that_another_portal_holds_names_that_portal() {
+        let text = b"version = 1\n[[iscsi.portal]]\nname = 'all'\naddress = '0.0.0.0'";
+        let active = settings::parse(text).unwrap();
+        let refused = |port| {
+            let error = ServiceError::Listen {
+                portal: "new".to_owned(),
+                address: ([192, 0, 2, 1], port).into(),
+                source: std::io::ErrorKind::AddrInUse.into(),
+            };
+            prepare(&error, &active)
+        };
+        let own = refused(3260);
+        assert_eq!(
+            own.what,
+            "portal new cannot listen on 192.0.2.1:3260: portal all uses this port on 0.0.0.0:3260"
+        );
+        assert!(own.next_step.contains("`sanctum portal disable all`"));
+        assert!(refused(3261).next_step.contains("no other program"));
     }
 
     #[test]

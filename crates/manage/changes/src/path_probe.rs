@@ -68,8 +68,11 @@ impl PathProbe {
             let _ = tell.send(seen);
         });
         looking.map_err(|error| {
-            let what = format!("{} cannot be looked at: {error}", path.display());
-            Problem::new(Code::Internal, what).next("look at the host's limits of threads")
+            let what = format!(
+                "cannot start a thread to access {}: {error}",
+                path.display()
+            );
+            Problem::new(Code::Internal, what).next("check the thread limits of the host")
         })?;
         match told.recv_timeout(bound) {
             Ok(seen) => Ok(seen),
@@ -78,8 +81,8 @@ impl PathProbe {
                 Err(silent(path))
             }
             Err(RecvTimeoutError::Disconnected) => {
-                let what = format!("the look at {} broke off", path.display());
-                Err(Problem::new(Code::Internal, what).next("see the service's log"))
+                let what = format!("the check of {} ended unexpectedly", path.display());
+                Err(Problem::new(Code::Internal, what).next("see the service log"))
             }
         }
     }
@@ -93,12 +96,13 @@ impl PathProbe {
         }
         if state.looks.len() >= limits::PATHS_MAX {
             let what = format!(
-                "{} cannot be looked at: {} disks or more do not answer",
+                "cannot access {}: {} earlier disk accesses have not completed",
                 path.display(),
                 state.looks.len()
             );
-            return Err(Problem::new(Code::Busy, what)
-                .next("see the system log for what the disks do, and try again when they answer"));
+            return Err(Problem::new(Code::Busy, what).next(
+                "check the system log for disk errors, and try again when the disks respond",
+            ));
         }
         state.last += 1;
         let number = state.last;
@@ -132,11 +136,11 @@ impl Drop for Place {
 
 fn silent(path: &Path) -> Problem {
     let what = format!(
-        "{} cannot be looked at: its disk does not answer",
+        "cannot access {}: its disk is not responding",
         path.display()
     );
     Problem::new(Code::TimedOut, what)
-        .next("nothing was changed; look at the system log for what the disk of this path does")
+        .next("check the system log for disk errors; nothing was changed")
 }
 
 #[cfg(test)]

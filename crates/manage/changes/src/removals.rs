@@ -39,10 +39,9 @@ impl Removals {
         let places = places(&path);
         let mut all = self.0.lock();
         if all.len() >= limits::REMOVALS_MAX {
-            let what = format!("{} files are being deleted already", all.len());
+            let what = format!("too many files ({}) are already being deleted", all.len());
             return Err(Problem::new(Code::Busy, what).next(
-                "try again later; where that does not end, see the system log for what the disks \
-                 do",
+                "try again later; if the error persists, check the system log for disk errors",
             ));
         }
         all.push(places.clone());

@@ -20,9 +20,10 @@ pub fn find(document: &Document) -> Vec<Draft> {
                 continue;
             };
             let name = &target.name;
-            let message = format!("Access rule {position} of target {name} has no effect");
-            let next =
-                format!("correct it: sanctum access update {name} {position} --initiator NAME");
+            let message = format!("Access rule {position} of target {name} can never match");
+            let next = format!(
+                "correct the rule with `sanctum access set {name} {position} --initiator NAME`"
+            );
             let subject = format!("{name} rule {position}");
             warnings.push(
                 Draft::warning("rule-never-matches", &subject, &message)

@@ -116,8 +116,8 @@ fn settle(
     outbox.keep(batch, tasks::now());
     if outbox.failures == limits::ALERT_TRIES {
         let name = &alert.name;
-        let message = format!("Nobody can be told of events by the alert {name}; they wait");
-        let next = "see whether its server runs, and whether this host reaches it";
+        let message = format!("Alert \"{name}\" cannot be delivered; events are queued");
+        let next = "check that the mail server or webhook is running and reachable from this host";
         let draft = Draft::warning(FAILED, name, &message).cause(&error);
         admin.events().record(draft.next_step(next));
     }

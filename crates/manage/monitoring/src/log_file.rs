@@ -40,7 +40,7 @@ impl LogFile {
             && let Err(error) = pages.open_page()
         {
             eprintln!(
-                "the service's log is not kept in {}: {error}",
+                "cannot write the service log to {}: {error}",
                 data_dir.display()
             );
         }

@@ -126,55 +126,63 @@ impl Metrics {
             |device: &DeviceInfo| (device.counters.bytes_read, device.counters.bytes_written);
         to.counter(
             "device_operations",
-            "Operations on a device",
+            "Read and write operations on the device",
             &self.of_directions(io),
         )?;
         to.counter(
             "device_bytes",
-            "Bytes read from and written to a device",
+            "Bytes read from and written to the device",
             &self.of_directions(bytes),
         )?;
         let errors = self.of_devices(|device| device.counters.errors);
-        to.counter("device_errors", "Operations that the disk failed", &errors)?;
+        to.counter(
+            "device_errors",
+            "Operations that failed with a disk error",
+            &errors,
+        )?;
         let ready = self.of_devices(|device| u64::from(device.state == DeviceState::Ready));
-        to.gauge("device_ready", "1 where a device can be used", &ready)?;
+        to.gauge("device_ready", "1 if the device is ready", &ready)?;
         let size = self.of_devices(|device| device.size);
-        to.gauge("device_size_bytes", "Size of a device", &size)?;
+        to.gauge("device_size_bytes", "Size of the device in bytes", &size)?;
         let running = self.of_devices(|device| u64::try_from(device.running).unwrap_or(u64::MAX));
         to.gauge(
             "device_commands_running",
-            "Commands at work on a device",
+            "Commands in progress on the device",
             &running,
         )?;
         self.page_cache(to)?;
         to.latencies(&self.devices)?;
         let commands = self.of_sessions(|session| session.commands);
-        to.counter("session_commands", "Commands of a session", &commands)?;
+        to.counter(
+            "session_commands",
+            "Commands received in the session",
+            &commands,
+        )?;
         let read = self.of_sessions(|session| session.bytes_read);
-        to.counter("session_bytes_read", "Bytes that a session has read", &read)?;
+        to.counter("session_bytes_read", "Bytes read in the session", &read)?;
         let written = self.of_sessions(|session| session.bytes_written);
         to.counter(
             "session_bytes_written",
-            "Bytes that a session has written",
+            "Bytes written in the session",
             &written,
         )?;
         let served = self.of_portals(|portal| portal.served);
         to.counter(
             "portal_connections_served",
-            "Connections that a portal has taken",
+            "Connections accepted by the portal",
             &served,
         )?;
         let listening = self.of_portals(|portal| u64::from(portal.listening));
         to.gauge(
             "portal_listening",
-            "1 where a portal takes connections",
+            "1 if the portal is listening",
             &listening,
         )?;
         let connections =
             self.of_portals(|portal| u64::try_from(portal.connections).unwrap_or(u64::MAX));
         to.gauge(
             "portal_connections",
-            "Connections of a portal",
+            "Open connections of the portal",
             &connections,
         )
     }
@@ -182,10 +190,10 @@ impl Metrics {
     /// What waits in memory to be made stable, and what is found there.
     fn page_cache(&self, to: &mut Writer<'_>) -> fmt::Result {
         let dirty = self.of_devices(|device| device.dirty);
-        let help = "Bytes written in write-back that are not known to be stable, at most";
+        let help = "Upper bound of the bytes in the write-back cache that are not yet flushed";
         to.gauge("device_dirty_bytes", help, &dirty)?;
         let limit = self.of_devices(|device| device.dirty_limit);
-        let help = "So many bytes may be, before writes wait for the disk";
+        let help = "Dirty bytes at which writes wait for the disk";
         to.gauge("device_dirty_limit_bytes", help, &limit)?;
         let reads = self.devices.iter().flat_map(|(labels, device)| {
             let counters = &device.counters;
@@ -199,7 +207,7 @@ impl Metrics {
                 (labels, number(count))
             })
         });
-        let help = "Reads that the page cache had, or had not";
+        let help = "Page cache hits and misses of reads";
         to.counter("device_cache_reads", help, &reads.collect::<Vec<_>>())
     }
 
@@ -208,7 +216,7 @@ impl Metrics {
         let name = ("cluster", cluster.name.clone());
         to.gauge(
             "cluster_quorum",
-            "1 where the cluster can decide",
+            "1 if the cluster has quorum",
             &[(vec![name.clone()], truth(cluster.quorum))],
         )?;
         let nodes = cluster.nodes.iter().map(|node| {
@@ -217,7 +225,7 @@ impl Metrics {
         });
         to.gauge(
             "cluster_node_up",
-            "1 where a node is up",
+            "1 if the node is up",
             &nodes.collect::<Vec<_>>(),
         )?;
         let roles = cluster.roles.iter().map(|role| {
@@ -227,14 +235,14 @@ impl Metrics {
         });
         to.gauge(
             "cluster_role_online",
-            "1 where a role is online",
+            "1 if the role is online",
             &roles.collect::<Vec<_>>(),
         )?;
         let placements = cluster.roles.iter().map(|role| {
             let labels = vec![name.clone(), ("role", role.name.clone())];
             (labels, f64::from(role.epoch.unwrap_or_default()))
         });
-        let help = "Number of a role's placement: it rises whenever the role is given to a node";
+        let help = "Epoch of the role, which increases each time the role is assigned to a node";
         to.gauge("cluster_role_epoch", help, &placements.collect::<Vec<_>>())
     }
 }
@@ -243,16 +251,20 @@ impl Collector for Metrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut to = Writer(encoder);
         let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
-        to.gauge("build", "1, with the service's version", &[(version, 1.0)])?;
+        to.gauge(
+            "build",
+            "Always 1, labeled with the version of the service",
+            &[(version, 1.0)],
+        )?;
         to.gauge(
             "uptime_seconds",
-            "Seconds since the start",
+            "Seconds since the service started",
             &[(Vec::new(), number(self.uptime))],
         )?;
         let generation = [(Vec::new(), number(self.generation))];
         to.gauge(
             "settings_generation",
-            "The generation of settings in force",
+            "Active revision of the settings",
             &generation,
         )?;
         self.san(&mut to)?;
@@ -294,7 +306,7 @@ impl Writer<'_> {
 
     /// Times of commands; the service counts them by powers of two.
     fn latencies(&mut self, devices: &[(Labels, DeviceInfo)]) -> fmt::Result {
-        let help = "Seconds from a command's arrival to its answer";
+        let help = "Command latency from arrival to response, in seconds";
         let name = "device_latency_seconds";
         let mut table = self
             .0

@@ -151,9 +151,9 @@ fn names(host: &ClusterHost, service: &ServiceSettings) -> Vec<String> {
 }
 
 fn tell(admin: &Admin, error: &TrustError) {
-    let message = "The certificate for people cannot be used; another one is shown";
+    let message = "Cannot load the configured TLS certificate of the web console and API; another certificate is in use";
     let draft = Draft::error("certificate-unusable", "service.certificate", message);
-    let next = "put the files right: they are looked at again when they change";
+    let next = "fix the files named by service.certificate and service.certificate_key; they are reloaded when they change";
     admin
         .events()
         .record(draft.cause(&error.to_string()).next_step(next).provoked());

@@ -248,11 +248,14 @@ fn nowhere(state: &State, name: &str, standing: &Standing) -> (&'static str, Opt
         return ("failed", Some(why.clone()));
     }
     if let Some(first) = state.awaited(&standing.role, node::clock()) {
-        return ("offline", Some(format!("it waits for {first}")));
+        return (
+            "offline",
+            Some(format!("waiting for role {first} to start")),
+        );
     }
     let nobody = || match state.obstacles(name).as_str() {
-        "" => "no node has it yet".to_owned(),
-        why => format!("no node can have it now: {why}"),
+        "" => "not yet assigned to a node".to_owned(),
+        why => format!("no node can run the role: {why}"),
     };
     let back = |node: &&NodeId| {
         state
@@ -262,7 +265,7 @@ fn nowhere(state: &State, name: &str, standing: &Standing) -> (&'static str, Opt
     };
     let why = match standing.left.iter().find(back) {
         Some(node) => format!(
-            "{} has yet to end what it had of it",
+            "waiting for node {} to stop its previous instance of the role",
             state.node_name(*node)
         ),
         None if standing.misses.0 > 0 => {
@@ -327,7 +330,7 @@ fn what(kind: &Kind) -> String {
         Kind::Share { name, path, .. } => format!("share {name} of {}", path.display()),
         Kind::Name { name, .. } => format!("name {name}"),
         Kind::Machine { machine } => format!(
-            "virtual machine with {} MiB and {} processors",
+            "virtual machine with {} MiB and {} vCPUs",
             machine.memory, machine.processors
         ),
     }
@@ -335,9 +338,10 @@ fn what(kind: &Kind) -> String {
 
 pub(crate) fn event(event: &Event) -> ClusterEvent {
     let entry = event.entry();
-    let text = entry.map_or("Something that this release does not know", |entry| {
-        entry.text
-    });
+    let text = entry.map_or(
+        "An event of a type that this release does not know",
+        |entry| entry.text,
+    );
     let message = match event.detail.is_empty() {
         true => text.to_owned(),
         false => format!("{}: {}", text.trim_end_matches('.'), event.detail),

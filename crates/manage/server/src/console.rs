@@ -28,7 +28,7 @@ async fn answer(request: Request) -> Response {
         .then_some((header::CONTENT_ENCODING, "gzip"));
     let Some(file) = packed.or_else(|| console_assets::file(path)) else {
         let text = if console_assets::is_there() {
-            "There is no such page.\n"
+            "Page not found.\n"
         } else {
             console_assets::NOT_BUILT
         };

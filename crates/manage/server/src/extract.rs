@@ -45,7 +45,7 @@ fn check_announced_length(request: &Request) -> Result<(), Problem> {
             if length > limit && headers.contains_key(header::EXPECT) =>
         {
             let problem = Problem::new(Code::TooLarge, "the request body is too large");
-            Err(problem.detail(format!("it has {length} bytes; the limit is {limit}")))
+            Err(problem.detail(format!("the body has {length} bytes; the limit is {limit}")))
         }
         _ => Ok(()),
     }
@@ -59,10 +59,10 @@ async fn body<T: DeserializeOwned>(
     let arrived = tokio::time::timeout(bound, Json::from_request(request, state));
     let arrived = arrived.await.map_err(|_| {
         let what = format!(
-            "the request's body did not arrive within {} s",
+            "the request body was not received within {} s",
             bound.as_secs()
         );
-        Problem::new(Code::TimedOut, what).next("send it without a pause")
+        Problem::new(Code::TimedOut, what).next("send the request again, without pausing")
     })?;
     let Json(body) = arrived.map_err(|rejection: JsonRejection| {
         let code = match rejection.status().as_u16() {
@@ -70,7 +70,7 @@ async fn body<T: DeserializeOwned>(
             408 => Code::TimedOut,
             _ => Code::InvalidRequest,
         };
-        Problem::new(code, "the request's body cannot be used").detail(rejection.body_text())
+        Problem::new(code, "invalid request body").detail(rejection.body_text())
     })?;
     Ok(body)
 }
@@ -85,7 +85,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T
         let Path(names) = Path::from_request_parts(parts, state)
             .await
             .map_err(|rejection| {
-                Problem::new(Code::InvalidRequest, "the request's path cannot be used")
+                Problem::new(Code::InvalidRequest, "invalid request path")
                     .detail(rejection.body_text())
             })?;
         Ok(Self(names))
@@ -102,7 +102,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
         let Query(query) = Query::from_request_parts(parts, state)
             .await
             .map_err(|rejection| {
-                Problem::new(Code::InvalidRequest, "the request's query cannot be used")
+                Problem::new(Code::InvalidRequest, "invalid query string")
                     .detail(rejection.body_text())
             })?;
         Ok(Self(query))
@@ -120,7 +120,7 @@ impl FromRequestParts<App> for By {
                 Code::InvalidRequest,
                 format!("the reason is longer than {most} bytes"),
             )
-            .next("say it shorter")
+            .next("give a shorter reason")
             .into());
         }
         let expect = match (expect, parts.headers.get(header::IF_MATCH)) {
@@ -128,16 +128,15 @@ impl FromRequestParts<App> for By {
             (expect, _) => expect,
         };
         if expect.is_some() && !is_conditional(parts) {
-            let what = "this has no version that it could rest on; nothing was done";
-            let next = "look at how things stand, and leave the condition out";
+            let what = "this operation does not support a precondition; nothing was changed";
+            let next = "send the request without `If-Match` or `expect`";
             return Err(Problem::new(Code::InvalidRequest, what).next(next).into());
         }
         // The gate in front of all handlers let the caller in, so there is one.
-        let caller = parts
-            .extensions
-            .get::<Caller>()
-            .cloned()
-            .ok_or_else(|| Problem::new(Code::Forbidden, "the caller is not known"))?;
+        let caller =
+            parts.extensions.get::<Caller>().cloned().ok_or_else(|| {
+                Problem::new(Code::Forbidden, "the caller could not be identified")
+            })?;
         Ok(Self {
             caller,
             expect,
@@ -165,9 +164,9 @@ fn matched(tag: &str) -> Result<Option<u64>, Problem> {
     generation.map(Some).ok_or_else(|| {
         Problem::new(
             Code::InvalidRequest,
-            format!("`{tag}` is no version of the settings"),
+            format!("invalid If-Match value `{tag}`"),
         )
-        .next("send the answer's header `etag` as `if-match`, as it came")
+        .next("send the `ETag` header of an earlier response unchanged as `If-Match`")
     })
 }
 

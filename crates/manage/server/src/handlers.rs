@@ -73,8 +73,8 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
 /// What was looked for by its name. `noun` is the command line's word for its kind.
 fn named<T>(found: Option<T>, noun: &str, what: &str) -> Result<T, Problem> {
     found.ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("there is no {what}"))
-            .next(format!("list what there is: sanctum {noun} list"))
+        Problem::new(Code::NotFound, format!("{what} does not exist"))
+            .next(format!("check the name with `sanctum {noun} list`"))
     })
 }
 
@@ -91,7 +91,7 @@ fn fresh(taken: bool, what: &str, next_step: &str) -> Result<(), Problem> {
     if !taken {
         return Ok(());
     }
-    let what = format!("{what} exists already");
+    let what = format!("{what} already exists");
     Err(Problem::new(Code::AlreadyExists, what).next(next_step))
 }
 
@@ -101,7 +101,7 @@ fn needs(by: &By, least: UserRole, what: &str, next: &str) -> Result<(), Problem
         return Ok(());
     }
     let what = format!(
-        "{} may not {what}: it needs {}",
+        "{} is not allowed to {what}: only {} can do that",
         by.caller.name,
         least.name()
     );

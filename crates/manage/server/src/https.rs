@@ -118,7 +118,7 @@ async fn tend(front: Front) {
             }
             match bind(address) {
                 Ok(listener) => {
-                    tracing::info!(%address, "others reach this host here");
+                    tracing::info!(%address, "listening for HTTPS connections");
                     told.remove(&address);
                     let mut task = JoinSet::new();
                     task.spawn(accept(front.clone(), listener));
@@ -128,7 +128,7 @@ async fn tend(front: Front) {
                     // Tried again and again, told once.
                     let error = error.to_string();
                     if told.insert(address, error.clone()).as_ref() != Some(&error) {
-                        tracing::error!(%address, error, "others do not reach this host here");
+                        tracing::error!(%address, error, "cannot listen for HTTPS connections");
                         front.app.events().record(unreached(address, &error));
                     }
                 }
@@ -139,10 +139,13 @@ async fn tend(front: Front) {
 }
 
 fn unreached(address: SocketAddr, error: &str) -> Draft {
-    let message = format!("Nobody reaches this host at {address}");
+    let message = format!(
+        "Cannot listen on {address}; the web console, API or cluster traffic is unavailable at this address"
+    );
     let draft = Draft::warning("address-unusable", &address.to_string(), &message).cause(error);
     draft.next_step(
-        "choose another address, or end what has it: sanctum host console, sanctum host listen",
+        "stop the program that uses the address, or choose another with `sanctum host set --console` or `sanctum \
+         host set --listen`",
     )
 }
 
@@ -210,13 +213,13 @@ async fn accept(front: Front, listener: TcpListener) {
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept connections of others");
+                tracing::warn!(%error, "cannot accept an HTTPS connection");
                 sleep(limits::ACCEPT_PAUSE).await;
                 continue;
             }
         };
         if !places.make_room() {
-            tracing::warn!("as many are connected as there may be");
+            tracing::warn!("connection refused: the limit of HTTPS connections is reached");
             continue;
         }
         let from = stream.peer_addr().map(|peer| peer.ip().to_canonical());
@@ -311,7 +314,7 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
     let open = front.open.read().get(&local).copied().unwrap_or_default();
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream);
     let Ok(Ok(hello)) = timeout(limits::HEAD_TIME_MAX, hello).await else {
-        tracing::debug!(%peer, "somebody did not come through the handshake");
+        tracing::debug!(%peer, "TLS handshake failed or timed out");
         return;
     };
     let is_machine = hello.client_hello().server_name().is_some_and(is_of_hosts);
@@ -418,7 +421,7 @@ async fn serve_many<F>(
         .serve_connection(TokioIo::new(stream), service_fn(answer))
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "a browser's connection ended badly");
+        tracing::debug!(%error, "HTTP/2 connection failed");
     }
 }
 
@@ -438,7 +441,7 @@ async fn serve<F>(
         .with_upgrades()
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "a connection of others ended badly");
+        tracing::debug!(%error, "HTTP/1 connection failed");
     }
 }
 

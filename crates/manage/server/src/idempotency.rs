@@ -32,7 +32,7 @@ pub(crate) async fn do_once(
     }
     if key.is_empty() || key.len() > limits::REPEAT_KEY_BYTES_MAX {
         let what = format!(
-            "an idempotency key has 1 to {} characters",
+            "the idempotency key must have 1 to {} characters",
             limits::REPEAT_KEY_BYTES_MAX
         );
         return Err(Problem::new(Code::InvalidRequest, what)
@@ -55,7 +55,8 @@ pub(crate) async fn do_once(
     let number = number_of(key.as_bytes());
     let who = caller.proof.label();
     let answer = app.repeats().answer(&who, number, work).await;
-    let answer = answer.ok_or_else(|| Problem::new(Code::Internal, "the work broke off"))?;
+    let answer =
+        answer.ok_or_else(|| Problem::new(Code::Internal, "the operation ended unexpectedly"))?;
     let answer = unpacked(&asked, &answer)?;
     if !answer.status().is_success() {
         // Nothing was done: a repetition is a new try.
@@ -66,12 +67,12 @@ pub(crate) async fn do_once(
 
 async fn arrived(body: Body, most: usize) -> Result<Bytes, Problem> {
     let body = to_bytes(body, most);
-    let late = || Problem::new(Code::TimedOut, "the request's body did not arrive in time");
+    let late = || Problem::new(Code::TimedOut, "the request body was not received in time");
     let body = tokio::time::timeout(limits::BODY_TIME_MAX, body)
         .await
         .map_err(|_| late())?;
     body.map_err(|error| {
-        Problem::new(Code::TooLarge, "the request's body cannot be used").detail(error.to_string())
+        Problem::new(Code::TooLarge, "invalid request body").detail(error.to_string())
     })
 }
 
@@ -97,9 +98,9 @@ fn unpacked(asked: &str, answer: &[u8]) -> Result<Response, Failed> {
     const STATUS: usize = 3;
     let (before, answer) = answer.split_at_checked(asked.len()).unwrap_or_default();
     if before != asked.as_bytes() {
-        let what = "this idempotency key belongs to another request";
+        let what = "the idempotency key was already used for a different request";
         return Err(Problem::new(Code::InvalidRequest, what)
-            .next("use a new one for each request")
+            .next("use a new key for each request")
             .into());
     }
     let (status, body) = answer.split_at_checked(STATUS).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Middleware of the API: authorization, timeouts, response headers and audit events.
 
-use api::operations::{self, Found};
+use api::operations::{self, Found, Operation};
 use api::people::UserRole;
 use api::{Code, Problem};
 use auth::Caller;
@@ -45,40 +45,67 @@ pub(crate) async fn audit_cluster_request(
     let recorded =
         request.method() != Method::GET && of_cluster.iter().any(|start| path.starts_with(start));
     let answer = next.run(request).await;
-    if recorded {
-        let about = format!("{} asked of the cluster: {}", caller.name, operation.about);
-        let done = answer.status().is_success();
-        // What changes a cluster tells more of it by itself.
-        if done && path.starts_with("/cluster") {
-            return answer;
-        }
-        let draft = match done {
-            true => Draft::info("cluster-asked", &path, &about),
-            false => Draft::warning(
-                "cluster-refused",
-                &path,
-                &format!("{about}; it was not done"),
-            ),
-        };
-        admin.events().record(draft.by(&caller.name));
+    let done = answer.status().is_success();
+    // What changes a cluster tells more of it by itself.
+    if !recorded || (done && path.starts_with("/cluster")) {
+        return answer;
     }
+    let (user, action) = (&caller.name, action(operation, &path));
+    let draft = match done {
+        true => Draft::info("cluster-asked", &path, &format!("{user} asked to {action}")),
+        false => failure(&path, &format!("{user} tried to {action}"), &answer),
+    };
+    admin.events().record(draft.by(user));
     answer
+}
+
+/// The summary of an operation as a verb phrase that names its object, such as "delete role vm1".
+fn action(operation: &Operation, path: &str) -> String {
+    let summary = operation.about.trim().split(';').next().unwrap_or_default();
+    let (first, rest) = summary.split_at_checked(1).unwrap_or_default();
+    let phrase = first.to_lowercase() + rest;
+    let mut parts = operation.path.split('/').zip(path.split('/'));
+    let name = parts.find(|(part, _)| part.starts_with('{'));
+    match (name, phrase.rsplit_once(" a ")) {
+        (Some((_, name)), Some((verb, noun))) => format!("{verb} {noun} {name}"),
+        _ => phrase,
+    }
+}
+
+/// The audit event of a failed attempt, with the problem of its response.
+fn failure(path: &str, attempt: &str, answer: &Response) -> Draft {
+    let event =
+        |outcome: &str| Draft::warning("cluster-refused", path, &format!("{attempt}: {outcome}"));
+    let Some(problem) = answer.extensions().get::<Problem>() else {
+        return event("failed");
+    };
+    let draft = match problem.code {
+        Code::Internal | Code::TimedOut => event(&format!("failed, {}", problem.what)),
+        _ => event(&format!("refused, {}", problem.what)),
+    };
+    match problem.next_step.as_str() {
+        "" => draft,
+        next_step => draft.next_step(next_step),
+    }
 }
 
 pub(crate) async fn unknown_path(request: Request) -> Failed {
     Problem::new(
         Code::NotFound,
-        format!("there is no {} in this API", request.uri().path()),
+        format!("API path {} does not exist", request.uri().path()),
     )
-    .next("check that client and service are of the same version")
+    .next("check that the client and the service are the same version")
     .into()
 }
 
 /// A path that can only be asked for in other ways.
 fn otherwise(request: &Request, methods: &[operations::Method]) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let problem = Problem::new(Code::MethodNotAllowed, format!("{path} knows no {method}"))
-        .next("check that client and service are of the same version");
+    let problem = Problem::new(
+        Code::MethodNotAllowed,
+        format!("{path} does not support {method}"),
+    )
+    .next("check that the client and the service are the same version");
     let known: Vec<&str> = methods.iter().map(|method| method.name()).collect();
     ([(header::ALLOW, known.join(", "))], Failed(problem)).into_response()
 }
@@ -115,14 +142,19 @@ pub(crate) async fn authorize(request: Request, next: Next) -> Result<Response, 
             let (role, needed) = (role.name(), needed.name());
             Problem::new(
                 Code::Forbidden,
-                format!("{name} is {role}, and this needs {needed}"),
+                format!(
+                    "permission denied: {name} is {role}, and this operation requires {needed}"
+                ),
             )
             .next("ask an administrator of this host")
         }
         None => {
-            tracing::warn!(user = name, "refused on the management socket");
-            Problem::new(Code::Forbidden, format!("{name} may not use this service"))
-                .next("use sudo, or become a member of the group that service.api_group names")
+            tracing::warn!(user = name, "access to the management socket denied");
+            Problem::new(
+                Code::Forbidden,
+                format!("permission denied: {name} has no access to the management socket"),
+            )
+            .next("use sudo, or join the group that is set in service.api_group")
         }
     };
     Err(problem.into())
@@ -186,7 +218,7 @@ pub(crate) async fn reauthorize(
         && node::now().saturating_duration_since(began) > limits::SOON
         && !stay.lasts(&admin).await
     {
-        let what = "whoever asked for this may not know it any more";
+        let what = "the session or token ended while the request was in progress";
         return Err(Problem::new(Code::Forbidden, what)
             .next("sign in again")
             .into());
@@ -202,11 +234,44 @@ pub(crate) async fn in_time(request: Request, next: Next) -> Result<Response, Fa
             Problem::new(
                 Code::TimedOut,
                 format!(
-                    "the work did not end within {} s",
+                    "the operation did not finish within {} s",
                     api::limits::REQUEST_TIME_MAX.as_secs()
                 ),
             )
-            .next("it may still end well: look at `sanctum settings history` before repeating it")
+            .next("it may still succeed; check `sanctum settings history` before you try again")
             .into()
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audit_event_names_the_object_and_the_cause() {
+        let phrase = |method, path| match operations::find(method, path) {
+            Found::Operation(operation) => action(operation, path),
+            _ => panic!("unknown operation {method} {path}"),
+        };
+        assert_eq!(phrase("DELETE", "/cluster/roles/vm1"), "delete role vm1");
+        assert_eq!(phrase("POST", "/cluster/force"), "force quorum");
+        assert_eq!(phrase("POST", "/cluster/roles"), "create a role");
+        let cancel = phrase("POST", "/cluster/machines/vm1/stay");
+        assert_eq!(cancel, "cancel the migration of VM vm1");
+
+        let problem = Problem::new(Code::InUse, "the role is running").next("stop it");
+        let answer = Failed(problem).into_response();
+        let events = events::Store::in_memory(events::Options::default());
+        events.record(failure(
+            "/cluster/roles/vm1",
+            "root tried to delete role vm1",
+            &answer,
+        ));
+        let event = events.query(&events::Filter::default()).remove(0);
+        assert_eq!(
+            event.message,
+            "root tried to delete role vm1: refused, the role is running"
+        );
+        assert_eq!(event.next_step.as_deref(), Some("stop it"));
+    }
 }

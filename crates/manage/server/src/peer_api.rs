@@ -81,9 +81,9 @@ pub(crate) fn router(machine: PeerState) -> Router {
 async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {
     let bound = limits::MACHINE_REQUEST_TIME_MAX;
     timeout(bound, next.run(request)).await.map_err(|_| {
-        let what = format!("the work did not end within {} s", bound.as_secs());
+        let what = format!("the operation did not finish within {} s", bound.as_secs());
         Problem::new(Code::TimedOut, what)
-            .next("it goes on, and may still end well: look before asking again")
+            .next("it is still running and may succeed; check the result before you try again")
             .into()
     })
 }
@@ -91,7 +91,7 @@ async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {
 #[expect(clippy::needless_pass_by_value, reason = "errors are mapped with it")]
 fn refused(what: impl ToString) -> Failed {
     Problem::new(Code::Forbidden, what.to_string())
-        .next("see which hosts are members: sanctum cluster status")
+        .next("list the cluster's members with `sanctum cluster status`")
         .into()
 }
 
@@ -99,7 +99,7 @@ fn refused(what: impl ToString) -> Failed {
 fn host(caller: &Caller) -> Result<Fingerprint, Failed> {
     match caller {
         Caller::Host(host) | Caller::Member { host, .. } => Ok(*host),
-        Caller::Nobody => Err(refused("a host has to show who it is")),
+        Caller::Nobody => Err(refused("this request requires a host certificate")),
     }
 }
 
@@ -115,10 +115,10 @@ fn member(
         ..
     } = caller
     else {
-        return Err(refused("only members of the cluster may ask for this"));
+        return Err(refused("only members of the cluster may send this request"));
     };
     if shown != cluster {
-        return Err(refused("the certificate is of another cluster"));
+        return Err(refused("the certificate belongs to another cluster"));
     }
     let node = machine
         .clustered
@@ -126,7 +126,7 @@ fn member(
         .filter(|node| node.cluster() == cluster);
     let member = node.map(|node| node.member().clone());
     let member = member.or_else(|| machine.clustered.witness().member(cluster));
-    let member = member.ok_or_else(|| refused("this host does not take part in that cluster"))?;
+    let member = member.ok_or_else(|| refused("this host is not a member of that cluster"))?;
     Ok((member, *host))
 }
 
@@ -153,7 +153,7 @@ fn of_node(machine: &PeerState, caller: &Caller, cluster: &str) -> Result<Member
         .look(|state| state.is_node(&host.to_string()));
     match is_node {
         true => Ok(member),
-        false => Err(refused("only nodes of the cluster may ask for this")),
+        false => Err(refused("only nodes of the cluster may send this request")),
     }
 }
 
@@ -167,7 +167,7 @@ fn with_token(
 ) -> Result<(), Failed> {
     let host = host(caller)?;
     let secret = headers.get(TOKEN).and_then(|token| token.to_str().ok());
-    let secret = secret.ok_or_else(|| refused("this needs a token of this host"))?;
+    let secret = secret.ok_or_else(|| refused("this request requires a host token"))?;
     let tokens = machine.clustered.tokens();
     let opened = match use_up {
         true => tokens.consume(purpose, secret, host, node::now()),
@@ -178,21 +178,24 @@ fn with_token(
 
 /// Somebody came with a token that opens nothing: people are told, for it may be a thief.
 fn refuse(machine: &PeerState, host: Fingerprint, refusal: Refused) -> Failed {
-    tracing::warn!(%host, %refusal, "a token was refused");
+    tracing::warn!(%host, %refusal, "host token rejected");
     let draft = events::Draft::warning("token-refused", &host.to_string(), &refusal.to_string());
     machine.app.events().record(draft);
     let problem = Problem::new(Code::Forbidden, refusal.to_string());
     problem
-        .next("make a new one on that host: sanctum host token")
+        .next("create a new token on that host with `sanctum host token`")
         .into()
 }
 
 fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failed> {
     serde_json::from_slice(body).map_err(|error| {
-        Problem::new(Code::InvalidRequest, "the question is of another release")
-            .detail(error.to_string())
-            .next("run the same release on all hosts")
-            .into()
+        Problem::new(
+            Code::InvalidRequest,
+            "cannot decode the request; the sender may run another release",
+        )
+        .detail(error.to_string())
+        .next("run the same release on all hosts")
+        .into()
     })
 }
 
@@ -226,9 +229,9 @@ async fn join(
     let joined = machine.clustered.join(invitation).await;
     let joined = joined.map_err(|error| {
         Problem::new(Code::Refused, error.to_string())
-            .next("see what this host is a member of: sanctum host show")
+            .next("check the host's cluster membership with `sanctum host show`")
     })?;
-    let message = format!("This host joins the cluster {name}");
+    let message = format!("This host joined cluster {name}");
     machine
         .app
         .events()
@@ -247,9 +250,9 @@ async fn witness(
     let name = invitation.name.clone();
     let joined = machine.clustered.witness().join(invitation).await;
     let joined = joined.map_err(|error| {
-        Problem::new(Code::Refused, error.to_string()).next("see the service's log on that host")
+        Problem::new(Code::Refused, error.to_string()).next("see the service log on that host")
     })?;
-    let message = format!("This host is the witness of the cluster {name}");
+    let message = format!("This host is now the witness of cluster {name}");
     machine
         .app
         .events()
@@ -268,13 +271,13 @@ async fn message(
     let number = headers
         .get(NUMBER)
         .and_then(|number| number.to_str().ok()?.parse().ok());
-    let number = number.ok_or_else(|| refused("a message has a number"))?;
+    let number = number.ok_or_else(|| refused("the cluster message has no sequence number"))?;
     let answer = member.message(&caller, number, body.into()).await;
     match answer {
         Ok(answer) => Ok(Bytes::copy_from_slice(&answer).into_response()),
         Err(refusal) => {
             if refusal == MessageRefused::Stranger {
-                tracing::warn!(%host, cluster, "a message of a host that is no member was refused");
+                tracing::warn!(%host, cluster, "rejected a message from a host that is not a cluster member");
             }
             Err(refused(refusal))
         }
@@ -309,7 +312,7 @@ async fn perform(machine: &PeerState, body: &[u8]) -> Answer<validation::Answer>
     performer.set_about(crate::validator::about(machine.app.validator())?);
     let answer = performer.perform(request).await;
     let answer = answer.map_err(|trouble| {
-        Problem::new(Code::Refused, trouble.to_string()).next("see the report of the tests")
+        Problem::new(Code::Refused, trouble.to_string()).next("see the validation report")
     })?;
     Ok(Json(answer))
 }
@@ -336,7 +339,7 @@ async fn guest(
     let asked: AskGuest = parsed(&body)?;
     let node = machine.clustered.node();
     let node = node.filter(|node| node.cluster() == cluster);
-    let node = node.ok_or_else(|| refused("this host runs nothing of that cluster"))?;
+    let node = node.ok_or_else(|| refused("this host is not a node of that cluster"))?;
     let answer = node.answer_for_guest(asked).await;
     Ok(Bytes::from_owner(answer).into_response())
 }
@@ -356,7 +359,7 @@ async fn reach(
         disks.any(|disk| !portals.is_empty() && disk.portals.starts_with(&portals))
     });
     if !known {
-        return Err(refused("this is no SAN of the cluster"));
+        return Err(refused("the portals do not belong to a SAN of the cluster"));
     }
     Ok(Json(node::reach::reaches(&portals).await))
 }
@@ -390,7 +393,9 @@ async fn status(
         state.is_node(&host) || helpers.any(|helper| helper.host == host)
     });
     if !is_known {
-        return Err(refused("this host is no member of the cluster any more"));
+        return Err(refused(
+            "the requesting host is no longer a member of the cluster",
+        ));
     }
     // A witness may serve several clusters.
     let node = machine.clustered.node();
@@ -428,8 +433,10 @@ async fn leave(
         Some(_) => machine.clustered.leave().await,
         None => machine.clustered.witness().leave(&cluster).await,
     };
-    left.map_err(|error| Problem::new(Code::Internal, error.to_string()).next("see its log"))?;
-    let message = "This host was put out of its cluster";
+    left.map_err(|error| {
+        Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
+    })?;
+    let message = "This host was removed from its cluster";
     machine
         .app
         .events()

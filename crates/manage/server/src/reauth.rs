@@ -52,6 +52,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Authorization {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failed> {
         let stay = Self::of(&parts.extensions, &parts.headers);
-        stay.ok_or_else(|| unknown("nobody is signed in").into())
+        stay.ok_or_else(|| unknown("not signed in, or the session has expired").into())
     }
 }

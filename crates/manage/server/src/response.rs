@@ -1,8 +1,8 @@
 //! Handler results, and the conversion of errors into HTTP responses.
 
 use api::{Code, Problem};
-use axum::Json;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use cluster::Refusal;
 use cluster_ops::Error;
 use node::member::AskError;
@@ -21,7 +21,8 @@ impl IntoResponse for Failed {
     fn into_response(self) -> Response {
         let status = axum::http::StatusCode::from_u16(self.0.code.status())
             .unwrap_or(axum::http::StatusCode::INTERNAL_SERVER_ERROR);
-        (status, Json(self.0)).into_response()
+        // The audit middleware reads the extension.
+        (status, Extension(self.0.clone()), Json(self.0)).into_response()
     }
 }
 

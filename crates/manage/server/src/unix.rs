@@ -41,7 +41,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 // Out of descriptors: those in use come back when their connections end.
-                tracing::warn!(%error, "cannot accept on the management socket");
+                tracing::warn!(%error, "cannot accept a connection on the management socket");
                 tokio::time::sleep(limits::ACCEPT_PAUSE).await;
                 continue;
             }
@@ -64,7 +64,7 @@ pub async fn serve(
         while connections.join_next().await.is_some() {}
     });
     if ended.await.is_err() {
-        tracing::warn!("requests on the management socket were cut off");
+        tracing::warn!("requests on the management socket were aborted at shutdown");
     }
     Ok(())
 }
@@ -121,6 +121,6 @@ async fn connection(
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a connection on the management socket ended badly");
+        tracing::debug!(%error, "management socket connection failed");
     }
 }

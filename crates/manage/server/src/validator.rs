@@ -150,7 +150,8 @@ pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u
 
     validator.performer.set_about(about(validator)?);
     let choice = Choice::new(&new.only, &new.skip).map_err(|error| {
-        Problem::new(Code::InvalidRequest, error.to_string()).next("name one of these")
+        Problem::new(Code::InvalidRequest, error.to_string())
+            .next("choose one of the listed tests or categories")
     })?;
     let mut hosts: Vec<Arc<dyn Host>> = vec![Arc::new(Own {
         name: clustered.options().name,
@@ -191,7 +192,8 @@ pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u
         runs.retain(|_, under| !under.run.borrow().has_ended());
         if runs.len() >= limits::VALIDATIONS_MAX {
             return Err(
-                Problem::new(Code::Busy, "other tests are under way").next("wait for their end")
+                Problem::new(Code::Busy, "too many validation runs are in progress")
+                    .next("wait for them to finish, then try again"),
             );
         }
         let stop = Some(stop);
@@ -228,7 +230,7 @@ async fn carry_out(
     let text = value.to_string();
     let kept = blocking(move || keep(&directory, id, &text)).await;
     if let Ok(Err(error)) = kept {
-        tracing::warn!(%error, "a report is not kept");
+        tracing::warn!(%error, "cannot save the validation report");
     }
     sender.send_modify(|run| run.report = Some(value));
 }
@@ -297,13 +299,13 @@ async fn by_token(clustered: &ClusterHost, secret: &str) -> Result<Other, Proble
         .parse()
         .map_err(|error: node::trust::TokenError| {
             Problem::new(Code::InvalidRequest, error.to_string())
-                .next("make one on that host: sanctum host token --for validate")
+                .next("create a token on that host with `sanctum host token --for validate`")
         })?;
     let guest = Guest::meet(&clustered.trust(), &token)
         .await
         .map_err(|error| {
             Problem::new(Code::Refused, error.to_string())
-                .next("see that the host runs and can be reached, and make a new token there")
+                .next("check that the host is running and reachable, then create a new token on it")
         })?;
     Ok(Other {
         name: guest.introduction.name.clone(),
@@ -370,8 +372,8 @@ pub(crate) fn give_up(validator: &Validator, id: u64) -> Result<(), Problem> {
         .get_mut(&id)
         .filter(|under| !under.run.borrow().has_ended());
     let Some(under) = under else {
-        let problem = Problem::new(Code::NotFound, format!("no tests {id} are under way"));
-        return Err(problem.next("see which reports there are: sanctum cluster report list"));
+        let problem = Problem::new(Code::NotFound, format!("validation {id} is not running"));
+        return Err(problem.next("list the reports with `sanctum cluster report list`"));
     };
     // It may just have ended by itself.
     let _ = under.stop.take().map(|stop| stop.send(()));
@@ -379,8 +381,11 @@ pub(crate) fn give_up(validator: &Validator, id: u64) -> Result<(), Problem> {
 }
 
 fn unknown(id: u64) -> Problem {
-    Problem::new(Code::NotFound, format!("there is no report {id}"))
-        .next("list them: sanctum cluster report list")
+    Problem::new(
+        Code::NotFound,
+        format!("validation report {id} does not exist"),
+    )
+    .next("list the reports with `sanctum cluster report list`")
 }
 
 /// Reports that are kept, newest first.

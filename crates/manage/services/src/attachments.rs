@@ -93,7 +93,7 @@ pub fn order_trouble(error: &OrderError) -> Problem {
     let text = error.to_string();
     match error {
         OrderError::Unknown(_) => {
-            Problem::new(Code::NotFound, text).next("list what is attached: sanctum initiator list")
+            Problem::new(Code::NotFound, text).next("list the attachments with `sanctum initiator list`")
         }
         OrderError::Refused { refused, .. } => {
             let code = match refused.in_use {
@@ -103,10 +103,9 @@ pub fn order_trouble(error: &OrderError) -> Problem {
             Problem::new(code, text).next(refused.next_step.clone())
         }
         OrderError::NotOnline { id, .. } => Problem::new(Code::Refused, text).next(format!(
-            "bring it online (sanctum disk online {id}) or see what it waits for (sanctum \
-             initiator list)"
+            "bring the disk online with `sanctum disk online {id}`, or check its state with `sanctum initiator list`"
         )),
-        _ => Problem::new(Code::Busy, text).next("start the service again"),
+        _ => Problem::new(Code::Busy, text).next("restart the service"),
     }
 }
 
@@ -115,13 +114,13 @@ pub fn find_trouble(error: &FindError) -> Problem {
     let text = error.to_string();
     match error {
         FindError::Start(_) => Problem::new(Code::Internal, text)
-            .next("see the service's log; the cause is on this host"),
+            .next("see the service log on this host"),
         FindError::Secrets(_) => Problem::new(Code::InvalidRequest, text)
-            .next("give the secret: --chap-user with --chap-secret-file"),
+            .next("give the CHAP secret with --chap-user and --chap-secret-file"),
         FindError::Discover(_) => Problem::new(Code::Refused, text).next(
-            "see that the target listens there and lets this host in (sanctum initiator show)",
+            "check that the portal is listening and allows this host; `sanctum initiator show` prints the initiator name",
         ),
         _ => Problem::new(Code::Refused, text)
-            .next("see that the target lets this host in: its name, network and CHAP account"),
+            .next("check that the target allows this host's initiator name, network and CHAP account"),
     }
 }

@@ -139,7 +139,7 @@ impl BranchCache {
         let stopped = self.runtime.spawn(async move { service.stop().await });
         if !matches!(timeout(limits::BRANCH_STOP_MAX, stopped).await, Ok(Ok(()))) {
             tracing::warn!(
-                "the branch cache did not end; what it had not written yet is fetched again"
+                "the branch cache did not stop in time; unwritten blocks will be fetched again"
             );
         }
     }
@@ -190,9 +190,9 @@ pub fn refused(error: &Refused) -> Problem {
 
 /// What a service of another role answers.
 pub fn none() -> Problem {
-    Problem::new(Code::NotFound, "this service is no part of a branch cache").next(
-        "set one up on this host: sanctum setup --role branch; where one runs, name its socket: \
-         --socket /run/sanctum/branch/api.sock",
+    Problem::new(Code::NotFound, "this service does not have the branch role").next(
+        "set up a branch cache with `sanctum setup --role branch`; if one is running, add `--socket \
+         /run/sanctum/branch/api.sock`",
     )
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::document::is_label;
@@ -9,60 +10,62 @@ use crate::limits;
 use crate::problem::CheckError;
 
 /// Somebody to be told of events, by mail or at a web address.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Alert {
-    /// What it is called here.
+    /// Name of the alert: 1 to 64 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// Of events that matter this much, and more.
+    /// Lowest severity of the events to send.
     #[serde(default)]
     pub severity: Severity,
-    /// Of events of these codes alone; all unless given.
+    /// Event codes to send. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub codes: Vec<String>,
-    /// Told by mail.
+    /// Delivery by email.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mail: Option<Mail>,
-    /// Told at a web address.
+    /// Delivery to a webhook, as JSON in a POST request. Set either `url` or `url_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<Webhook>,
 }
 
 /// How much an event matters.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(
+    Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// Worth knowing.
+    /// Informational; no action is needed.
     Info,
-    /// Not as it should be; service goes on.
+    /// A problem that does not interrupt service.
     Warning,
-    /// Something failed.
+    /// An operation failed.
     #[default]
     Error,
-    /// Data or service is at stake.
+    /// Data or availability is at risk.
     Critical,
 }
 
 /// A mail server, and who gets mail.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mail {
-    /// The server's name or address, with an optional `:PORT`.
+    /// Name or address of the SMTP server, with an optional `:PORT`.
     pub server: String,
-    /// Its port; 587, 465 or 25 unless given, as the way to it has it.
+    /// Port of the server. Overrides a port in `server`. If neither is set, the port depends on `tls`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// How the way there is protected.
+    /// Encryption of the connection.
     #[serde(default)]
     pub tls: MailTls,
-    /// Sender.
+    /// Sender address.
     pub from: String,
-    /// Who gets it.
+    /// Recipient addresses.
     pub to: Vec<String>,
-    /// The user that the server wants; nobody unless given.
+    /// User name for SMTP authentication. Requires `password_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// A file with the password in its first line.
+    /// File whose first line is the SMTP password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
 }
@@ -83,29 +86,30 @@ impl Mail {
 }
 
 /// How the way to a mail server is protected.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MailTls {
-    /// TLS is begun first, or nothing is sent (STARTTLS, port 587).
+    /// Require STARTTLS (port 587).
     #[default]
     Starttls,
-    /// TLS from the first byte (port 465).
+    /// Implicit TLS (port 465).
     Always,
-    /// Not at all (port 25): for a server on this host.
+    /// No encryption (port 25), for a server on this host.
     Never,
 }
 
 /// A web address that takes events as JSON.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
-    /// The address.
+    /// URL of the webhook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// A file with the address in its first line, where it holds a secret: everybody who signs in may read the settings.
+    /// File whose first line is the URL. Use it for a URL that contains a secret, because every signed-in user can
+    /// read the settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url_file: Option<PathBuf>,
-    /// A file with a token in its first line, which is sent as `Authorization: Bearer`.
+    /// File whose first line is a token, sent as `Authorization: Bearer`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
 }
@@ -115,7 +119,7 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
     if alerts.len() > limits::ALERTS_MAX {
         return Err(CheckError::new(
             "alert",
-            format!("at most {}", limits::ALERTS_MAX),
+            format!("at most {} alerts are allowed", limits::ALERTS_MAX),
         ));
     }
     for (index, alert) in alerts.iter().enumerate() {
@@ -124,7 +128,7 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
         if !is_label(&alert.name, limits::HOST_NAME_BYTES) {
             return refused(
                 "name",
-                "1 to 64 letters, digits, hyphens, underscores and dots",
+                "must be 1 to 64 letters, digits, \"-\", \"_\" and \".\"",
             );
         }
         if alerts
@@ -132,7 +136,7 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
             .take(index)
             .any(|other| other.name == alert.name)
         {
-            return refused("name", "another alert has this name");
+            return refused("name", "another alert already has this name");
         }
         match (&alert.mail, &alert.webhook) {
             (Some(mail), None) => {
@@ -141,18 +145,27 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
                         .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty())
                 };
                 if mail.server.is_empty() {
-                    return refused("mail.server", "the name of a mail server");
+                    return refused(
+                        "mail.server",
+                        "must be the name or address of a mail server",
+                    );
                 }
                 if !is_address(&mail.from) {
-                    return refused("mail.from", "an address such as san@example.com");
+                    return refused(
+                        "mail.from",
+                        "must be an email address such as san@example.com",
+                    );
                 }
                 if mail.to.is_empty() || !mail.to.iter().all(is_address) {
-                    return refused("mail.to", "addresses such as admin@example.com");
+                    return refused(
+                        "mail.to",
+                        "must be a list of email addresses such as admin@example.com",
+                    );
                 }
                 if mail.user.is_some() != mail.password_file.is_some() {
                     return refused(
                         "mail.password_file",
-                        "user and password file are given together, or neither",
+                        "set both `user` and `password_file`, or neither",
                     );
                 }
             }
@@ -162,11 +175,17 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
                 if webhook.url.is_some() == webhook.url_file.is_some()
                     || !webhook.url.iter().all(is_web)
                 {
-                    let reason = "an address that begins with https://, or url_file in its place";
+                    let reason =
+                        "set either `url` (starting with https:// or http://) or `url_file`";
                     return refused("webhook.url", reason);
                 }
             }
-            _ => return refused("mail", "an alert has either a mail or a webhook"),
+            _ => {
+                return refused(
+                    "mail",
+                    "an alert needs either `mail` or `webhook`, not both",
+                );
+            }
         }
     }
     Ok(())

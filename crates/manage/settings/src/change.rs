@@ -54,11 +54,11 @@ pub enum ProposeError {
 #[derive(Debug, thiserror::Error)]
 pub enum StageError {
     /// The plan's checks found something that is refused.
-    #[error("the settings are refused: {0}")]
+    #[error("invalid settings: {0}")]
     Refused(Problems),
     /// Somebody else changed the settings since the plan was made.
     #[error(
-        "the settings were changed meanwhile: {}; look at the difference again and repeat",
+        "the settings were changed concurrently: {}",
         conflict(expected.as_ref(), current.as_deref())
     )]
     Conflict {
@@ -68,30 +68,27 @@ pub enum StageError {
         current: Option<Box<Generation>>,
     },
     /// The file was changed under the service since the plan was made.
-    #[error(
-        "settings/current.toml was changed by something else than this service; restart the \
-         service to see what is wrong with it"
-    )]
+    #[error("settings/current.toml was modified outside the service")]
     ChangedOutside,
     /// Another change is between staging and activation.
-    #[error("another change of the settings is under way; try again when it is done")]
+    #[error("another settings change is in progress")]
     Busy,
     /// The disk did not take the new generation.
-    #[error("the new settings could not be written; nothing was changed")]
+    #[error("cannot write the new settings; nothing was changed")]
     Write(#[source] io::Error),
 }
 
 fn conflict(expected: Option<&u64>, current: Option<&Generation>) -> String {
     let expected = match expected {
-        Some(number) => format!("expected generation {number}"),
-        None => "expected none".to_owned(),
+        Some(number) => format!("expected revision {number}"),
+        None => "expected no revision".to_owned(),
     };
     match current {
         Some(now) => format!(
-            "{expected}, current is {} of {} by {} ({})",
+            "{expected}, found revision {} of {} by {} ({})",
             now.number, now.when, now.who, now.why
         ),
-        None => format!("{expected}, there is none now"),
+        None => format!("{expected}, found none"),
     }
 }
 
@@ -100,12 +97,11 @@ fn conflict(expected: Option<&u64>, current: Option<&Generation>) -> String {
 pub enum ActivateError {
     /// The old settings are still current, and stay so; a service that runs with the new ones must
     /// go back.
-    #[error("the new settings could not be made current; the old ones still are")]
+    #[error("cannot activate the new settings; the previous settings are still active")]
     NotActivated(#[source] io::Error),
     /// The new settings are current, but whether a loss of power would keep them so is not known.
     #[error(
-        "the new settings (generation {}) are current, but the disk did not confirm them; check \
-         the disk of the data directory",
+        "the new settings (revision {}) are active but could not be flushed to disk",
         generation.number
     )]
     NotConfirmed {
@@ -183,7 +179,7 @@ impl Store {
     /// The document cannot be written as TOML, or the current file cannot be looked at.
     pub fn propose(&self, document: Document, check: Check<'_>) -> Result<Plan, ProposeError> {
         let text = document.to_text()?;
-        self.plan(document, text, self.policy().as_deref(), check)
+        self.plan(document, &text, self.policy().as_deref(), check)
     }
 
     /// Plans to replace the settings by a text somebody wrote; it is kept as it is, comments
@@ -195,7 +191,7 @@ impl Store {
     pub fn propose_text(&self, text: &[u8], check: Check<'_>) -> Result<Plan, ProposeError> {
         let document = parse::parse(text).map_err(ProposeError::Invalid)?;
         let text = parse::text(text, limits::DOCUMENT_BYTES).map_err(ProposeError::Invalid)?;
-        let text = record::without_header(&text).to_owned();
+        let text = record::without_header(&text);
         self.plan(document, text, self.policy().as_deref(), check)
     }
 
@@ -211,7 +207,7 @@ impl Store {
         });
         let mut plan = self.plan(
             loaded.document,
-            loaded.text,
+            &loaded.text,
             self.policy().as_deref(),
             check,
         )?;
@@ -241,7 +237,7 @@ impl Store {
         let file = parse::text(&bytes, limits::GENERATION_BYTES).map_err(ProposeError::Invalid)?;
         let file = record::without_mark(&file);
         let document = parse::parse_text(&file).map_err(ProposeError::Invalid)?;
-        let text = record::without_header(&file).to_owned();
+        let text = record::without_header(&file);
         let mut plan = self.plan(document, text, self.policy().as_deref(), check)?;
         plan.replaces = Some(digest(&SHA256, &bytes));
         plan.rescue = true;
@@ -277,7 +273,7 @@ impl Store {
         let last = last.into_iter().flatten().max().unwrap_or(0);
         let number = last.checked_add(1).ok_or_else(|| {
             let path = inner.kept_path(last);
-            let reason = format!("no number comes after that of {}", path.display());
+            let reason = format!("no revision number is left after {}", path.display());
             StageError::Write(io::Error::other(reason))
         })?;
         let mut generation = Generation::new(number, parent, (inner.clock)(), (who, why));
@@ -318,7 +314,7 @@ impl Store {
     pub(crate) fn plan(
         &self,
         document: Document,
-        text: String,
+        text: &str,
         policy: Option<&Policy>,
         check: Check<'_>,
     ) -> Result<Plan, ProposeError> {
@@ -348,7 +344,7 @@ impl Store {
             changes: diff::changes(&old_table, &new_table),
             checks: refusals
                 .iter()
-                .map(|error| parse::locate(&text, error))
+                .map(|error| parse::locate(text, error))
                 .collect(),
             locked_by: locked.map(|policy| policy.name.clone()),
             notes: Vec::new(),
@@ -356,7 +352,7 @@ impl Store {
             replaces: current_bytes.map(|bytes| digest(&SHA256, &bytes)),
             rescue: false,
             document,
-            text: released_text(&text),
+            text: released_text(text),
         })
     }
 }
@@ -370,7 +366,7 @@ impl Staged {
     /// What `current.toml` will hold once the generation is current.
     pub(crate) fn file(&self) -> io::Result<Vec<u8>> {
         let loaded = self.loaded.as_ref();
-        let loaded = loaded.ok_or_else(|| io::Error::other("the change was finished already"))?;
+        let loaded = loaded.ok_or_else(|| io::Error::other("the change has already finished"))?;
         record::encode(&loaded.generation, &loaded.text).map_err(io::Error::other)
     }
 
@@ -381,7 +377,7 @@ impl Staged {
     /// tell which.
     pub fn activate(mut self) -> Result<Generation, ActivateError> {
         let Some(loaded) = self.loaded.take() else {
-            let reason = io::Error::other("the change was finished already");
+            let reason = io::Error::other("the change has already finished");
             return Err(ActivateError::NotActivated(reason));
         };
         let inner = Arc::clone(&self.inner);

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use san_config::Config;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::{self, Alert};
@@ -18,28 +19,31 @@ pub const VERSION: u32 = 1;
 ///
 /// The iSCSI part has a section of its own (`[iscsi]`, `[[iscsi.target]]`) and is not flattened:
 /// flattening would take the line numbers from errors, and later systems get sections beside it.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Document {
-    /// Version of the language, [`VERSION`].
+    /// Version of the document format. Must be 1.
     pub version: u32,
-    /// The service itself.
+    /// General settings of the service.
     #[serde(default)]
     pub service: ServiceSettings,
-    /// What the iSCSI service serves.
+    /// The iSCSI target service: portals, devices, CHAP accounts and targets.
     #[serde(default)]
     pub iscsi: Config,
-    /// What this host attaches.
+    /// The iSCSI initiator of this host, and the LUNs that it attaches. An attachment that is removed from the
+    /// document goes offline when its disk is no longer in use. A changed attachment uses its new settings the next
+    /// time it comes online.
     #[serde(default, skip_serializing_if = "attach_config::Config::is_empty")]
     pub initiator: attach_config::Config,
-    /// The branch cache; only of a service whose role that is.
+    /// The branch cache. Requires `service.role = "branch"`.
     #[serde(default, skip_serializing_if = "branch_config::Config::is_empty")]
     pub branch: branch_config::Config,
-    /// Whom to tell of events.
+    /// Alerts, which send events by email or to a webhook. Each has either `mail` or `webhook`.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
     /// Secrets under a passphrase; only in an export, never in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
     pub sealed_secrets: Option<SealedSecrets>,
 }
 
@@ -58,36 +62,35 @@ impl Default for Document {
 }
 
 /// The service itself.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceSettings {
-    /// What this host does.
+    /// Role of the service. Takes effect at the next restart.
     pub role: Role,
-    /// Label of this host in listings, events and identities; 1 to 64 letters, digits, `-`, `_`,
-    /// `.`.
+    /// Name of this host in listings, events and identities: 1 to 64 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// Threads of the data path; 0 is one per core.
+    /// Number of data path threads; 0 means one per core. Takes effect at the next restart.
     pub shards: u16,
-    /// How the data path talks to the kernel.
+    /// I/O interface of the data path. Takes effect at the next restart.
     pub ring: Ring,
-    /// How long a shard looks for more work before it sleeps, in microseconds; 0 is not at all.
+    /// Microseconds that an idle data path thread polls before it sleeps; 0 disables polling. Takes effect at the
+    /// next restart.
     pub spin_us: u32,
-    /// Group of the system that may use the management socket; root only unless given.
+    /// System group that may use the management socket, in addition to root and the service user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_group: Option<String>,
-    /// Where other machines of a cluster reach this host: an address for each network. Nowhere unless
-    /// given.
+    /// Listen addresses for cluster traffic, one for each network. The default port is 7260.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "user_text::de::sockets::<PORT, _>")]
     pub listen: Vec<SocketAddr>,
-    /// Where people and programs reach the API and the console. Loopback unless given; empty: nowhere.
+    /// Addresses of the web console and the API. An empty list disables both on the network.
     #[serde(deserialize_with = "user_text::de::sockets::<PORT, _>")]
     pub console: Vec<SocketAddr>,
-    /// File with the certificate (PEM, with what it is signed by) that people are shown; one of this host's
-    /// own unless given.
+    /// Absolute path of a PEM file with the certificate chain of the web console and the API. If not set, the host
+    /// uses its own certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<PathBuf>,
-    /// File with the key of that certificate (PEM).
+    /// Absolute path of a PEM file with the private key of `certificate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_key: Option<PathBuf>,
 }
@@ -113,36 +116,36 @@ impl Default for ServiceSettings {
 }
 
 /// What a host does. Each role is a process of its own.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Serves LUNs to initiators.
     #[default]
     San,
-    /// Runs what fails over, with others in a cluster.
+    /// Runs roles as a node of a failover cluster.
     Node,
-    /// Has a vote in clusters of others, and nothing else to do.
+    /// Provides a quorum vote to clusters.
     Witness,
-    /// Has a part in a branch cache.
+    /// Runs a branch cache.
     Branch,
 }
 
 /// How the data path talks to the kernel.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ring {
-    /// io_uring where the kernel allows it, else epoll with threads.
+    /// io_uring if the kernel allows it, otherwise epoll.
     #[default]
     Auto,
-    /// io_uring, or no start.
+    /// io_uring. The service does not start without it.
     Uring,
-    /// epoll with threads.
+    /// epoll, with threads for disk I/O.
     Epoll,
 }
 
 /// A document that cannot be written down.
 #[derive(Debug, thiserror::Error)]
-#[error("the settings cannot be written as TOML: {reason}")]
+#[error("cannot write the settings as TOML: {reason}")]
 pub struct WriteError {
     /// Which value, and why.
     pub reason: String,
@@ -184,27 +187,24 @@ impl Document {
         }
         if !is_label(&service.name, limits::HOST_NAME_BYTES) {
             let reason = format!(
-                "a host's label is 1 to {} letters, digits, hyphens, underscores and dots",
+                "must be 1 to {} letters, digits, \"-\", \"_\" and \".\"",
                 limits::HOST_NAME_BYTES
             );
             return Err(CheckError::new("service.name", reason));
         }
         let most = san_config::limits::SHARDS_MAX;
         if usize::from(service.shards) > most {
-            let reason = format!("at most {most}; 0 is one per core");
+            let reason = format!("must be at most {most}; 0 means one per core");
             return Err(CheckError::new("service.shards", reason));
         }
         if service.spin_us > limits::SPIN_US {
-            let reason = format!(
-                "at most {} (µs); longer burns a core for nothing",
-                limits::SPIN_US
-            );
+            let reason = format!("must be at most {} microseconds", limits::SPIN_US);
             return Err(CheckError::new("service.spin_us", reason));
         }
         if let Some(group) = &service.api_group
             && !is_label(group, limits::GROUP_BYTES)
         {
-            let reason = "a group's name is 1 to 32 letters, digits, hyphens, underscores and dots";
+            let reason = "must be 1 to 32 letters, digits, \"-\", \"_\" and \".\"";
             return Err(CheckError::new("service.api_group", reason));
         }
         self.check_role()?;
@@ -212,7 +212,7 @@ impl Document {
         check_console(service)?;
         alert::check(&self.alerts)?;
         if self.sealed_secrets.is_some() {
-            let reason = "this is an export with secrets; import it with its passphrase";
+            let reason = "this file is an export with encrypted secrets; apply it with `sanctum settings apply FILE` and its passphrase";
             return Err(CheckError::new("sealed_secrets", reason));
         }
         Ok(())
@@ -222,13 +222,13 @@ impl Document {
     fn check_role(&self) -> Result<(), CheckError> {
         let is_branch = self.service.role == Role::Branch;
         if !is_branch && !self.branch.is_empty() {
-            let reason = "only a service of the role `branch` has this section, so that a branch cache cannot \
-                          disturb anything else here; set one up beside this one: sanctum setup --role branch";
+            let reason = "this section requires `service.role = \"branch\"`; set up a separate service for the branch cache \
+             with `sanctum setup --role branch`";
             return Err(CheckError::new("branch", reason));
         }
         if is_branch && self.iscsi != Config::default() {
-            let reason = "a service of the role `branch` serves no LUNs; set one up beside it that does: \
-                          sanctum setup --role san";
+            let reason = "a service with the role \"branch\" cannot serve LUNs; set up a separate service with `sanctum setup \
+             --role san`";
             return Err(CheckError::new("iscsi", reason));
         }
         Ok(())
@@ -239,17 +239,20 @@ impl Document {
 fn check_listen(addresses: &[SocketAddr]) -> Result<(), CheckError> {
     let refused = |reason: String| Err(CheckError::new("service.listen", reason));
     if addresses.len() > limits::LISTEN_MAX {
-        return refused(format!("at most {} addresses", limits::LISTEN_MAX));
+        return refused(format!(
+            "at most {} addresses are allowed",
+            limits::LISTEN_MAX
+        ));
     }
     for (index, address) in addresses.iter().enumerate() {
         if address.ip().is_unspecified() || address.port() == 0 {
             return refused(format!(
-                "{address} is no address that others can reach: name one for each network"
+                "{address} is a wildcard address or has port 0; give one specific address for each network"
             ));
         }
         let earlier = addresses.iter().take(index);
         if earlier.into_iter().any(|other| other.ip() == address.ip()) {
-            return refused(format!("{} stands there twice", address.ip()));
+            return refused(format!("{} is listed twice", address.ip()));
         }
     }
     Ok(())
@@ -259,16 +262,19 @@ fn check_console(service: &ServiceSettings) -> Result<(), CheckError> {
     let addresses = &service.console;
     let refused = |reason: String| Err(CheckError::new("service.console", reason));
     if addresses.len() > limits::LISTEN_MAX {
-        return refused(format!("at most {} addresses", limits::LISTEN_MAX));
+        return refused(format!(
+            "at most {} addresses are allowed",
+            limits::LISTEN_MAX
+        ));
     }
     for (index, address) in addresses.iter().enumerate() {
         if address.ip().is_unspecified() || address.port() == 0 {
             return refused(format!(
-                "{address} is no address that somebody can go to: name one for each network"
+                "{address} is a wildcard address or has port 0; give one specific address for each network"
             ));
         }
         if addresses.iter().take(index).any(|other| other == address) {
-            return refused(format!("{address} stands there twice"));
+            return refused(format!("{address} is listed twice"));
         }
     }
     let files = [&service.certificate, &service.certificate_key];
@@ -277,11 +283,11 @@ fn check_console(service: &ServiceSettings) -> Result<(), CheckError> {
         .flat_map(|file| file.iter())
         .any(|file| !file.is_absolute())
     {
-        let reason = "the files of a certificate are given by their whole paths";
+        let reason = "`certificate` and `certificate_key` must be absolute paths";
         return Err(CheckError::new("service.certificate", reason));
     }
     if service.certificate.is_some() != service.certificate_key.is_some() {
-        let reason = "a certificate and its key are given together, or neither";
+        let reason = "set both `certificate` and `certificate_key`, or neither";
         return Err(CheckError::new("service.certificate_key", reason));
     }
     Ok(())
@@ -291,11 +297,10 @@ fn check_console(service: &ServiceSettings) -> Result<(), CheckError> {
 pub(crate) fn version_reason(version: u32) -> String {
     if version > VERSION {
         format!(
-            "version {version} is of a newer release; this one knows version {VERSION}: upgrade \
-             first"
+            "version {version} requires a newer release; this release supports version {VERSION}. Upgrade first"
         )
     } else {
-        format!("there is no version {version}; this release knows version {VERSION}")
+        format!("unknown version {version}; this release supports version {VERSION}")
     }
 }
 

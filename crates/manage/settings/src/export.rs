@@ -49,13 +49,12 @@ pub struct SealedSecrets {
 pub enum ExportError {
     /// The passphrase is too short.
     #[error(
-        "the passphrase is shorter than {} characters; whoever gets the file can try as many as \
-         they like",
+        "the passphrase is shorter than {} characters",
         limits::PASSPHRASE_CHARS
     )]
     WeakPassphrase,
     /// No random numbers, or no cipher.
-    #[error("the secrets could not be encrypted; the system's random numbers or cryptography fail")]
+    #[error("cannot encrypt the secrets: the random number generator or cipher failed")]
     Crypto,
     /// The document cannot be written down.
     #[error(transparent)]
@@ -69,10 +68,10 @@ pub enum ImportError {
     #[error("{0}")]
     Invalid(Problems),
     /// It has secrets, and no passphrase was given.
-    #[error("the export holds secrets; give its passphrase")]
+    #[error("the export contains encrypted secrets and needs a passphrase")]
     PassphraseNeeded,
     /// The passphrase is not the right one, or the section was changed.
-    #[error("the secrets cannot be decrypted: the passphrase is wrong, or the file is damaged")]
+    #[error("cannot decrypt the secrets: the passphrase is incorrect or the file is damaged")]
     WrongPassphrase,
     /// The section is not one that this release reads.
     #[error("sealed_secrets.{key}: {reason}")]
@@ -83,7 +82,7 @@ pub enum ImportError {
         reason: String,
     },
     /// What was decrypted is no list of secrets.
-    #[error("the decrypted secrets cannot be used")]
+    #[error("the decrypted secrets are invalid")]
     Secrets(#[source] SecretsError),
     /// The document cannot be written down.
     #[error(transparent)]
@@ -117,9 +116,9 @@ pub fn export(
         None => None,
     };
     let note = if document.sealed_secrets.is_some() {
-        "# Settings of Sanctum with secrets under a passphrase.\n"
+        "# Sanctum settings, with secrets encrypted by a passphrase.\n"
     } else {
-        "# Settings of Sanctum; secrets are not in here.\n"
+        "# Sanctum settings, without secrets.\n"
     };
     Ok(format!("{note}{}", document.to_text()?))
 }
@@ -194,12 +193,12 @@ fn open(
         reason: reason.to_owned(),
     };
     if sealed.method != METHOD {
-        let reason = format!("this release knows only \"{METHOD}\"");
+        let reason = format!("this release supports only \"{METHOD}\"");
         return Err(wrong("method", &reason));
     }
     if !(limits::IMPORT_ROUNDS_MIN..=limits::IMPORT_ROUNDS_MAX).contains(&sealed.rounds) {
         let reason = format!(
-            "from {} to {}",
+            "must be from {} to {}",
             limits::IMPORT_ROUNDS_MIN,
             limits::IMPORT_ROUNDS_MAX
         );
@@ -207,12 +206,12 @@ fn open(
     }
     let salt = BASE64.decode(&sealed.salt).ok();
     let salt = salt.filter(|salt| salt.len() == SALT_BYTES);
-    let salt = salt.ok_or_else(|| wrong("salt", "16 bytes as base64"))?;
+    let salt = salt.ok_or_else(|| wrong("salt", "must be 16 bytes in Base64"))?;
     let nonce = BASE64.decode(&sealed.nonce).ok();
     let nonce = nonce.and_then(|nonce| Nonce::try_assume_unique_for_key(&nonce).ok());
-    let nonce = nonce.ok_or_else(|| wrong("nonce", "12 bytes as base64"))?;
+    let nonce = nonce.ok_or_else(|| wrong("nonce", "must be 12 bytes in Base64"))?;
     let data = BASE64.decode(&sealed.data);
-    let data = data.map_err(|_| wrong("data", "is no base64"))?;
+    let data = data.map_err(|_| wrong("data", "is not valid Base64"))?;
     let mut data = Zeroizing::new(data);
 
     let key = key(passphrase, &salt, sealed.rounds).ok_or(ImportError::WrongPassphrase)?;

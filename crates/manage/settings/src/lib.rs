@@ -83,6 +83,7 @@ mod parse;
 mod policy;
 mod problem;
 mod record;
+mod reference;
 mod rollback;
 mod screen;
 mod secrets;
@@ -102,6 +103,7 @@ pub use parse::parse;
 pub use policy::{Policy, PolicyError};
 pub use problem::{CheckError, Problem, Problems};
 pub use record::Generation;
+pub use reference::reference;
 pub use secrets::{
     SecretAdvice, SecretFault, Secrets, SecretsError, StagedSecrets, check_secret, random_secret,
 };

@@ -38,7 +38,7 @@ pub(crate) fn parse_text(text: &str) -> Result<Document, Problems> {
         let at = error.span().map_or(0, |span| span.start);
         let path = path_at(&root, at);
         if is_private(&path) {
-            return lines.problem(at, path, "expected a text in quotes").into();
+            return lines.problem(at, path, "expected a quoted string").into();
         }
         humanize(error.message(), &path).at(&lines, at, path).into()
     })
@@ -55,7 +55,7 @@ pub(crate) fn text(bytes: &[u8], most: u64) -> Result<Cow<'_, str>, Problems> {
     };
     if bytes.len() as u64 > most {
         return Err(nowhere(format!(
-            "the document is {} bytes long; the most is {most}",
+            "the document has {} bytes; the limit is {most}",
             bytes.len(),
         ))
         .into());
@@ -79,7 +79,7 @@ pub(crate) fn locate(text: &str, error: &CheckError) -> Problem {
         .path
         .split(['.', '['])
         .next()
-        .is_some_and(shape::is_section);
+        .is_some_and(|key| shape::sections().any(|section| section == key));
     let within = (!whole).then(|| format!("iscsi.{}", error.path));
     for path in std::iter::once(error.path.clone()).chain(within) {
         if let Some(at) = offset_of(root.get_ref(), &path) {
@@ -109,7 +109,7 @@ pub(crate) fn syntax(errors: &[toml::de::Error], lines: &Lines<'_>) -> Problems 
     let problems = errors.into_iter().map(|error| {
         let reason = match error.message() {
             text if text.starts_with("string values must be quoted") => {
-                "a value is missing here, or a text is not in quotes"
+                "a value is missing, or a string is not quoted"
             }
             text => text,
         };
@@ -134,7 +134,7 @@ pub(crate) fn version(root: &DeTable<'_>, lines: &Lines<'_>) -> Result<(), Probl
     let reason = match number {
         Some(VERSION) => return Ok(()),
         Some(other) => version_reason(other),
-        None => format!("the version is a whole number; write `version = {VERSION}`"),
+        None => format!("the version must be an integer; write `version = {VERSION}`"),
     };
     Err(lines.problem(value.span().start, "version", reason).into())
 }
@@ -198,12 +198,12 @@ pub(crate) fn humanize(message: &str, path: &str) -> Reason {
 
 fn type_name(name: &str) -> String {
     match name {
-        "u8" => "a whole number from 0 to 255".to_owned(),
-        "u16" => "a whole number from 0 to 65535".to_owned(),
-        "u32" => format!("a whole number from 0 to {}", u32::MAX),
-        "u64" | "usize" => "a whole number from 0 on".to_owned(),
+        "u8" => "an integer from 0 to 255".to_owned(),
+        "u16" => "an integer from 0 to 65535".to_owned(),
+        "u32" => format!("an integer from 0 to {}", u32::MAX),
+        "u64" | "usize" => "a non-negative integer".to_owned(),
         "a boolean" => "true or false".to_owned(),
-        "a string" | "path string" => "a text in quotes".to_owned(),
+        "a string" | "path string" => "a quoted string".to_owned(),
         "a sequence" => "a list".to_owned(),
         other => match other.strip_prefix("struct ") {
             Some(_) => "a table".to_owned(),

@@ -71,10 +71,10 @@ struct Record {
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
     /// The system does not give the file.
-    #[error("settings/policy.toml cannot be read")]
+    #[error("cannot read settings/policy.toml")]
     Read(#[source] io::Error),
     /// It is damaged.
-    #[error("settings/policy.toml cannot be used: {0}")]
+    #[error("settings/policy.toml is invalid: {0}")]
     Unusable(String),
 }
 
@@ -90,8 +90,7 @@ impl Policy {
         when: Timestamp,
     ) -> Result<Self, Problems> {
         if !is_label(name, limits::HOST_NAME_BYTES) {
-            let reason =
-                "a policy's name is 1 to 64 letters, digits, hyphens, underscores and dots";
+            let reason = "the policy name must be 1 to 64 letters, digits, \"-\", \"_\" and \".\"";
             return Err(nowhere("", reason).into());
         }
         let document = parse::parse(text.as_bytes())?;
@@ -108,7 +107,7 @@ impl Policy {
         let own = OF_ONE_HOST.iter().filter(|path| holds(&fixed, path));
         let own: Vec<Problem> = own
             .map(|path| {
-                let reason = "this belongs to one host; a policy is for many";
+                let reason = "this setting is specific to one host; remove it from the policy";
                 parse::locate(text, &CheckError::new(*path, reason))
             })
             .collect();
@@ -116,7 +115,7 @@ impl Policy {
             return Err(Problems::new(own));
         }
         if paths("", &fixed).is_empty() {
-            return Err(nowhere("", "this fixes no setting").into());
+            return Err(nowhere("", "the policy contains no settings").into());
         }
         Ok(Self {
             name: name.to_owned(),
@@ -157,7 +156,10 @@ impl Policy {
         let new = after.filter(|stray| !before.contains(stray));
         let told = new.map(|stray| {
             let wanted = stray.new.as_deref().unwrap_or("absent");
-            let reason = format!("the policy `{}` has fixed this to {wanted}", self.name);
+            let reason = format!(
+                "policy `{}` requires this setting to be {wanted}",
+                self.name
+            );
             CheckError::new(stray.path, reason)
         });
         told.collect()
@@ -291,7 +293,7 @@ impl Store {
     pub fn propose_policy(&self, policy: &Policy, check: Check<'_>) -> Result<Plan, ProposeError> {
         let Some(current) = self.current() else {
             return Err(ProposeError::Invalid(
-                nowhere("", "there are no settings yet").into(),
+                nowhere("", "this host has no settings yet; run `sanctum setup`").into(),
             ));
         };
         let document = policy.kept_by(&current.document)?;
@@ -300,7 +302,7 @@ impl Store {
             true => current.text.clone(),
             false => document.to_text()?,
         };
-        self.plan(document, text, Some(policy), check)
+        self.plan(document, &text, Some(policy), check)
     }
 
     /// Puts a policy in force, or none, stable. The settings are changed to it before ([`Store::propose_policy`]).

@@ -84,12 +84,12 @@ pub(crate) fn decode(file: &str) -> Result<(Generation, &str), RecordError> {
         })
     };
     if head.lines().next() != Some(FIRST) {
-        return Err(broken(1, "the header of a generation is missing"));
+        return Err(broken(1, "the revision header is missing"));
     }
     let sum_at = head.rfind(SUM);
     let (fields, sum) = match sum_at.map(|at| head.split_at(at)) {
         Some(parts) => parts,
-        None => return Err(broken(1, "the header has no checksum")),
+        None => return Err(broken(1, "the revision header has no checksum")),
     };
     let sum = sum
         .strip_prefix(SUM)

@@ -47,12 +47,12 @@ fn prefixes(text: &str) -> Result<Vec<&str>, Problems> {
     for (count, token) in Source::new(text).lex().enumerate() {
         statement_tokens += 1;
         if statement_tokens > limits::STATEMENT_TOKENS {
-            let reason = "this value is too long, or one of its brackets is not closed";
+            let reason = "this value is too long, or a bracket is not closed";
             return Err(refuse(statement_start, reason.to_owned()));
         }
         if count == limits::DOCUMENT_TOKENS {
             let reason = format!(
-                "the document has more than {count} words, signs and line ends; check that it is the right file"
+                "the document has more than {count} TOML tokens; check that it is the right file"
             );
             return Err(refuse(0, reason));
         }

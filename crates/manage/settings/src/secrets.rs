@@ -47,7 +47,7 @@ const NAME_RULE: &str = "1 to 128 letters, digits and `- _ . : @`";
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
     /// The directory cannot be made.
-    #[error("cannot make the directory {} for secrets", path.display())]
+    #[error("cannot create secrets directory {}", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
@@ -56,8 +56,8 @@ pub enum SecretsError {
     },
     /// The file or directory is open to others.
     #[error(
-        "{} has mode {mode:04o} and others could use it; run `chmod {wanted:o} {}`, and replace \
-         the secrets in it if somebody may have read them",
+        "{} has mode {mode:04o} and is accessible to other users; run `chmod {wanted:o} {}`, and change the \
+         secrets if they may have been read",
         path.display(),
         path.display()
     )]
@@ -71,8 +71,8 @@ pub enum SecretsError {
     },
     /// It belongs to somebody else, or is a link or a device.
     #[error(
-        "{} is not a plain file or directory of the service's user; whoever it belongs to could \
-         change the secrets: put it right with chown, or move it away",
+        "{} is not a regular file or directory owned by the service user; correct its owner with `chown`, or move \
+         it away",
         path.display()
     )]
     NotOurs {
@@ -109,8 +109,7 @@ pub enum SecretsError {
     },
     /// The secrets are in force, but their file has not got its place.
     #[error(
-        "the secrets that are in force could not be moved to {}; they stay in the file \
-         staged.toml beside it, check the disk of the data directory",
+        "cannot move the active secrets to {}; they remain in staged.toml in the same directory",
         path.display()
     )]
     NotPlaced {
@@ -121,8 +120,7 @@ pub enum SecretsError {
     },
     /// The change is made, but a loss of power may undo it.
     #[error(
-        "the secrets in {} are changed, but the disk did not confirm it; check the disk of the \
-         data directory",
+        "the secrets in {} were changed but could not be flushed to disk",
         path.display()
     )]
     NotConfirmed {
@@ -132,13 +130,13 @@ pub enum SecretsError {
         source: io::Error,
     },
     /// A name that cannot be.
-    #[error("`{name}` cannot name a secret: {NAME_RULE}")]
+    #[error("invalid secret name `{name}`: use {NAME_RULE}")]
     Name {
         /// The name, without what a terminal would not show.
         name: String,
     },
     /// A secret that cannot be.
-    #[error("the secret `{name}` cannot be used: {fault}")]
+    #[error("invalid secret `{name}`: {fault}")]
     Value {
         /// Its name.
         name: String,
@@ -146,19 +144,16 @@ pub enum SecretsError {
         fault: SecretFault,
     },
     /// There is no such secret.
-    #[error("there is no secret `{name}`")]
+    #[error("secret `{name}` does not exist")]
     Unknown {
         /// The name.
         name: String,
     },
     /// No more fit.
-    #[error(
-        "there are {} secrets already; remove those that nothing refers to",
-        limits::SECRETS
-    )]
+    #[error("the limit of {} secrets is reached", limits::SECRETS)]
     TooMany,
     /// No random numbers.
-    #[error("no secret could be made: the system's random numbers fail")]
+    #[error("cannot generate a secret: the random number generator failed")]
     Random,
 }
 
@@ -167,8 +162,7 @@ pub enum SecretsError {
 pub enum SecretFault {
     /// Shorter than the standard allows.
     #[error(
-        "it has {bytes} bytes and needs at least {}: a shorter CHAP secret can be guessed from \
-         one login that somebody overheard, and initiators refuse it",
+        "it has {bytes} bytes and needs at least {}; initiators reject shorter CHAP secrets",
         limits::SECRET_BYTES_MIN
     )]
     TooShort {
@@ -176,16 +170,13 @@ pub enum SecretFault {
         bytes: usize,
     },
     /// Longer than initiators take.
-    #[error("it has {bytes} bytes; at most {} fit", limits::SECRET_BYTES_MAX)]
+    #[error("it has {bytes} bytes; the limit is {}", limits::SECRET_BYTES_MAX)]
     TooLong {
         /// Its length.
         bytes: usize,
     },
     /// It holds control characters.
-    #[error(
-        "it holds a line end or another control character, which nobody can type at an \
-         initiator; was it read from a file with a line end?"
-    )]
+    #[error("it contains a line break or another control character")]
     Control,
 }
 
@@ -194,12 +185,12 @@ pub enum SecretFault {
 pub enum SecretAdvice {
     /// Windows and ESXi will not take it.
     #[error(
-        "it is longer than {} bytes: the initiators of Windows and ESXi do not take it",
+        "the secret is longer than {} bytes, which Windows and ESXi initiators do not accept",
         limits::SECRET_BYTES_ADVISED
     )]
     LongerThanAdvised,
     /// Its bytes depend on the encoding that the initiator uses.
-    #[error("it holds characters beyond ASCII, which initiators encode in different ways")]
+    #[error("the secret contains non-ASCII characters, which initiators encode in different ways")]
     NotAscii,
 }
 
@@ -720,18 +711,18 @@ fn read(bytes: &[u8], source_name: &str) -> Result<Named, SecretsError> {
     // Only the place is taken from the parser's error: its text could quote the line.
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
-        damaged(
-            &lines,
-            at,
-            "this is not a line of the form name = \"secret\"",
-        )
+        damaged(&lines, at, "expected a line of the form name = \"secret\"")
     })?;
     let mut secrets = Vec::new();
     for (name, value) in table.into_inner() {
         let at = name.span().start;
         let value_at = value.span().start;
         let DeValue::String(mut secret) = value.into_inner() else {
-            return Err(damaged(&lines, value_at, "a secret is a text in quotes"));
+            return Err(damaged(
+                &lines,
+                value_at,
+                "a secret must be a quoted string",
+            ));
         };
         let value = SecretString::from(&*secret);
         if let std::borrow::Cow::Owned(copy) = &mut secret {
@@ -741,10 +732,10 @@ fn read(bytes: &[u8], source_name: &str) -> Result<Named, SecretsError> {
         check(&name, &value).map_err(|error| match error {
             // Somebody may have mixed up the two sides: what stands there is not repeated.
             SecretsError::Name { .. } => {
-                damaged(&lines, at, &format!("the name of a secret is {NAME_RULE}"))
+                damaged(&lines, at, &format!("a secret name must be {NAME_RULE}"))
             }
             SecretsError::Value { fault, .. } => {
-                damaged(&lines, at, &format!("this secret cannot be used: {fault}"))
+                damaged(&lines, at, &format!("invalid secret: {fault}"))
             }
             other => other,
         })?;

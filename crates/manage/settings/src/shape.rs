@@ -22,9 +22,13 @@ use crate::{limits, names};
 
 static DOCUMENT: LazyLock<Shape> = LazyLock::new(Shape::of::<Document>);
 
-/// Whether a key stands at the root of a document.
-pub(crate) fn is_section(key: &str) -> bool {
-    matches!(&*DOCUMENT, Shape::Table(keys) if keys.iter().any(|(known, _)| *known == key))
+/// The keys at the root of a document, in the order of their declaration.
+pub(crate) fn sections() -> impl Iterator<Item = &'static str> {
+    let keys = match &*DOCUMENT {
+        Shape::Table(keys) => keys.as_slice(),
+        _ => &[],
+    };
+    keys.iter().map(|(key, _)| *key)
 }
 
 /// Converts standard names to released names, then finds all unknown keys and invalid devices.
@@ -125,7 +129,10 @@ impl Walk<'_> {
                 .iter()
                 .any(|kind| kind.keys.iter().any(|k| k.name == name))
             {
-                let reason = format!("a device of kind \"{}\" has no such key", kind.name);
+                let reason = format!(
+                    "this key is not valid for a device of kind \"{}\"",
+                    kind.name
+                );
                 let problem = self.lines.problem(key.span().start, key_path, reason);
                 self.problems.push(problem);
             } else {
@@ -155,13 +162,16 @@ impl Walk<'_> {
             Some(value) => self.lines.problem(
                 value.span().start,
                 join(path, "kind"),
-                format!("unknown kind of device; there are {}", list(names.clone())),
+                format!(
+                    "unknown device kind; expected one of {}",
+                    list(names.clone())
+                ),
             ),
             None => self.lines.problem(
                 start,
                 path,
                 format!(
-                    "required key `kind` is missing; one of {}",
+                    "required key `kind` is missing; expected one of {}",
                     list(names.clone())
                 ),
             ),

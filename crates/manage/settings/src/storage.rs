@@ -154,17 +154,20 @@ impl Storage for Files {
             .open(path)?;
         let data = file.metadata()?;
         if !data.is_file() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a file"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "not a regular file",
+            ));
         }
         if !is_ours(&data) {
-            let reason = format!("it belongs to another user (number {})", data.uid());
+            let reason = format!("the file is owned by another user (uid {})", data.uid());
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
         let mut content = Vec::with_capacity(usize::try_from(data.len().min(most)).unwrap_or(0));
         file.take(most.saturating_add(1))
             .read_to_end(&mut content)?;
         if content.len() as u64 > most {
-            let reason = format!("longer than {most} bytes");
+            let reason = format!("the file is larger than {most} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, reason));
         }
         Ok(content)

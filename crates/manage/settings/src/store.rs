@@ -30,7 +30,7 @@ const KEPT: &str = ".toml";
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A directory of the store cannot be made.
-    #[error("cannot make the directory {}; check that its parent exists and the service may write there", path.display())]
+    #[error("cannot create directory {}; check that its parent exists and is writable by the service user", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
@@ -38,7 +38,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The lock file cannot be made or locked.
-    #[error("cannot lock the settings through {}", path.display())]
+    #[error("cannot lock the settings with lock file {}", path.display())]
     Lock {
         /// The lock file.
         path: PathBuf,
@@ -57,7 +57,7 @@ pub enum OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// There have never been settings here.
-    #[error("there are no settings in {} yet", path.display())]
+    #[error("{} contains no settings yet", path.display())]
     Absent {
         /// The directory of the settings.
         path: PathBuf,
@@ -71,7 +71,7 @@ pub enum LoadError {
         restorable: Option<Box<Generation>>,
     },
     /// The current settings cannot be read as settings.
-    #[error("{} cannot be used: {problems}; repair the file and adopt it, or {}", path.display(), restore_hint(restorable.as_deref()))]
+    #[error("{} is invalid: {problems}; correct the file and run `sanctumd adopt`, or {}", path.display(), restore_hint(restorable.as_deref()))]
     Unusable {
         /// The file.
         path: PathBuf,
@@ -82,7 +82,7 @@ pub enum LoadError {
     },
     /// The current settings are a good document, but not the one that was written here: edited by
     /// hand, or damaged in a way that still makes sense.
-    #[error("{} was not written by this service ({problem}): if you edited it, adopt it; if not, {}", path.display(), restore_hint(restorable.as_deref()))]
+    #[error("{} was modified outside the service ({problem}); if you edited it, run `sanctumd adopt`; otherwise {}", path.display(), restore_hint(restorable.as_deref()))]
     Changed {
         /// The file.
         path: PathBuf,
@@ -104,10 +104,10 @@ pub enum LoadError {
 fn restore_hint(restorable: Option<&Generation>) -> String {
     match restorable {
         Some(generation) => format!(
-            "restore generation {} of {} by {} ({})",
+            "restore revision {} of {} by {} ({}) with `sanctumd restore`",
             generation.number, generation.when, generation.who, generation.why
         ),
-        None => "there is no good generation to restore".to_owned(),
+        None => "re-create the file from an export (no intact revision is available)".to_owned(),
     }
 }
 
@@ -116,7 +116,7 @@ fn restore_hint(restorable: Option<&Generation>) -> String {
 pub enum GenerationError {
     /// It was never there, or it is too old.
     #[error(
-        "there is no generation {number}; the last {} are kept, see the history",
+        "revision {number} does not exist; only the last {} revisions are kept",
         limits::GENERATIONS
     )]
     Unknown {
@@ -124,7 +124,7 @@ pub enum GenerationError {
         number: u64,
     },
     /// Its file is damaged.
-    #[error("generation {number} cannot be used: {problems}")]
+    #[error("revision {number} is damaged: {problems}")]
     Unusable {
         /// Its number.
         number: u64,
@@ -446,7 +446,10 @@ impl Inner {
         match read_record(&bytes) {
             Ok(loaded) if loaded.generation.number == number => Ok(loaded),
             Ok(loaded) => {
-                let reason = format!("it says it is generation {}", loaded.generation.number);
+                let reason = format!(
+                    "the file's header names revision {}",
+                    loaded.generation.number
+                );
                 let problems = nowhere(reason).into();
                 Err(GenerationError::Unusable { number, problems })
             }
@@ -536,7 +539,7 @@ pub(crate) fn read_record(bytes: &[u8]) -> Result<Loaded, Flaw> {
         }),
         Err(RecordError::Header(problem)) => Err(Flaw::Record(problem)),
         Err(RecordError::Checksum) => Err(Flaw::Record(nowhere(
-            "its checksum does not match its content".to_owned(),
+            "the checksum does not match the contents".to_owned(),
         ))),
     }
 }

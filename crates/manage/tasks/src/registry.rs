@@ -54,12 +54,12 @@ impl Tasks {
             .count();
         if state.closed || running >= limits::TASKS_RUNNING_MAX {
             let (why, next_step) = if state.closed {
-                ("the service is stopping", "start the service again")
+                ("the service is stopping", "restart the service")
             } else {
-                let why = "too much is being made already";
-                (why, "try again a little later")
+                let why = "too many tasks are running";
+                (why, "try again later")
             };
-            return Err(Problem::new(Code::Busy, format!("{what}: {why}")).next(next_step));
+            return Err(Problem::new(Code::Busy, format!("cannot {what}: {why}")).next(next_step));
         }
         state.last += 1;
         let task = Task {
@@ -146,8 +146,8 @@ impl Tasks {
 
     fn cell(&self, id: u64) -> Result<Arc<Cell>, Problem> {
         self.state.lock().tasks.get(&id).cloned().ok_or_else(|| {
-            Problem::new(Code::NotFound, format!("there is no task {id}"))
-                .next("it ended long ago, or the service was started since")
+            Problem::new(Code::NotFound, format!("task {id} does not exist"))
+                .next("check the result with `sanctum event list`; finished tasks expire, and a restart discards them")
         })
     }
 }
@@ -234,8 +234,8 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if self.cell.is_running() {
-            let problem = Problem::new(Code::Internal, "the work broke off");
-            self.finish(Err(problem.next("see the service's log, then repeat")));
+            let problem = Problem::new(Code::Internal, "the operation ended unexpectedly");
+            self.finish(Err(problem.next("see the service log, then try again")));
         }
     }
 }
@@ -291,7 +291,7 @@ mod tests {
             .collect();
         let problem = tasks.begin("one more".to_owned(), 1).unwrap_err();
         assert_eq!(problem.code, Code::Busy);
-        assert_eq!(problem.next_step, "try again a little later");
+        assert_eq!(problem.next_step, "try again later");
         running.into_iter().for_each(|running| running.end(Ok(1)));
         for n in 0..limits::TASKS_KEPT * 2 {
             tasks.begin(format!("make {n}"), 1).unwrap().0.end(Ok(1));
@@ -313,6 +313,6 @@ mod tests {
         );
         let problem = tasks.begin("too late".to_owned(), 1).unwrap_err();
         assert_eq!(problem.code, Code::Busy);
-        assert_eq!(problem.next_step, "start the service again");
+        assert_eq!(problem.next_step, "restart the service");
     }
 }

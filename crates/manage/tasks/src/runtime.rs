@@ -13,7 +13,7 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     tokio::task::spawn_blocking(work).await.map_err(|_| {
-        Problem::new(Code::Internal, "the work broke off").next("see the service's log")
+        Problem::new(Code::Internal, "the operation ended unexpectedly").next("see the service log")
     })
 }
 
@@ -21,7 +21,7 @@ pub async fn blocking<T: Send + 'static>(
 pub fn internal(error: &dyn Error) -> Problem {
     Problem::new(Code::Internal, error.to_string())
         .causes(error)
-        .next("see the service's log; the cause is on this host")
+        .next("see the service log on this host")
 }
 
 /// The monotonic clock of the management plane.

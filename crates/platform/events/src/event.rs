@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// How much an event matters.
+/// Severity of an event.
 #[derive(
     Clone,
     Copy,
@@ -25,14 +25,14 @@ use crate::limits;
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// Worth knowing; nothing to do.
+    /// Informational; no action is needed.
     #[default]
     Info,
-    /// Not as it should be; service goes on.
+    /// A problem that does not interrupt service.
     Warning,
-    /// Something failed that somebody asked for.
+    /// An operation failed.
     Error,
-    /// Data or service is at stake; act now.
+    /// Data or availability is at risk; act now.
     Critical,
 }
 
@@ -50,29 +50,29 @@ impl fmt::Display for Severity {
 /// A recorded event.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Event {
-    /// Number; grows by one with each event, over restarts too. The first is 1.
+    /// Event number. Starts at 1 and increases by one with each event, also across restarts.
     pub id: u64,
-    /// When it was recorded.
+    /// Time of the event.
     #[schemars(with = "String", extend("format" = "date-time"))]
     pub time: Timestamp,
-    /// How much it matters.
+    /// Severity.
     pub severity: Severity,
-    /// Stable name for programs, in kebab-case, such as `login-refused`.
+    /// Stable identifier in kebab-case, such as `login-refused`.
     pub code: String,
-    /// What it is about: a target's name, a device, a session.
+    /// The affected object, such as a target, device or session.
     pub subject: String,
-    /// What happened, as a sentence for people.
+    /// Description of the event.
     pub message: String,
-    /// Why, where known.
+    /// Cause, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// What a person may do about it, where there is something.
+    /// Recommended action, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
-    /// Who did it, where somebody did: these events together tell of every change.
+    /// The user who caused the event, if any. Events with this field form the audit log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// What it has changed: lines that went and came, in unified form.
+    /// The settings change as a unified diff.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub difference: Option<String>,
 }

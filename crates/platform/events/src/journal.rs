@@ -19,7 +19,7 @@ const OLDER: &str = "events.1.jsonl";
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory is not there and cannot be made.
-    #[error("cannot make the directory {} for events; check that its parent exists and is writable", path.display())]
+    #[error("cannot create event directory {}; check that its parent exists and is writable", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
@@ -27,7 +27,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// A file of events is there and cannot be read, so numbers could not go on from it.
-    #[error("cannot read the events in {}; make it readable for the service, or move it away", path.display())]
+    #[error("cannot read event log {}; make it readable by the service user, or move it away", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -35,7 +35,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The thread that writes them cannot be had.
-    #[error("cannot start the thread that writes events")]
+    #[error("cannot start the event writer thread")]
     Writer(#[source] io::Error),
 }
 

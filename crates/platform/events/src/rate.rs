@@ -166,7 +166,7 @@ fn summarize(bucket: &mut Bucket, code: &str, subject: &str, now: Duration) -> O
     );
     Some(
         Draft::new(bucket.severity, SUMMARY_CODE, subject, &message)
-            .cause("events that an outsider can provoke are held to a rate"),
+            .cause("events that remote clients can trigger are rate-limited"),
     )
 }
 

@@ -12,15 +12,15 @@ use crate::limits;
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Filter {
-    /// Only events with a greater number.
+    /// Only events with a higher number.
     pub since_id: Option<u64>,
     /// Only events of this severity and above.
     pub severity_min: Option<Severity>,
-    /// Only events of this code.
+    /// Only events with this code.
     pub code: Option<String>,
-    /// Only events about this subject, whole and exact.
+    /// Only events with exactly this subject.
     pub subject: Option<String>,
-    /// Only those that somebody has caused: changes, and who signed in.
+    /// Only audit events: changes and sign-ins.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub changes: bool,
     /// At most this many; [`limits::QUERY_DEFAULT`] unless given, never more than

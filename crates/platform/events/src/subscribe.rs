@@ -16,13 +16,10 @@ use crate::store::{Shared, State};
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum SubscribeError {
     /// As many follow as may.
-    #[error(
-        "{} readers follow the events already; close one of them",
-        limits::SUBSCRIBERS
-    )]
+    #[error("the limit of {} event subscribers is reached", limits::SUBSCRIBERS)]
     TooMany,
     /// The store was closed.
-    #[error("the service is shutting down; no more events will come")]
+    #[error("the service is shutting down")]
     Closed,
 }
 

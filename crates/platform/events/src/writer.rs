@@ -103,7 +103,7 @@ impl Progress {
             .map_or(Duration::ZERO, |since| now.saturating_sub(since));
         if waiting >= limits::ANSWER_TIME_MAX {
             let text = format!(
-                "events are kept in memory only: the disk has not answered for {} s",
+                "events are kept in memory only: the disk has not responded for {} s",
                 waiting.as_secs()
             );
             return Some((text, time.checked_sub(waiting).unwrap_or(time)));
@@ -127,7 +127,7 @@ impl Shared {
             self.moved
                 .wait_while_for(&mut state, |state| state.progress.syncs_done < mine, bound);
         if waited.timed_out() {
-            let reason = format!("the disk did not answer within {} s", bound.as_secs());
+            let reason = format!("the disk did not respond within {} s", bound.as_secs());
             return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
         }
         match &state.progress.synced {
@@ -247,7 +247,9 @@ fn save(
 }
 
 fn lost(count: u64) -> Draft {
-    let message = format!("{count} events are not in the files: the disk took them too late");
+    let message = format!(
+        "{count} events are missing from the event log: the disk was too slow or unavailable"
+    );
     Draft::warning("events-lost", "events", &message)
-        .next_step("look at the disk of the data directory")
+        .next_step("check the disk of the data directory")
 }

@@ -42,7 +42,7 @@ impl Client {
         let is_socket = shown.is_some_and(|shown| *shown == derive_accept_key(key.as_bytes()));
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS || !is_socket {
             self.answered::<IgnoredAny>(answer).await?;
-            return Err(self.broken("the service has opened no WebSocket"));
+            return Err(self.broken("the service did not open a WebSocket"));
         }
         let connection = answer
             .upgrade()

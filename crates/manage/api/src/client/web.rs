@@ -15,13 +15,13 @@ const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 #[derive(Debug, thiserror::Error)]
 pub enum PostError {
     /// The authorities of this host.
-    #[error("nobody vouches for servers of the web here: install ca-certificates")]
+    #[error("no trusted CA certificates were found; install the ca-certificates package")]
     Authorities(#[source] TrustError),
     /// The way there, or the address.
-    #[error("it cannot be sent")]
+    #[error("cannot send the request")]
     Unsent(#[source] reqwest::Error),
     /// The server does not take it.
-    #[error("the server answered with {0}")]
+    #[error("the server returned HTTP status {0}")]
     Refused(StatusCode),
 }
 

@@ -8,6 +8,9 @@
 //! A row generates the function `name` in this module, by which the server binds a handler, and the method
 //! `Client::name`. `body` and `query` are optional. A row without `-> Response` does not answer with JSON
 //! and has no client method.
+//!
+//! Summaries are imperative. Audit events quote those of cluster changes up to the first semicolon, and put
+//! the path parameter in place of the last "a": "Delete a role" becomes "delete role vm1".
 
 use std::collections::BTreeMap;
 
@@ -73,352 +76,352 @@ const fn action(method: Method, path: &'static str) -> Operation {
 operations! {
     // SAN
 
-    /// The whole service at a glance
+    /// Show the service status
     status() -> Status = get("/status");
-    /// All targets, in the order of the settings
+    /// List targets
     targets() -> Vec<TargetView> = get("/targets").paged();
-    /// Adds a target
+    /// Create a target
     add_target() body(Target) -> Applied = operate(Post, "/targets");
-    /// A target
+    /// Show a target
     target(target: &str) -> TargetView = get("/targets/{target}");
-    /// Changes a target
+    /// Change a target
     change_target(target: &str) body(TargetChange) -> Applied = operate(Patch, "/targets/{target}");
-    /// Removes a target; what its LUNs hold stays
+    /// Delete a target; its devices are kept
     remove_target(target: &str) -> Applied = operate(Delete, "/targets/{target}");
-    /// Shows a device as a LUN of a target
+    /// Add a device to a target as a LUN
     add_lun(target: &str) body(NewLun) -> LunAdded = operate(Post, "/targets/{target}/luns");
-    /// Changes a LUN
+    /// Change a LUN
     change_lun(target: &str, number: u16) body(LunChange) -> Applied
         = operate(Patch, "/targets/{target}/luns/{number}");
-    /// Takes a LUN away; its device stays
+    /// Remove a LUN; its device is kept
     remove_lun(target: &str, number: u16) -> Applied = operate(Delete, "/targets/{target}/luns/{number}");
-    /// The access rules of a target; the first that matches decides
+    /// List the access rules of a target; the first matching rule applies
     rules(target: &str) -> Vec<RuleView> = get("/targets/{target}/access");
-    /// Adds an access rule
+    /// Add an access rule
     add_rule(target: &str) body(NewRule) -> Applied = operate(Post, "/targets/{target}/access");
-    /// What the rules say to an initiator, portal by portal
+    /// Test an initiator against the access rules, for each portal
     decisions(target: &str) query(Visitor) -> Vec<Decision> = get("/targets/{target}/access/decision");
-    /// Replaces an access rule
+    /// Replace an access rule
     set_rule(target: &str, position: usize) body(AccessRule) -> Applied
         = operate(Put, "/targets/{target}/access/{position}");
-    /// Removes an access rule
+    /// Remove an access rule
     remove_rule(target: &str, position: usize) -> Applied = operate(Delete, "/targets/{target}/access/{position}");
-    /// Moves an access rule
+    /// Move an access rule
     move_rule(target: &str, position: usize) body(MoveRule) -> Applied
         = operate(Post, "/targets/{target}/access/{position}/move");
-    /// All devices, in the order of the settings
+    /// List devices
     devices() -> Vec<DeviceView> = get("/devices").paged();
     // The answer comes before the work has ended.
-    /// Adds a device, and makes what it needs
+    /// Create a device and its image file
     add_device() body(NewDevice) -> Task = operate(Post, "/devices");
-    /// A device
+    /// Show a device
     device(device: &str) -> DeviceView = get("/devices/{device}");
-    /// Changes a device
+    /// Change a device
     change_device(device: &str) body(DeviceChange) -> Applied = operate(Patch, "/devices/{device}");
-    /// Removes a device; its file stays unless told otherwise
+    /// Delete a device; its file is kept by default
     remove_device(device: &str) query(DeviceRemoval) -> Applied = operate(Delete, "/devices/{device}");
-    /// Opens a device anew, or puts a medium back
+    /// Reopen a device or load its medium
     load_device(device: &str) -> () = operate(Post, "/devices/{device}/load");
-    /// Takes the medium of a removable device out
+    /// Eject the medium of a removable device
     eject_device(device: &str) -> () = operate(Post, "/devices/{device}/eject");
-    /// Clears all persistent reservations of a device
+    /// Clear all persistent reservations of a device
     clear_reservations(device: &str) -> () = operate(Delete, "/devices/{device}/reservations");
-    /// Gives a device to a failover cluster
+    /// Assign a device to a failover cluster
     claim_device(device: &str) body(Value) -> () = govern(Put, "/devices/{device}/cluster");
-    /// Takes a device away from its cluster
+    /// Release a device from its cluster
     release_device(device: &str) -> () = govern(Delete, "/devices/{device}/cluster");
-    /// Carries out what a cluster has signed: who may write to its disk
+    /// Apply a change of disk ownership that a cluster has signed
     advance_owner() body(Value) -> () = action(Post, "/owners");
-    /// All portals
+    /// List portals
     portals() -> Vec<PortalView> = get("/portals");
-    /// Adds a portal
+    /// Create a portal
     add_portal() body(Portal) -> Applied = operate(Post, "/portals");
-    /// Has a portal listen or not
+    /// Change, enable or disable a portal
     change_portal(portal: &str) body(PortalChange) -> Applied = operate(Patch, "/portals/{portal}");
-    /// Removes a portal
+    /// Delete a portal
     remove_portal(portal: &str) -> Applied = operate(Delete, "/portals/{portal}");
-    /// Has a portal take no new sessions, and asks the initiators that are there to log out
+    /// Drain a portal: refuse new sessions and ask initiators to log out
     drain_portal(portal: &str) body(Drain) -> Applied = operate(Put, "/portals/{portal}/drain");
-    /// Has a portal take sessions again
+    /// Resume a drained portal
     resume_portal(portal: &str) -> Applied = operate(Delete, "/portals/{portal}/drain");
-    /// The iSNS server that is told of portals and targets
+    /// Show the iSNS configuration
     isns() -> IsnsShown = get("/isns");
-    /// Names an iSNS server to tell of portals and targets
+    /// Register portals and targets with an iSNS server
     set_isns() body(Isns) -> Applied = operate(Put, "/isns");
-    /// Tells no iSNS server any more
+    /// Disable iSNS
     remove_isns() -> Applied = operate(Delete, "/isns");
-    /// All CHAP accounts, without their secrets
+    /// List CHAP accounts, without secrets
     accounts() -> Vec<AccountView> = get("/chap").paged();
-    /// Adds a CHAP account
+    /// Create a CHAP account
     add_account() body(NewAccount) -> SecretStored = operate(Post, "/chap");
-    /// Removes a CHAP account
+    /// Delete a CHAP account
     remove_account(user: &str) -> Applied = operate(Delete, "/chap/{user}");
-    /// Gives a CHAP account another secret
+    /// Change the secret of a CHAP account
     set_secret(user: &str) body(NewSecret) -> SecretStored = operate(Put, "/chap/{user}/secret");
-    /// What initiators have to prove to see which targets there are
+    /// Show the authentication settings for discovery
     discovery() -> Authentication = get("/discovery");
-    /// Sets what initiators have to prove to see which targets there are
+    /// Set the authentication settings for discovery
     set_discovery() body(Authentication) -> Applied = operate(Put, "/discovery");
-    /// All sessions of initiators
+    /// List iSCSI sessions
     sessions() -> Vec<SessionInfo> = get("/sessions").paged();
-    /// Ends a session; its initiator may come back
+    /// Disconnect a session; the initiator can log in again
     drop_session(tsih: u16) -> () = operate(Delete, "/sessions/{tsih}");
-    /// Events, the newest ones unless told otherwise
+    /// List events; by default, the most recent
     events() query(EventQuery) -> Vec<events::Event> = get("/events");
-    /// Waits for events that come
+    /// Wait for new events
     next_events() query(EventQuery) -> NextEvents = get("/events/next");
-    /// Events as they come, as server-sent events; ends now and then, and is to be asked for again
+    /// Stream events as server-sent events; reconnect when the stream ends
     event_stream() = get("/events/stream").streams::<News>();
-    /// What went over the devices
+    /// Show the history of I/O statistics
     performance() query(PerformanceQuery) -> Performance = get("/performance");
-    /// What went over each device in the last step
+    /// Show the latest I/O statistics of each device
     device_performance() -> BTreeMap<String, Rates> = get("/performance/devices");
-    /// All metrics: OpenMetrics, or the Prometheus text format with `Accept: text/plain`
+    /// Get all metrics as OpenMetrics, or in the Prometheus text format with `Accept: text/plain`
     metrics() = get("/metrics").answers_text();
-    /// Work that takes long, with what has ended lately
+    /// List running and recently finished tasks
     tasks() -> Vec<Task> = get("/tasks");
-    /// A task; waits for news where asked to
+    /// Show a task, or wait for its progress
     task(id: u64) query(TaskQuery) -> Task = get("/tasks/{id}");
-    /// Cancels a task
+    /// Cancel a task
     cancel_task(id: u64) -> Task = operate(Delete, "/tasks/{id}");
 
     // Settings
 
-    /// The settings in force, without secrets
+    /// Show the active settings, without secrets
     settings() -> SettingsShown = get("/settings");
-    /// The settings; with a passphrase also their secrets
+    /// Export the settings; with a passphrase, also the secrets
     export_settings() body(Export) -> SettingsShown = govern(Post, "/settings/export").without_change_query();
-    /// The generations that are kept
+    /// List settings revisions
     history() -> Vec<HistoryEntry> = get("/settings/history");
-    /// An earlier generation
+    /// Show a settings revision
     settings_of(generation: u64) -> SettingsShown = get("/settings/history/{generation}");
-    /// What applying a document would change
+    /// Preview the changes of a settings document
     diff_settings() body(SettingsText) -> Difference = govern(Post, "/settings/diff").dry_run();
-    /// Puts a whole document into force
+    /// Apply a settings document
     apply_settings() body(SettingsText) -> SettingsApplied = govern(Post, "/settings/apply");
-    /// Returns to an earlier generation
+    /// Roll back to an earlier revision
     roll_back() body(Rollback) -> SettingsApplied = govern(Post, "/settings/rollback");
-    /// What is fixed from elsewhere
+    /// Show the active policy
     policy() -> PolicyShown = get("/settings/policy");
-    /// What putting a policy in force would change
+    /// Preview the changes of a policy
     diff_policy() body(PolicyText) -> Difference = govern(Post, "/settings/policy/diff").dry_run();
-    /// Changes the settings to a policy, and keeps them so
+    /// Apply a policy and lock its settings
     set_policy() body(PolicyText) -> SettingsApplied = govern(Put, "/settings/policy");
-    /// Takes the policy away; the settings stay as they are
+    /// Remove the policy; the settings are unchanged
     remove_policy() -> () = govern(Delete, "/settings/policy");
 
     // Initiator
 
-    /// The initiator of this host
+    /// Show the initiator of this host
     initiator() -> InitiatorView = get("/initiator");
-    /// Names this host to targets
+    /// Set the initiator name
     set_initiator_name() body(NewName) -> Applied = operate(Put, "/initiator/name");
-    /// Adds a place to look for targets at
+    /// Add a discovery portal
     add_discovery_portal() body(NewDiscoveryPortal) -> Applied = operate(Post, "/initiator/portals");
-    /// Removes a place to look for targets at
+    /// Remove a discovery portal
     remove_discovery_portal(address: &str) -> Applied = operate(Delete, "/initiator/portals/{address}");
-    /// Looks for targets
+    /// Discover targets
     discover() body(Discover) -> Discovered = operate(Post, "/initiator/discover");
-    /// LUNs that are disks of this host
+    /// List attachments
     attachments() -> Vec<AttachmentView> = get("/initiator/attachments");
-    /// Makes LUNs disks of this host
+    /// Connect LUNs as disks of this host
     connect() body(Connect) -> Connected = operate(Post, "/initiator/attachments");
-    /// Changes an attachment
+    /// Change an attachment
     change_attachment(attachment: &str) body(AttachmentChange) -> Applied
         = operate(Patch, "/initiator/attachments/{attachment}");
-    /// Takes a disk off this host for good
+    /// Disconnect and delete an attachment
     disconnect(attachment: &str) -> Applied = operate(Delete, "/initiator/attachments/{attachment}");
-    /// The disks of this host
+    /// List the disks of this host
     disks() query(DiskQuery) -> Vec<Disk> = get("/disks");
-    /// Brings an attached disk online
+    /// Bring an attached disk online
     disk_online(disk: &str) -> AttachmentView = operate(Post, "/disks/{disk}/online");
-    /// Takes an attached disk offline
+    /// Take an attached disk offline
     disk_offline(disk: &str) -> AttachmentView = operate(Post, "/disks/{disk}/offline");
-    /// Gives a disk a partition and a file system
+    /// Create a partition and a file system on a disk
     initialize_disk(disk: &str) body(Initialize) -> Task = govern(Post, "/disks/{disk}/initialize");
-    /// Makes a disk blank
+    /// Wipe a disk
     wipe_disk(disk: &str) body(Wipe) -> Task = govern(Post, "/disks/{disk}/wipe");
-    /// Looks at a disk anew, which may have grown
+    /// Rescan the size of a disk
     rescan_disk(disk: &str) -> Rescanned = operate(Post, "/disks/{disk}/rescan");
 
     // Branch cache
 
-    /// The branch cache of this host
+    /// Show the branch cache status
     branch() -> crate::branch::Status = get("/branch");
-    /// The settings of the branch cache
+    /// Show the branch cache settings
     branch_settings() -> BranchSettings = get("/branch/settings");
-    /// Changes parts of the branch cache's settings
+    /// Change the branch cache settings
     change_branch() body(BranchChange) -> Applied = govern(Patch, "/branch/settings");
-    /// What is published, in the order of the settings
+    /// List published content
     branch_contents() -> Vec<Content> = get("/branch/contents").paged();
     // What the service may read goes to whoever may ask.
-    /// Publishes a directory, or what another server has
+    /// Publish a directory or an origin server
     add_branch_content() body(NewContent) -> Applied = govern(Post, "/branch/contents");
-    /// What is published under a path
+    /// Show the content at a path
     branch_content(content: &str) -> Content = get("/branch/contents/{content}");
-    /// Publishes something in the place of another
+    /// Replace the content at a path
     replace_branch_content(content: &str) body(NewContent) -> Applied = govern(Put, "/branch/contents/{content}");
-    /// Publishes something no more; it stays where it is
+    /// Stop publishing content; its files are kept
     remove_branch_content(content: &str) -> Applied = govern(Delete, "/branch/contents/{content}");
-    /// What programs of this host have asked for, the latest first
+    /// List the recent downloads of this host, newest first
     branch_fetched() -> Vec<Fetched> = get("/branch/fetched").by(Operator).paged();
-    /// Empties the cache of blocks
+    /// Flush the branch cache
     flush_branch() -> () = operate(Post, "/branch/flush");
-    /// Makes the hashes of what is published, ahead of its first use
+    /// Hash published content before its first use
     publish_branch() body(Published) -> Task = operate(Post, "/branch/publish");
-    /// Writes blocks of what is published into a file with which a branch begins
+    /// Export content as a package for preloading a cache
     export_branch_package() body(PackageExport) -> Task = govern(Post, "/branch/package/export");
-    /// Takes the blocks of such a file into the cache
+    /// Import a package into the cache
     import_branch_package() body(PackageImport) -> Task = govern(Post, "/branch/package/import");
-    /// Gives the content server another key; branches fetch everything again
+    /// Change the content server key; branches fetch all content again
     set_branch_key() body(KeyChange) -> () = govern(Put, "/branch/key");
-    /// The content server's key, under a passphrase, for other servers
+    /// Export the content server key, encrypted with a passphrase
     export_branch_key() body(UnderPassphrase) -> KeyExported = govern(Post, "/branch/key/export");
-    /// The certificate for HTTPS and for offers to the hosted cache
+    /// Show the certificate for HTTPS and hosted cache offers
     branch_certificate() -> CertificateView = get("/branch/certificate").by(Administrator);
-    /// The certificate with its key, for another server of the same name
+    /// Export the certificate and its private key
     export_branch_certificate() -> CertificateWithKey = govern(Post, "/branch/certificate/export");
-    /// Puts another certificate with its key in place
+    /// Import a certificate and its private key
     import_branch_certificate() body(CertificateWithKey) -> CertificateView = govern(Put, "/branch/certificate");
 
     // Host
 
-    /// What others know this host by
+    /// Show the identity and addresses of this host
     host() -> HostView = get("/host");
-    /// The network interfaces of this host
+    /// List network interfaces
     interfaces() -> Vec<InterfaceView> = get("/host/interfaces");
-    /// What is in a directory of this host; only administrators look beyond that of the images
+    /// List a directory; only administrators can leave the image directory
     folder() query(FolderQuery) -> Folder = get("/host/folder").by(Operator);
-    /// This document
+    /// Get this OpenAPI document
     openapi() -> Value = get("/openapi.json");
-    /// Sets where other machines reach this host
+    /// Set the listen addresses for cluster traffic
     set_listen() body(Listen) -> HostView = govern(Put, "/host/listen");
-    /// Sets where people and programs reach this host
+    /// Set the addresses of the web console and API
     set_console() body(ConsoleAt) -> HostView = govern(Put, "/host/console");
-    /// Makes a token that lets a cluster do one thing with this host
+    /// Create a single-use host token
     make_token() body(NewToken) -> TokenMade = action(Post, "/host/tokens");
-    /// Has this host forget a cluster
+    /// Make this host forget a cluster
     forget_cluster() query(Forget) -> HostView = action(Delete, "/host/cluster");
 
     // Failover cluster
 
-    /// The failover cluster
+    /// Show the cluster status
     cluster_view() query(ClusterQuery) -> ClusterView = get("/cluster");
-    /// Makes a cluster of this host and others
+    /// Create a cluster
     create_cluster() body(NewCluster) -> ProcessReport = action(Post, "/cluster");
-    /// Changes what the cluster is as a whole
+    /// Change the cluster settings
     change_cluster() body(ClusterChange) -> ClusterView = govern(Patch, "/cluster");
-    /// Ends the cluster
+    /// Destroy the cluster
     destroy_cluster() query(Removal) -> ProcessReport = action(Delete, "/cluster");
-    /// Takes a host into the cluster
+    /// Add a node
     add_node() body(Admit) -> ProcessReport = action(Post, "/cluster/nodes");
-    /// Has a node take roles or not
+    /// Pause, drain or resume a node
     change_node(node: &str) body(NodeChange) -> ClusterView = govern(Patch, "/cluster/nodes/{node}");
-    /// Puts a node out of the cluster
+    /// Evict a node
     evict_node(node: &str) query(Removal) -> ProcessReport = action(Delete, "/cluster/nodes/{node}");
-    /// Gives the cluster a witness
+    /// Set the witness
     set_witness() body(Admit) -> ProcessReport = action(Post, "/cluster/witness");
-    /// Takes the cluster's witness away
+    /// Remove the witness
     remove_witness() -> ProcessReport = action(Delete, "/cluster/witness");
-    /// Says what a network is for
+    /// Change a cluster network
     change_network() body(NetworkChange) -> ClusterView = govern(Put, "/cluster/networks");
-    /// The rules for moves of virtual machines
+    /// Show the live migration settings
     moves() -> Moves = get("/cluster/moves");
-    /// Sets the rules for moves of virtual machines; what is absent is as in a new cluster
+    /// Change the live migration settings; omitted fields are reset to their defaults
     set_moves() body(Moves) -> ClusterView = govern(Put, "/cluster/moves");
-    /// Keeps a key that a DNS server knows roles by
+    /// Set a DNS key
     set_key(key: &str) body(KeyText) -> ClusterView = govern(Put, "/cluster/keys/{key}");
-    /// Forgets a key
+    /// Delete a DNS key
     remove_key(key: &str) -> ClusterView = govern(Delete, "/cluster/keys/{key}");
-    /// Makes a LUN a cluster disk
+    /// Add a cluster disk
     add_cluster_disk() body(NewDisk) -> ProcessReport = action(Post, "/cluster/disks");
-    /// Lets a cluster disk go; what it holds stays
+    /// Remove a cluster disk; its data is kept
     remove_cluster_disk(disk: &str) -> ProcessReport = action(Delete, "/cluster/disks/{disk}");
-    /// Makes a role
+    /// Create a role
     add_role() body(NewRole) -> ClusterView = govern(Post, "/cluster/roles");
-    /// Changes a role
+    /// Change a role
     set_role(role: &str) body(RoleText) -> ClusterView = govern(Put, "/cluster/roles/{role}");
-    /// Removes a role
+    /// Delete a role
     remove_role(role: &str) -> ClusterView = govern(Delete, "/cluster/roles/{role}");
-    /// Starts a role
+    /// Start a role
     start_role(role: &str) -> ClusterView = govern(Post, "/cluster/roles/{role}/start").by(Operator);
-    /// Stops a role
+    /// Stop a role
     stop_role(role: &str) -> ClusterView = govern(Post, "/cluster/roles/{role}/stop").by(Operator);
-    /// Moves a role to another node
+    /// Move a role; a running VM is live-migrated
     move_role(role: &str) body(MoveRole) -> ClusterView = action(Post, "/cluster/roles/{role}/move").by(Operator);
-    /// Takes somebody's word that nothing of a role runs any more where it was lost
+    /// Confirm the fencing of a role; the role must be stopped on its failed node
     absolve_role(role: &str) -> ClusterView = action(Post, "/cluster/roles/{role}/absolve").by(Operator);
-    /// Has a resource fail, to see what happens
+    /// Simulate a resource failure in a role
     fail_resource(role: &str) body(FailResource) -> ClusterView = action(Post, "/cluster/roles/{role}/fail");
-    /// Events of the cluster
+    /// List cluster events
     cluster_events() query(ClusterEventQuery) -> Vec<ClusterEvent> = get("/cluster/events");
-    /// The logs of all members
+    /// Get the logs of all members
     cluster_log() query(LogQuery) -> LogView = get("/cluster/log").by(Operator);
-    /// Has this node go on without those that it does not reach
+    /// Force quorum; this node continues without the unreachable members
     force_quorum() body(ForceQuorum) -> ProcessReport = action(Post, "/cluster/force");
-    /// Has the cluster use what all its members can do now
+    /// Upgrade the feature level of the cluster
     upgrade_cluster() -> ClusterView = action(Post, "/cluster/upgrade");
 
     // Virtual machines
 
-    /// The virtual machines of the cluster
+    /// List VMs
     machines() -> Vec<MachineView> = get("/cluster/machines");
-    /// Makes a virtual machine
+    /// Create a VM
     add_machine() body(NewMachine) -> ClusterView = govern(Post, "/cluster/machines");
-    /// A virtual machine, and how it is where it runs
+    /// Show a VM and its runtime status
     machine(role: &str) -> MachineView = get("/cluster/machines/{role}");
-    /// Pauses a virtual machine, resumes or resets it, or presses its power button
+    /// Control a VM; the actions are pause, resume, reset, power button, eject and insert
     ask_machine(role: &str) body(Ask) -> Guest = action(Post, "/cluster/machines/{role}/ask").by(Operator);
-    /// Shuts a virtual machine down, switches it off, or keeps its memory; and has it start again or go elsewhere, where asked to
+    /// Stop a VM; shut it down, power it off or save its state, and optionally restart or migrate it
     end_machine(role: &str) body(EndMachine) -> ClusterView = action(Post, "/cluster/machines/{role}/end").by(Operator);
-    /// Calls off the move of a virtual machine, also one that has not begun: it runs on where it is
+    /// Cancel the migration of a VM; the VM keeps running on its source node
     keep_machine(role: &str) -> ClusterView = action(Post, "/cluster/machines/{role}/stay").by(Operator);
-    /// The screen of a virtual machine: VNC over a WebSocket, as noVNC speaks it
+    /// Open the console of a VM: VNC over a WebSocket, compatible with noVNC
     screen() = get("/cluster/machines/{role}/screen").by(Operator).becomes_socket();
-    /// The serial line of a virtual machine, byte for byte over a WebSocket; one at a time has it
+    /// Open the serial console of a VM over a WebSocket; one client at a time
     serial() = get("/cluster/machines/{role}/serial").by(Operator).becomes_socket();
-    /// Moves of virtual machines while they ran, oldest first
+    /// List past live migrations, oldest first
     journeys() -> Vec<Journey> = get("/cluster/journeys");
 
     // Cluster validation
 
-    /// Tests hosts for a cluster
+    /// Validate hosts for a cluster
     start_validation() body(NewValidation) -> ValidationStarted = action(Post, "/validation");
-    /// How tests stand, or their report
+    /// Show the progress or the report of a validation
     validation(id: u64) query(ValidationQuery) -> ValidationView = get("/validation/{id}");
-    /// Gives tests up that are under way
+    /// Cancel a validation
     give_up_validation(id: u64) -> () = action(Delete, "/validation/{id}");
-    /// The reports that are kept
+    /// List validation reports
     validations() -> Vec<ValidationEntry> = get("/validations");
 
     // Users, sessions and tokens
 
-    /// Whether the first administrator is still to be made
+    /// Check whether the first administrator must be created
     setup_status() -> Beginning = get("/setup").by_anybody();
-    /// Makes the first administrator, who is signed in then
+    /// Create the first administrator and sign in
     set_up() body(Begin) -> Session = action(Post, "/setup").by_anybody();
-    /// Who asks
+    /// Show the authenticated user
     session() -> Session = get("/session");
-    /// Signs in
+    /// Sign in
     sign_in() body(SignIn) -> Session = action(Post, "/session").by_anybody();
-    /// Signs out
+    /// Sign out
     sign_out() -> () = govern(Delete, "/session").by(Viewer);
-    /// Gives oneself another password
+    /// Change your own password
     set_own_password() body(OwnPassword) -> () = govern(Put, "/session/password").by(Viewer);
-    /// Makes a token of one's own for a program
+    /// Create a personal API token
     own_token() body(OwnAccess) -> AccessMade = action(Post, "/session/token").by_anybody();
-    /// All users
+    /// List users
     users() -> Vec<UserView> = get("/users").by(Administrator);
-    /// Adds a user
+    /// Create a user
     add_user() body(NewUser) -> UserMade = govern(Post, "/users");
-    /// Changes a user
+    /// Change a user
     change_user(user: &str) body(UserChange) -> () = govern(Patch, "/users/{user}");
-    /// Removes a user, who is signed out everywhere
+    /// Delete a user and end the user's sessions
     remove_user(user: &str) -> () = govern(Delete, "/users/{user}");
-    /// All tokens, without their secrets
+    /// List API tokens, without secrets
     tokens() -> Vec<TokenView> = get("/tokens").by(Administrator);
-    /// Makes a token for a program
+    /// Create an API token
     add_token() body(NewAccess) -> AccessMade = govern(Post, "/tokens");
-    /// Ends a token
+    /// Delete an API token
     remove_token(token: &str) -> () = govern(Delete, "/tokens/{token}");
 }

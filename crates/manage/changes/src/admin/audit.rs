@@ -10,11 +10,11 @@ use super::{Admin, AuditEntry, By, Changed};
 impl Admin {
     /// Records a change, and in events of their own what of it did not go well.
     pub(super) fn tell(&self, by: &By, what: &str, changed: &Changed<()>, later: &[String]) {
-        let subject = format!("generation {}", changed.generation);
+        let subject = format!("revision {}", changed.generation);
         let mut message = format!("{} changed the settings: {what}", by.caller.name);
         if !changed.secrets_removed.is_empty() {
             let removed = changed.secrets_removed.join(", ");
-            message.push_str(&format!("; secrets without an account went: {removed}"));
+            message.push_str(&format!("; deleted unused secrets: {removed}"));
         }
         let draft = Draft::info("settings-changed", &subject, &message);
         let mut draft = draft.by(&by.caller.name).difference(&changed.diff);
@@ -65,8 +65,7 @@ pub(super) fn later(before: &Document, after: &Document) -> Vec<String> {
         ("service.spin_us", before.spin_us != after.spin_us),
     ];
     let changed = later.into_iter().filter(|(_, changed)| *changed);
-    let told = changed
-        .map(|(name, _)| format!("{name} comes into force when the service is started again"));
+    let told = changed.map(|(name, _)| format!("{name} takes effect when the service restarts"));
     told.collect()
 }
 

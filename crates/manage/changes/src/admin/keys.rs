@@ -84,7 +84,7 @@ pub(super) fn outlived<'a>(before: &'a Document, after: &Document) -> HashSet<&'
 
 /// It is tried again, and the log says why it has to be.
 fn later(error: &dyn std::fmt::Display) -> NotRenewed {
-    tracing::warn!(%error, "a device that is being erased waits for its new key");
+    tracing::warn!(%error, "cannot store the new key of a device that is being erased; retrying later");
     NotRenewed::Later
 }
 
@@ -158,7 +158,9 @@ impl Admin {
             })
         });
         if let Err(problem) = dropped.await.and_then(|dropped| dropped) {
-            let what = format!("the key of device {device} is still among the secrets");
+            let what = format!(
+                "Cannot delete the encryption key of device {device} from the secrets store"
+            );
             let draft = Draft::warning("key-not-removed", device, &what).cause(&problem.what);
             self.events().record(draft.next_step(&problem.next_step));
         }

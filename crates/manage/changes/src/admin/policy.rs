@@ -21,14 +21,14 @@ impl Admin {
         let changed = self.alone(move |admin| async move {
             admin.expected(&by)?;
             admin.replaces(&policy)?;
-            let what = format!("policy {}", policy.name);
+            let what = format!("apply policy {}", policy.name);
             let wanted = policy.clone();
             let plan = admin.look(move |admin| admin.plan_policy(&wanted)).await?;
             let changed = Box::pin(admin.change(&by, &what, plan, Vec::new())).await?;
             let deed = AuditEntry {
                 code: "policy-set",
                 subject: policy.name.clone(),
-                what: format!("put the policy {} in force", policy.name),
+                what: format!("applied policy {}", policy.name),
             };
             admin.lock(Some(policy)).await?;
             admin.audit(&by, &deed, None);
@@ -43,10 +43,10 @@ impl Admin {
         let Some(other) = other.filter(|other| other.name != policy.name) else {
             return Ok(());
         };
-        let what = format!("this host keeps to the policy `{}` already", other.name);
+        let what = format!("this host already has policy `{}`", other.name);
         Err(Problem::new(Code::Refused, what).next(format!(
-            "put both into one file; or take that one away first: sanctum apply --remove --to HOSTS; or give the new one \
-             its name: --name {}",
+            "merge both policies into one file, replace the existing policy with `--name {}`, or remove it with \
+             `sanctum apply --remove --to HOSTS`",
             other.name
         )))
     }
@@ -62,7 +62,7 @@ impl Admin {
                 let deed = AuditEntry {
                     code: "policy-removed",
                     subject: policy.name.clone(),
-                    what: format!("took the policy {} away", policy.name),
+                    what: format!("removed policy {}", policy.name),
                 };
                 admin.audit(&by, &deed, None);
             }
@@ -74,16 +74,14 @@ impl Admin {
     async fn lock(&self, policy: Option<Policy>) -> Result<(), Problem> {
         let store = self.store().clone();
         let what = match &policy {
-            Some(_) => {
-                "the policy is not stored: the settings are as it wants them, and not locked"
-            }
-            None => "the policy cannot be taken away, and is still in force",
+            Some(_) => "cannot store the policy: its settings were applied but are not locked",
+            None => "cannot remove the policy; it is still active",
         };
         let locked = blocking(move || store.set_policy(policy)).await?;
         locked.map_err(|error| {
             Problem::new(Code::Internal, what)
                 .detail(error.to_string())
-                .next("check the disk of the data directory, then repeat")
+                .next("check the disk of the data directory, then try again")
         })
     }
 }

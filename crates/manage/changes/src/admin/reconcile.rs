@@ -28,8 +28,7 @@ impl Admin {
         if let Ok(branched) = self.branch_cache()
             && !branched.apply(document, self.secrets()).await
         {
-            let note = "the branch cache is still at work to follow this change; sanctum branch status \
-                        tells how it stands";
+            let note = "the branch cache is still applying this change; check its progress with `sanctum branch status`";
             notes.push(note.to_owned());
         }
     }

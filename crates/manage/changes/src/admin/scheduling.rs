@@ -23,8 +23,8 @@ impl Admin {
         F: Future<Output = Result<T, Problem>> + Send,
     {
         let waiting = self.0.waiting.try_acquire().map_err(|_| {
-            Problem::new(Code::Busy, "too many changes wait for the one under way").next(
-                "try again later; where it does not end, see the system log for what the disks do",
+            Problem::new(Code::Busy, "too many settings changes are queued").next(
+                "try again later; if the error persists, check the system log for disk errors",
             )
         })?;
         let turn = Arc::clone(&self.0.changing).lock_owned().await;
@@ -60,8 +60,8 @@ impl Admin {
             work(admin).await
         });
         work.await.unwrap_or_else(|_| {
-            Err(Problem::new(Code::Internal, "the change broke off")
-                .next("look at `sanctum settings history` and at the service's log"))
+            Err(Problem::new(Code::Internal, "the settings change ended unexpectedly")
+                .next("check whether the change was applied with `sanctum settings history`, and see the service log"))
         })
     }
 
@@ -95,11 +95,11 @@ impl Admin {
             Err(_) => Err(Problem::new(
                 Code::TimedOut,
                 format!(
-                    "the disk of the data directory does not answer: nothing came of it in {} s",
+                    "the disk of the data directory did not respond within {} s",
                     bound.as_secs()
                 ),
             )
-            .next("nothing was changed; look at the system log for what the host's disks do")),
+            .next("check the system log for disk errors; nothing was changed")),
         }
     }
 
@@ -145,7 +145,7 @@ impl Admin {
         });
         let changed = changed
             .await
-            .map_err(|_| not_stopped("a change or a task", bounds.change));
+            .map_err(|_| not_stopped("a settings change or task", bounds.change));
         let service = self.san().clone();
         let stopped = self.ask(async move { service.shutdown().await });
         match timeout(bounds.service, stopped).await {
@@ -175,8 +175,8 @@ impl Default for StopBounds {
 }
 
 fn not_stopped(what: &str, bound: Duration) -> Problem {
-    let text = format!("{what} did not end in {} s", bound.as_secs());
-    Problem::new(Code::TimedOut, text).next("look at the system log for what the host's disks do")
+    let text = format!("{what} did not stop within {} s", bound.as_secs());
+    Problem::new(Code::TimedOut, text).next("check the system log for disk errors")
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ impl Admin {
             Ok(prepared) => prepared,
             Err(error) => {
                 self.discard(pending).await;
-                return Err(errors::service(&error));
+                return Err(errors::prepare(&error, &before.document));
             }
         };
         let notes = &mut changed.notes;
@@ -241,7 +241,7 @@ impl Admin {
         };
         tracing::warn!(
             error,
-            "a change that was given up stays on disk until the next one"
+            "cannot delete an abandoned settings change; the next change deletes it"
         );
     }
 
@@ -265,7 +265,7 @@ impl Admin {
                 }
                 Err(ActivateError::NotActivated(_)) => {
                     if let Err(error) = stored.discard(secrets) {
-                        tracing::warn!(%error, "staged secrets stay until the next change or start");
+                        tracing::warn!(%error, "cannot delete staged secrets; the next change or restart deletes them");
                     }
                     Ok(())
                 }
@@ -275,13 +275,13 @@ impl Admin {
         let (activated, taken) = activated.await?;
         if let Err(error) = taken {
             notes.push(format!(
-                "{error}; the next start or change brings them to their place"
+                "{error}; the next change or restart completes the move"
             ));
         }
         Ok(match activated {
             Err(ActivateError::NotConfirmed { generation, source }) => {
                 notes.push(format!(
-                    "the disk did not confirm the new settings: {source}"
+                    "the new settings are active but could not be flushed to disk: {source}; check the disk of the data directory"
                 ));
                 Ok(*generation)
             }

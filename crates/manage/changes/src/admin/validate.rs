@@ -97,9 +97,8 @@ impl Admin {
                 };
                 let reason = match served.iter().find(|live| (live.name == device.name) != has_it(live)) {
                     None => continue,
-                    Some(live) if has_it(live) => format!("device `{}` has this identity", live.name),
-                    Some(_) => "the identity of a device cannot change: delete the device (its file stays) and \
-                                create it again"
+                    Some(live) if has_it(live) => format!("device `{}` already has this identifier", live.name),
+                    Some(_) => "the identifiers of a device cannot be changed; delete the device (its file is kept) and create it again"
                         .to_owned(),
                 };
                 return Err(CheckError::new(format!("device[{n}].{key}"), reason));
@@ -117,7 +116,9 @@ impl Admin {
         match self.san().io_uring_unavailable() {
             None => Ok(()),
             Some(why) => {
-                let reason = format!("this host has no io_uring ({why}); auto takes what there is");
+                let reason = format!(
+                    "io_uring is not available on this host ({why}); use \"auto\" or \"epoll\""
+                );
                 Err(CheckError::new("service.ring", reason))
             }
         }
@@ -189,8 +190,7 @@ fn may_back(dir: &DataDir, path: &Path) -> Result<(), String> {
     match dir.may_back(path) {
         true => Ok(()),
         false => Err(format!(
-            "{} is among the service's own files; of the data directory only what lies in \
-             images/ backs a device",
+            "{} is inside the data directory, where only files in images/ can back a device",
             path.display()
         )),
     }
@@ -201,7 +201,7 @@ fn apart(dir: &DataDir, path: &Path) -> Result<(), String> {
     match dir.is_apart_from(path) {
         true => Ok(()),
         false => Err(format!(
-            "{} holds the service's own files, or lies among them; choose another directory",
+            "{} overlaps the service's data directory; choose another directory",
             path.display()
         )),
     }
@@ -211,8 +211,7 @@ fn free(removals: &Removals, path: &Path) -> Result<(), String> {
     match removals.hold(path) {
         false => Ok(()),
         true => Err(format!(
-            "the file {} is being deleted; an event file-deleted or file-not-deleted tells when \
-             that is over, try again then",
+            "file {} is being deleted; try again after the event file-deleted or file-not-deleted",
             path.display()
         )),
     }
@@ -276,7 +275,7 @@ fn check_name(document: &Document, now: Option<&Document>) -> Result<(), CheckEr
     let stays = |id: &str| next.attachment(id).is_some();
     match now.filter(|now| now.name.is_some() && now.name != next.name) {
         Some(now) if now.attachments.iter().any(|at| stays(&at.id)) => {
-            let reason = "cannot change while disks are attached: disconnect them first";
+            let reason = "cannot be changed while LUNs are attached; disconnect them first with `sanctum initiator disconnect`";
             Err(CheckError::new("initiator.name", reason))
         }
         _ => Ok(()),
@@ -289,7 +288,7 @@ fn check_group(document: &Document, now: Option<&Document>) -> Result<(), CheckE
     let before = now.and_then(|now| now.service.api_group.as_deref());
     match group {
         Some(name) if group != before && group_id(name).is_none() => {
-            let reason = format!("this host has no group `{name}`");
+            let reason = format!("group `{name}` does not exist on this host");
             Err(CheckError::new("service.api_group", reason))
         }
         _ => Ok(()),

@@ -110,7 +110,7 @@ impl Marks {
         let file = self.file.clone();
         self.saving = Some(tokio::spawn(async move {
             if let Ok(Err(error)) = blocking(move || files::write(&file, &text)).await {
-                tracing::warn!(%error, "who was told of what is not noted");
+                tracing::warn!(%error, "cannot save the delivery state of alerts");
             }
         }));
     }

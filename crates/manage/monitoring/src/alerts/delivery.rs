@@ -38,7 +38,7 @@ impl Told {
                 "{:.0}  {}  {}\n{}\n",
                 event.time, event.severity, event.subject, event.message
             );
-            for (word, said) in [("Why", &event.cause), ("What to do", &event.next_step)] {
+            for (word, said) in [("Cause", &event.cause), ("Next step", &event.next_step)] {
                 if let Some(said) = said {
                     text.push_str(&format!("{word}: {said}\n"));
                 }
@@ -48,7 +48,7 @@ impl Told {
         let mut text: Vec<String> = self.batch.events.iter().map(one).collect();
         if self.batch.more > 0 {
             text.push(format!(
-                "{} more events: sanctum event list\n",
+                "{} more events; see `sanctum event list`\n",
                 self.batch.more
             ));
         }
@@ -86,7 +86,7 @@ fn secret(file: &Path) -> Result<String, Failed> {
         .map_err(|error| format!("{name}: {error}"))?;
     match line.len() {
         1..=limits::ALERT_SECRET_BYTES_MAX => Ok(line),
-        _ => Err(format!("{name} has no secret in its first line").into()),
+        _ => Err(format!("the first line of {name} is empty or too long").into()),
     }
 }
 

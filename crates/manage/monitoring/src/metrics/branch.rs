@@ -16,19 +16,19 @@ pub(super) fn write(status: &Status, to: &mut Writer<'_>) -> fmt::Result {
         labelled("cache", &caches)
     };
     let held = of_caches(|cache| cache.bytes);
-    to.gauge("branch_cache_bytes", "Bytes in a cache", &held)?;
+    to.gauge("branch_cache_bytes", "Bytes stored in the cache", &held)?;
     let most = of_caches(|cache| cache.bytes_max);
-    let help = "Bytes that a cache may have";
+    let help = "Size limit of the cache in bytes";
     to.gauge("branch_cache_size_bytes", help, &most)?;
     let entries = of_caches(|cache| cache.entries);
-    let help = "Segments, or files with hashes";
+    let help = "Segments in the data cache, or files in the hash cache";
     to.gauge("branch_cache_entries", help, &entries)?;
     let peers = [(Vec::new(), f64::from(status.peers))];
-    let help = "Machines of the branch heard of within an hour";
+    let help = "Peers seen in the last hour";
     to.gauge("branch_peers", help, &peers)?;
     let problems = u64::try_from(status.problems.len()).unwrap_or(u64::MAX);
     let problems = [(Vec::new(), number(problems))];
-    let help = "What does not work and needs a person";
+    let help = "Problems that need an administrator's attention";
     to.gauge("branch_problems", help, &problems)
 }
 
@@ -48,32 +48,32 @@ fn bytes(all: &Figures, to: &mut Writer<'_>) -> fmt::Result {
         ("server", all.from_server),
         ("server-not-shared", all.not_shared),
     ];
-    let help = "Bytes of content by where they came from";
+    let help = "Content bytes fetched, by source";
     to.counter("branch_fetched_bytes", help, &labelled("from", &fetched))?;
     for (name, help, count) in [
         (
             "branch_hashes_bytes",
-            "Bytes of hashes that came in place of content",
+            "Bytes of content information received",
             all.hashes,
         ),
         (
             "branch_given_bytes",
-            "Bytes given to other machines of the branch",
+            "Bytes served to peers and clients in the branch",
             all.given,
         ),
         (
             "branch_published_bytes",
-            "Bytes that the content server sent as content",
+            "Content bytes sent by the content server",
             all.published,
         ),
         (
             "branch_spared_bytes",
-            "Bytes that clients of the content server did not need to be sent",
+            "Bytes of bandwidth saved by the content server",
             all.spared,
         ),
         (
             "branch_bad_blocks",
-            "Blocks that were not what they should be",
+            "Blocks that failed verification",
             all.bad_blocks,
         ),
     ] {

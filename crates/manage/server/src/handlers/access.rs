@@ -140,9 +140,12 @@ fn insert(target: &mut Target, position: Option<usize>, rule: AccessRule) -> Res
     if !(1..=last).contains(&position) {
         return Err(Problem::new(
             Code::InvalidRequest,
-            format!("target {} has no place {position} for a rule", target.name),
+            format!(
+                "invalid rule position {position} for target {}",
+                target.name
+            ),
         )
-        .next(format!("choose 1 to {last}")));
+        .next(format!("choose a position from 1 to {last}")));
     }
     target.access.insert(position - 1, rule);
     Ok(())
@@ -152,9 +155,15 @@ fn take(target: &mut Target, position: usize) -> Result<AccessRule, Problem> {
     if !(1..=target.access.len()).contains(&position) {
         return Err(Problem::new(
             Code::NotFound,
-            format!("target {} has no access rule {position}", target.name),
+            format!(
+                "access rule {position} of target {} does not exist",
+                target.name
+            ),
         )
-        .next(format!("list them: sanctum access list {}", target.name)));
+        .next(format!(
+            "list the rules with `sanctum access list {}`",
+            target.name
+        )));
     }
     Ok(target.access.remove(position - 1))
 }

@@ -107,7 +107,7 @@ async fn flush(State(admin): State<Admin>, by: By) -> Answer<()> {
         &admin,
         &by,
         "branch-flushed",
-        "emptied the branch cache",
+        "flushed the branch cache",
         |service| async move { service.flush().await },
     );
     Ok(Json(flushed.await?))
@@ -119,8 +119,9 @@ async fn set_key(State(admin): State<Admin>, by: By, Body(key): Body<KeyChange>)
         KeyChange::Passphrase { passphrase } => NewKey::Passphrase(passphrase.expose().to_owned()),
         KeyChange::Exported { key, passphrase } => {
             let key = STANDARD.decode(key.expose().trim()).map_err(|_| {
-                let what = "what was sent is no exported key: it is not in base64";
-                Problem::new(Code::InvalidRequest, what).next("send the file of the other server")
+                let what = "invalid exported key: it is not Base64";
+                Problem::new(Code::InvalidRequest, what)
+                    .next("use the file that `sanctum branch key export` wrote on the other server")
             })?;
             NewKey::Exported(key, passphrase.expose().to_owned())
         }
@@ -129,7 +130,7 @@ async fn set_key(State(admin): State<Admin>, by: By, Body(key): Body<KeyChange>)
         &admin,
         &by,
         "branch-key-set",
-        "gave the content server another key",
+        "changed the content server key",
         |service| async move { service.set_key(key).await },
     );
     Ok(Json(set.await?))
@@ -144,7 +145,7 @@ async fn export_key(
         &admin,
         &by,
         "branch-key-exported",
-        "exported the content server's key",
+        "exported the content server key",
         |service| async move { service.export_key(under.passphrase.expose()).await },
     );
     Ok(Json(KeyExported {
@@ -168,7 +169,7 @@ async fn export_certificate(State(admin): State<Admin>, by: By) -> Answer<Certif
         &admin,
         &by,
         "branch-certificate-exported",
-        "exported the branch cache's certificate with its key",
+        "exported the branch cache certificate and its private key",
         |service| async move { service.export_certificate().await },
     );
     Ok(Json(CertificateWithKey {
@@ -185,7 +186,7 @@ async fn import_certificate(
         &admin,
         &by,
         "branch-certificate-set",
-        "gave the branch cache another certificate",
+        "replaced the branch cache certificate",
         |service| async move { service.import_certificate(with.pem.expose()).await },
     );
     imported.await?;

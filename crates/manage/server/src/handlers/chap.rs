@@ -48,14 +48,14 @@ async fn add(
 ) -> Answer<SecretStored> {
     let generated = secret.is_none();
     let (secret, advice) = chosen(secret.as_ref(), &user)?;
-    let what = format!("add CHAP account {user}");
+    let what = format!("create CHAP account {user}");
     let stored = admin.clone();
     let changed = admin.edit_with_secrets(by, what, move |document| {
         let accounts = &document.iscsi.accounts;
         fresh(
             accounts.iter().any(|account| account.user == user),
-            &format!("account {user}"),
-            &format!("give it a new secret: sanctum chap set-secret {user}"),
+            &format!("CHAP account {user}"),
+            &format!("choose another name, or change the secret with `sanctum chap set {user}`"),
         )?;
         let name = free_name(document, &user, |name| stored.has_secret(name));
         document.iscsi.accounts.push(ChapAccount {
@@ -84,7 +84,7 @@ async fn set_secret(
     let generated = secret.is_none();
     let (secret, advice) = chosen(secret.as_ref(), &user)?;
     let name = find(&admin.current()?.document, &user)?.secret.clone();
-    let what = format!("set a new secret of CHAP account {user}");
+    let what = format!("change the secret of CHAP account {user}");
     let changed = admin.carry_out(by, what, move |admin| {
         let current = admin.current()?;
         let name = find(&current.document, &user)?.secret.clone();
@@ -122,16 +122,16 @@ fn chosen(secret: Option<&Secret>, user: &str) -> Result<(SecretString, Option<S
 
 /// Its secret goes with it, unless another account names it.
 async fn remove(State(admin): State<Admin>, Names(user): Names<String>, by: By) -> Answer<Applied> {
-    let what = format!("remove CHAP account {user}");
+    let what = format!("delete CHAP account {user}");
     let changed = admin.edit(by, what, move |document| {
         find(document, &user)?;
         let users = used_by(document, &user);
         if let Some(first) = users.first() {
             return Err(Problem::new(
                 Code::InUse,
-                format!("account {user} cannot be removed: {first} uses it"),
+                format!("cannot delete CHAP account {user}: {first} uses it"),
             )
-            .next("take it out there first: sanctum target update --chap, or sanctum access"));
+            .next("first remove the account there with `sanctum target set`, `sanctum access set` or `sanctum discovery set`"));
         }
         document
             .iscsi

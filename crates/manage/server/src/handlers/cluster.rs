@@ -135,8 +135,13 @@ async fn show(
     let Json(mut view) = match at {
         Some(address) => {
             // It connects to where they want.
-            let next = "ask for the cluster of this host";
-            needs(&by, UserRole::Operator, "ask at other addresses", next)?;
+            let next = "query this host's cluster without an address";
+            needs(
+                &by,
+                UserRole::Operator,
+                "query another cluster address",
+                next,
+            )?;
             elsewhere(&app, address).await?
         }
         None => Json(known(&app)?),
@@ -154,15 +159,16 @@ async fn elsewhere(app: &App, address: IpAddr) -> Answer<ClusterView> {
     let trust = app.cluster().trust();
     let own = app.cluster().options().listen;
     let port = own.first().map_or(node::limits::PORT, SocketAddr::port);
-    let mut trouble = Problem::new(Code::NotFound, "this host belongs to no cluster")
-        .next("ask on a node, the witness or a SAN of the cluster");
+    let mut trouble = Problem::new(Code::NotFound, "this host is not a member of a cluster")
+        .next("run the command on a node, the witness or a SAN of the cluster");
     for cluster in trust.memberships() {
         let place = SocketAddr::new(address, port);
         match node::links::ask_cluster(&trust, &cluster, place, "status").await {
             Ok(view) => return Ok(Json(view)),
             Err(error) => {
-                trouble = Problem::new(Code::Refused, error.to_string())
-                    .next("see whether this is an address of the cluster, and its nodes run");
+                trouble = Problem::new(Code::Refused, error.to_string()).next(
+                    "check that the address belongs to the cluster and that its nodes are running",
+                );
             }
         }
     }
@@ -192,7 +198,7 @@ async fn change(
     by: By,
     Body(change): Body<ClusterChange>,
 ) -> Answer<ClusterView> {
-    let what = format!("changed the cluster: {}", super::fields(&change));
+    let what = format!("changed the cluster settings: {}", super::fields(&change));
     let addresses = change
         .addresses
         .map(|list| cluster_ops::lifecycle::parse_addresses(&list))
@@ -212,7 +218,7 @@ async fn change(
 }
 
 async fn upgrade(State(app): State<App>, by: By) -> Answer<ClusterView> {
-    let what = "had the cluster use what all members can do";
+    let what = "upgraded the cluster's feature level";
     act(&app, &by, Command::Upgrade, "cluster", what).await
 }
 
@@ -225,9 +231,9 @@ async fn change_node(
     let node = app.node()?;
     let id = look(&node, |state| node_named(state, &name))?;
     let what = match wish {
-        NodeWish::Active => format!("lets {name} take roles"),
-        NodeWish::Paused => format!("gives {name} no more roles"),
-        NodeWish::Drained => format!("moves the roles of {name} away"),
+        NodeWish::Active => format!("resumed node {name}"),
+        NodeWish::Paused => format!("paused node {name}"),
+        NodeWish::Drained => format!("drained node {name}"),
     };
     let command = Command::WishNode { node: id, wish };
     act(&app, &by, command, &name, &what).await
@@ -240,14 +246,14 @@ async fn change_network(
 ) -> Answer<ClusterView> {
     let subnet = user_text::address::with_prefix(&change.subnet).map_err(|reason| {
         let what = format!("invalid network {:?}: {reason}", change.subnet);
-        Problem::new(Code::InvalidRequest, what).next("write it like 10.0.1.0/24")
+        Problem::new(Code::InvalidRequest, what).next("give a subnet such as 10.0.1.0/24")
     })?;
     let network = Network {
         subnet,
         role: change.role,
     };
     let command = Command::SetNetwork { network };
-    let what = format!("changed a network: {}", super::fields(&change));
+    let what = format!("changed a cluster network: {}", super::fields(&change));
     act(&app, &by, command, &change.subnet, &what).await
 }
 
@@ -265,7 +271,7 @@ async fn set_key(
     let sealed = sealed.map_err(|error| tasks::internal(&error))?;
     let about = name.clone();
     let command = Command::SetSecret { name, sealed };
-    let what = format!("set the key {about}");
+    let what = format!("set DNS key {about}");
     act(&app, &by, command, &about, &what).await
 }
 
@@ -277,7 +283,7 @@ async fn remove_key(
     not_of_disk(&name)?;
     let about = name.clone();
     let command = Command::RemoveSecret { name };
-    let what = format!("removed the key {about}");
+    let what = format!("deleted DNS key {about}");
     act(&app, &by, command, &about, &what).await
 }
 
@@ -286,7 +292,7 @@ fn not_of_disk(name: &str) -> Result<(), Problem> {
     match name.starts_with(cluster_view::OF_DISK) {
         true => Err(Problem::new(
             Code::InvalidRequest,
-            format!("{name} is a name for a disk's secret"),
+            format!("the key name {name} is reserved for the secret of a cluster disk"),
         )
         .next("choose another name")),
         false => Ok(()),
@@ -334,7 +340,9 @@ fn check_addresses(state: &Database, role: &Role) -> Result<(), Problem> {
             }
             (None, _) => continue,
         };
-        return Err(Problem::new(Code::InvalidRequest, what).next("give the role a free address"));
+        return Err(
+            Problem::new(Code::InvalidRequest, what).next("choose an unused address for the role")
+        );
     }
     Ok(())
 }
@@ -350,7 +358,7 @@ async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> A
     let role = Box::new(role);
     let name = new.name.clone();
     let command = Command::AddRole { name, role };
-    let what = format!("added the role {}", new.name);
+    let what = format!("created role {}", new.name);
     act(&app, &by, command, &new.name, &what).await
 }
 
@@ -365,7 +373,7 @@ async fn change_role(
     let role = Box::new(role);
     let about = name.clone();
     let command = Command::SetRole { name, role };
-    let what = format!("changed the role {about}");
+    let what = format!("changed role {about}");
     act(&app, &by, command, &about, &what).await
 }
 
@@ -376,7 +384,7 @@ async fn remove_role(
 ) -> Answer<ClusterView> {
     let about = name.clone();
     let command = Command::RemoveRole { name };
-    let what = format!("removed the role {about}");
+    let what = format!("deleted role {about}");
     act(&app, &by, command, &about, &what).await
 }
 
@@ -387,7 +395,7 @@ async fn start_role(
 ) -> Answer<ClusterView> {
     let (about, wish) = (name.clone(), Wish::Online);
     let command = Command::WishRole { name, wish };
-    let what = format!("started the role {about}");
+    let what = format!("started role {about}");
     act(&app, &by, command, &about, &what).await
 }
 
@@ -398,7 +406,7 @@ async fn stop_role(
 ) -> Answer<ClusterView> {
     let (about, wish) = (name.clone(), Wish::Offline);
     let command = Command::WishRole { name, wish };
-    let what = format!("stopped the role {about}");
+    let what = format!("stopped role {about}");
     act(&app, &by, command, &about, &what).await
 }
 
@@ -409,10 +417,10 @@ async fn move_role(
     Body(MoveRole { to, post_copy }): Body<MoveRole>,
 ) -> Answer<ClusterView> {
     let node = app.node()?;
-    let way = if post_copy { " by post-copy" } else { "" };
+    let way = if post_copy { " with post-copy" } else { "" };
     let what = match &to {
-        Some(to) => format!("moved the role {name} to {to}{way}"),
-        None => format!("moved the role {name}{way}"),
+        Some(to) => format!("moved role {name} to {to}{way}"),
+        None => format!("moved role {name}{way}"),
     };
     let to = to
         .map(|to| look(&node, |state| node_named(state, &to)))
@@ -432,7 +440,7 @@ async fn absolve_role(
     by: By,
 ) -> Answer<ClusterView> {
     let about = name.clone();
-    let what = format!("vouched that nothing of the role {name} runs any more");
+    let what = format!("confirmed that role {name} is stopped on its failed node");
     act(&app, &by, Command::Absolve { name }, &about, &what).await
 }
 
@@ -450,12 +458,15 @@ async fn fail_resource(
             .map(|at| at.epoch)
     });
     let epoch = epoch.ok_or_else(|| {
-        Problem::new(Code::Refused, format!("the role {name} runs nowhere now"))
-            .next("see how it stands: sanctum cluster status")
+        Problem::new(
+            Code::Refused,
+            format!("role {name} is not running on any node"),
+        )
+        .next("check its state with `sanctum cluster status`")
     })?;
     let (about, what) = (
         name.clone(),
-        format!("had {resource} of the role {name} fail, to try it"),
+        format!("simulated a failure of resource {resource} of role {name}"),
     );
     let command = Command::Test {
         name,

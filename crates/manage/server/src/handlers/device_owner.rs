@@ -32,7 +32,7 @@ async fn enrol(
     let lun = lun_of(&admin, &name)?;
     let deed = AuditEntry {
         code: "device-enrolled",
-        what: format!("gave device {name} to cluster {}", enrolment.cluster),
+        what: format!("assigned device {name} to cluster {}", enrolment.cluster),
         subject: name,
     };
     let enrol = move |service: San| async move { service.enrol(&lun, &enrolment).await };
@@ -47,7 +47,7 @@ async fn release(State(admin): State<Admin>, Names(name): Names<String>, by: By)
     let cluster = devices.find(|device| device.name == name);
     if let Some(cluster) = cluster.and_then(|device| device.cluster) {
         let (what, device) = (
-            format!("let the nodes of a cluster use {name} no more"),
+            format!("remove the cluster's access to device {name}"),
             name.clone(),
         );
         let edit = move |document: &mut Document| {
@@ -60,7 +60,7 @@ async fn release(State(admin): State<Admin>, Names(name): Names<String>, by: By)
     let by = By { expect: None, ..by };
     let deed = AuditEntry {
         code: "device-released",
-        what: format!("took device {name} away from its cluster"),
+        what: format!("released device {name} from its cluster"),
         subject: name,
     };
     let release = move |service: San| async move { service.release(&lun).await };

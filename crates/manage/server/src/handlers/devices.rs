@@ -109,11 +109,11 @@ async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewDevice>) -> 
     admin.expected(&by)?;
     if names_a_path(&new.backing) {
         // The service may read and write what they may not, and they would see it through a LUN.
-        let next = "leave the path out, and the image is made in the service's own directory; or ask an administrator";
+        let next = "omit the path to create the image in the service's image directory, or ask an administrator";
         needs(
             &by,
             UserRole::Administrator,
-            "choose a file or disk of this host",
+            "choose a file or disk on this host",
             next,
         )?;
     }
@@ -129,7 +129,7 @@ async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewDevice>) -> 
         Ok((device, needs_key))
     });
     let (device, needs_key) = foreseen.await?;
-    let what = format!("add device {}", device.name);
+    let what = format!("create device {}", device.name);
     let image = match &device.backing {
         Backing::Image {
             path,
@@ -254,9 +254,9 @@ fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing
         None => {
             // The name becomes a file name, so it is looked at before the settings' own check.
             if name.is_empty() || name.contains('/') || name.starts_with('.') {
-                let what = format!("`{name}` is no name for a device");
+                let what = format!("invalid device name `{name}`");
                 return Err(Problem::new(Code::InvalidRequest, what)
-                    .next("at most 64 bytes, without `/` and not starting with `.`"));
+                    .next("use 1 to 64 bytes, without \"/\" and not starting with \".\""));
             }
             admin.data_dir().images()?.join(format!("{name}.img"))
         }
@@ -269,8 +269,8 @@ fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing
         false => None,
     };
     let size = image.size.or(have).ok_or_else(|| {
-        let what = format!("how large is image {name} to be?");
-        Problem::new(Code::InvalidRequest, what).next("give its size")
+        let what = format!("image {name} needs a size");
+        Problem::new(Code::InvalidRequest, what).next("give the size with --size")
     })?;
     Ok(Backing::Image {
         path,
@@ -307,18 +307,20 @@ fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {
         let size = match &mut device.backing {
             Backing::Image { size, .. } | Backing::Ram { size, .. } => size,
             Backing::Block { .. } | Backing::Iso { .. } => {
-                let what = format!("device {name} takes its size from what it is made of");
+                let what = format!(
+                    "cannot resize device {name}: its size is that of its disk or ISO file"
+                );
                 return Err(Problem::new(Code::Refused, what).next(format!(
-                    "enlarge the disk or volume, then: sanctum device load {name}"
+                    "enlarge the disk or volume, then run `sanctum device load {name}`"
                 )));
             }
         };
         if wanted < *size {
             return Err(Problem::new(
                 Code::Refused,
-                format!("device {name} has {size} bytes and cannot shrink to {wanted}"),
+                format!("cannot shrink device {name} from {size} to {wanted} bytes"),
             )
-            .next("make a smaller device and copy what is needed"));
+            .next("create a smaller device and copy the data to it"));
         }
         *size = wanted;
     }
@@ -334,16 +336,17 @@ async fn remove(
 ) -> Answer<Applied> {
     if delete_file && !is_ours(&admin, &name)? {
         // An administrator has chosen it.
-        let next = "remove the device alone; its file stays";
-        needs(&by, UserRole::Administrator, "delete this file", next)?;
+        let next = "delete the device without --delete-file, or ask an administrator";
+        needs(
+            &by,
+            UserRole::Administrator,
+            "delete a file outside the image directory",
+            next,
+        )?;
     }
     let what = format!(
-        "remove device {name}{}",
-        if delete_file {
-            " and delete its file"
-        } else {
-            ""
-        }
+        "delete device {name}{}",
+        if delete_file { " and its file" } else { "" }
     );
     let removed = admin.alone(move |admin| async move {
         let (looking, device) = (admin.clone(), name.clone());
@@ -393,12 +396,12 @@ fn take(
         return Err(Problem::new(
             Code::InUse,
             format!(
-                "device {name} cannot be removed: LUN {} of {} uses it",
+                "cannot delete device {name}: it is LUN {} of {}",
                 lun.number, lun.target
             ),
         )
         .next(format!(
-            "remove the LUN first: sanctum lun remove {} {}",
+            "remove the LUN first with `sanctum lun remove {} {}`",
             lun.target, lun.number
         )));
     }
@@ -408,15 +411,15 @@ fn take(
             None => Ok(Some(path)),
             Some(other) => Err(Problem::new(
                 Code::InUse,
-                format!("the file of device {name} cannot be deleted: device {other} uses it, too"),
+                format!("cannot delete the file of device {name}: device {other} also uses it"),
             )
-            .next("remove the device without --delete-file")),
+            .next("delete the device without --delete-file")),
         },
         _ if delete_file => Err(Problem::new(
             Code::InvalidRequest,
-            format!("device {name} is no image; only image files can be deleted with their device"),
+            format!("cannot delete the file of device {name}: only image files can be deleted"),
         )
-        .next("remove the device without --delete-file")),
+        .next("delete the device without --delete-file")),
         _ => Ok(None),
     }
 }

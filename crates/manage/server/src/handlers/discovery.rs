@@ -30,8 +30,8 @@ async fn set(
 ) -> Answer<Applied> {
     let open = proof == Authentication::default();
     let what = match open {
-        true => "ask no proof for discovery".to_owned(),
-        false => format!("ask for CHAP in discovery: {}", proof.accounts.join(", ")),
+        true => "allow discovery without authentication".to_owned(),
+        false => format!("require CHAP for discovery: {}", proof.accounts.join(", ")),
     };
     let changed = admin.edit(by, what, move |document| {
         document.iscsi.discovery = (!open).then_some(proof);

@@ -66,9 +66,9 @@ async fn attachment(admin: &Admin, name: String) -> Result<String, Problem> {
         let disk = disks::find(&name, &known).map_err(|error| look_trouble(&error))?;
         let unit = known.into_iter().find(|unit| unit.device == disk);
         unit.map(|unit| unit.attachment).ok_or_else(|| {
-            let what = format!("disk {disk} is no attachment of this host's initiator");
+            let what = format!("disk {disk} is not attached by this host's initiator");
             Problem::new(Code::Refused, what)
-                .next("only what is connected goes online and offline: sanctum initiator list")
+                .next("only attached LUNs can be set online or offline; list them with `sanctum initiator list`")
         })
     });
     found.await
@@ -204,9 +204,9 @@ async fn run(
     let claim = admin.working_on(&disk).ok_or_else(|| {
         Problem::new(
             Code::Busy,
-            format!("something is being done to disk {disk} already"),
+            format!("another operation on disk {disk} is in progress"),
         )
-        .next("wait until it has ended")
+        .next("wait for it to finish, then try again")
     })?;
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
     let admin = admin.clone();
@@ -223,7 +223,11 @@ async fn run(
         };
         drop(claim);
         if done.is_ok() {
-            admin.audit(&by, &deed(code, &subject, format!("{what}: done")), None);
+            admin.audit(
+                &by,
+                &deed(code, &subject, format!("completed the task: {what}")),
+                None,
+            );
         }
         let generation = admin
             .current()
@@ -238,11 +242,11 @@ async fn found(admin: &Admin, name: String) -> Result<String, Problem> {
     let status = admin.initiator().supervisor.status(&name);
     if let Some(status) = status.filter(|status| status.device.is_none()) {
         let what = format!(
-            "disk {name} is {}: it has no block device",
+            "disk {name} has no block device: it is {}",
             status.state.words()
         );
         return Err(Problem::new(Code::Refused, what)
-            .next(format!("bring it online: sanctum disk online {name}")));
+            .next(format!("bring it online with `sanctum disk online {name}`")));
     }
     let found = admin.look(move |admin| {
         let known = admin.initiator().supervisor.known();
@@ -286,20 +290,21 @@ async fn rescan(
 /// What a person does after a disk has grown.
 fn grow_step(disk: &Disk) -> Option<String> {
     let tool = |holds: &str, at: &str| match holds {
-        "ext2" | "ext3" | "ext4" => format!("resize2fs {at}"),
-        "xfs" => "xfs_growfs MOUNTPOINT".to_owned(),
-        "LVM2_member" => format!("pvresize {at}"),
-        other => format!("grow {other} by its own tools"),
+        "ext2" | "ext3" | "ext4" => format!("run `resize2fs {at}`"),
+        "xfs" => "run `xfs_growfs MOUNTPOINT`".to_owned(),
+        "LVM2_member" => format!("run `pvresize {at}`"),
+        other => format!("resize {other} with its own tools"),
     };
     let path = disk.path.display();
     if let Some(last) = disk.partitions.iter().max_by_key(|part| part.start) {
         let holds = last.contents.holds.as_deref();
         let then = holds.map(|holds| tool(holds, &format!("/dev/{}", last.name)));
         let then = then
-            .map(|then| format!(", then: {then}"))
+            .map(|then| format!(", then {then}"))
             .unwrap_or_default();
         return Some(format!(
-            "grow partition {}: growpart {path} {} (or: echo ', +' | sfdisk -N {} --force {path}; partx -u {path}){then}",
+            "extend partition {} with `growpart {path} {}` (or `echo ', +' | sfdisk -N {} --force {path}; partx -u \
+             {path}`){then}",
             last.number, last.number, last.number
         ));
     }
@@ -311,15 +316,20 @@ fn look_trouble(error: &LookError) -> Problem {
     let (code, next) = match error {
         LookError::Unknown(_) => (
             Code::NotFound,
-            "list what there is: sanctum disk list --all",
+            "list the disks with `sanctum disk list --all`",
         ),
-        LookError::Partition { .. } => (Code::InvalidRequest, "name the disk"),
-        LookError::Several { .. } => (Code::InvalidRequest, "name one by its kernel name"),
-        LookError::Tool { .. } => (Code::Refused, "mend what is said of the tool, then repeat"),
-        _ => (
-            Code::Internal,
-            "see the service's log; the cause is on this host",
+        LookError::Partition { .. } => {
+            (Code::InvalidRequest, "give the whole disk, not a partition")
+        }
+        LookError::Several { .. } => (
+            Code::InvalidRequest,
+            "give the kernel name of one disk, as shown by `sanctum disk list`",
         ),
+        LookError::Tool { .. } => (
+            Code::Refused,
+            "check that the named program is installed and works, then try again",
+        ),
+        _ => (Code::Internal, "see the service log on this host"),
     };
     Problem::new(code, error.to_string()).next(next)
 }
@@ -340,12 +350,12 @@ fn initialize_trouble(error: &InitializeError) -> Problem {
         InitializeError::Label(_) => {
             Problem::new(Code::InvalidRequest, text).next("choose another label")
         }
-        InitializeError::Claim(_) => {
-            Problem::new(Code::Refused, text).next("mend what is said of the disk, then repeat")
-        }
+        InitializeError::Claim(_) => Problem::new(Code::Refused, text)
+            .next("check what uses the disk with `sanctum disk list`, then try again"),
         InitializeError::Cancelled { .. } => Problem::new(Code::Cancelled, text),
-        _ => Problem::new(Code::Internal, text)
-            .next("see what the disk says (sanctum disk list) and the system log"),
+        _ => {
+            Problem::new(Code::Internal, text).next("check `sanctum disk list` and the system log")
+        }
     }
 }
 
@@ -354,11 +364,11 @@ fn wipe_trouble(error: &WipeError) -> Problem {
     match error {
         WipeError::Look(error) => look_trouble(error),
         WipeError::Refused(refusal) => refused(refusal, text),
-        WipeError::Claim(_) => {
-            Problem::new(Code::Refused, text).next("mend what is said of the disk, then repeat")
-        }
+        WipeError::Claim(_) => Problem::new(Code::Refused, text)
+            .next("check what uses the disk with `sanctum disk list`, then try again"),
         WipeError::Cancelled { .. } => Problem::new(Code::Cancelled, text),
-        _ => Problem::new(Code::Internal, text)
-            .next("see what the disk says (sanctum disk list) and the system log"),
+        _ => {
+            Problem::new(Code::Internal, text).next("check `sanctum disk list` and the system log")
+        }
     }
 }

@@ -39,9 +39,10 @@ async fn list(
 /// there is once something is there, or with nothing at a bound.
 async fn next(State(admin): State<Admin>, Params(query): Params<EventQuery>) -> Answer<NextEvents> {
     let query = bounded(query);
-    let mut followed = admin.events().subscribe(query.since_id).map_err(|error| {
-        Problem::new(Code::Busy, error.to_string()).next("try again a little later")
-    })?;
+    let mut followed = admin
+        .events()
+        .subscribe(query.since_id)
+        .map_err(|error| Problem::new(Code::Busy, error.to_string()).next("try again later"))?;
     let mut answer = NextEvents {
         events: Vec::new(),
         last_id: followed.last_id(),
@@ -87,7 +88,7 @@ async fn stream(
 ) -> Result<Sse<impl Stream<Item = Result<Event, axum::Error>>>, Failed> {
     let place = admin.auth().followers.take(&caller)?;
     let mut followed = admin.events().subscribe(None).map_err(|error| {
-        Problem::new(Code::Busy, error.to_string()).next("ask for `/events` now and then")
+        Problem::new(Code::Busy, error.to_string()).next("poll `/events` instead")
     })?;
     let (tell, told) = mpsc::channel(1);
     let follow = async move {

@@ -28,11 +28,11 @@ async fn show(
     Params(FolderQuery { folder }): Params<FolderQuery>,
 ) -> Answer<Folder> {
     if folder.is_some() {
-        let next = "leave it out for the directory of the service's images";
+        let next = "omit the directory to list the service's image directory";
         needs(
             &by,
             UserRole::Administrator,
-            "look at a directory of this host",
+            "browse directories on this host",
             next,
         )?;
     }
@@ -48,13 +48,18 @@ async fn show(
 
 fn entries(path: &Path) -> Result<Folder, Problem> {
     let failed = |error: std::io::Error| {
-        Problem::new(Code::Refused, format!("{} cannot be read", path.display()))
-            .detail(error.to_string())
-            .next("choose another directory")
+        Problem::new(
+            Code::Refused,
+            format!("cannot read directory {}", path.display()),
+        )
+        .detail(error.to_string())
+        .next("choose another directory")
     };
     if !path.is_absolute() {
-        let what = format!("{} is no whole path", path.display());
-        return Err(Problem::new(Code::InvalidRequest, what).next("begin it with /"));
+        let what = format!("{} is not an absolute path", path.display());
+        return Err(
+            Problem::new(Code::InvalidRequest, what).next("give a path that starts with \"/\"")
+        );
     }
     let listed = std::fs::read_dir(path).map_err(failed)?;
     let mut entries: Vec<FolderEntry> = listed

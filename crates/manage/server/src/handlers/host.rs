@@ -72,10 +72,10 @@ async fn interfaces() -> Answer<Vec<InterfaceView>> {
     let failed = |error: node::net::NetError| {
         Problem::new(
             Code::Internal,
-            "the kernel does not tell this host's networks",
+            "cannot list the network interfaces of this host",
         )
         .detail(error.to_string())
-        .next("look at the service's log")
+        .next("see the service log")
     };
     let found = node::net::Net::open().map_err(failed)?.interfaces().await;
     let view = |interface: node::net::Interface| InterfaceView {
@@ -108,8 +108,8 @@ async fn listen(
     app.cluster().is_itself()?;
     let list: Vec<String> = listen.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
-        true => "let no other machines reach this host".to_owned(),
-        false => format!("let other machines reach this host at {}", list.join(", ")),
+        true => "stop listening for cluster traffic".to_owned(),
+        false => format!("listen for cluster traffic on {}", list.join(", ")),
     };
     let addresses = listen.addresses.clone();
     let changed = app.edit(by, what, move |document| {
@@ -129,8 +129,8 @@ async fn console(
 ) -> Answer<HostView> {
     let list: Vec<String> = to.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
-        true => "let nobody use the console over the network".to_owned(),
-        false => format!("show the console at {}", list.join(", ")),
+        true => "disable the web console and the network API".to_owned(),
+        false => format!("serve the web console on {}", list.join(", ")),
     };
     let changed = app.edit(by, what, move |document| {
         document.service.console = to.addresses;
@@ -148,7 +148,9 @@ async fn make_token(State(app): State<App>, Body(new): Body<NewToken>) -> Answer
         TokenPurpose::Disk => Purpose::Disk,
     };
     let token = app.cluster().make_token(purpose)?;
-    let message = format!("A token for `{purpose}` was made; it works once, and for ten minutes");
+    let message = format!(
+        "A host token for `{purpose}` was created; it can be used once, within ten minutes"
+    );
     app.events()
         .record(events::Draft::info("token-made", "host", &message));
     Ok(Json(TokenMade {
@@ -166,12 +168,15 @@ async fn end_vote(app: &App, wanted: &str) -> Result<(), Problem> {
         cluster == wanted || member.is_some_and(named)
     };
     let cluster = witness.clusters().into_iter().find(is_it).ok_or_else(|| {
-        let what = format!("this host is not the witness of a cluster {wanted}");
-        Problem::new(Code::NotFound, what).next("see whose it is: sanctum host show")
+        let what = format!("this host is not the witness of cluster {wanted}");
+        Problem::new(Code::NotFound, what)
+            .next("list this host's clusters with `sanctum host show`")
     })?;
     let left = witness.leave(&cluster).await;
-    left.map_err(|error| Problem::new(Code::Internal, error.to_string()).next("see its log"))?;
-    let message = "This host has forgotten a cluster that it was the witness of";
+    left.map_err(|error| {
+        Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
+    })?;
+    let message = "This host is no longer the witness of a cluster: an administrator made it forget the cluster";
     app.events()
         .record(events::Draft::warning("cluster-forgotten", wanted, message));
     Ok(())
@@ -188,8 +193,11 @@ async fn forget(
     }
     app.cluster().needs_membership()?;
     let left = app.cluster().leave().await;
-    left.map_err(|error| Problem::new(Code::Internal, error.to_string()).next("see its log"))?;
-    let message = "This host has forgotten the cluster that it was a node of";
+    left.map_err(|error| {
+        Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
+    })?;
+    let message =
+        "This host is no longer a cluster node: an administrator made it forget its cluster";
     app.events()
         .record(events::Draft::warning("cluster-forgotten", "host", message));
     Ok(Json(view(&app)))

@@ -72,7 +72,7 @@ async fn set_name(
     by: By,
     Body(NewName { name }): Body<NewName>,
 ) -> Answer<Applied> {
-    let what = format!("name this host's initiator {name}");
+    let what = format!("set the initiator name to {name}");
     let changed = admin.edit(by, what, move |document| {
         let name = iscsi_name(&name)?;
         let config = &mut document.initiator;
@@ -80,10 +80,10 @@ async fn set_name(
             return Ok(());
         }
         if let Some(first) = config.attachments.first() {
-            let what = "the initiator's name cannot be changed while something is attached";
+            let what = "cannot change the initiator name while LUNs are attached";
             return Err(Problem::new(Code::InUse, what).next(format!(
-                "targets know reservations and access by it: disconnect first (sanctum initiator \
-                 disconnect {})",
+                "disconnect them first with `sanctum initiator disconnect {}`; access rules and reservations on \
+                 targets refer to the name",
                 first.id
             )));
         }
@@ -96,7 +96,7 @@ async fn set_name(
 fn iscsi_name(name: &str) -> Result<String, Problem> {
     attach_config::initiator_name(name).map_err(|reason| {
         Problem::new(Code::InvalidRequest, reason)
-            .next("choose another one, such as iqn.2026-11.local.sanctum:host1")
+            .next("use an iSCSI name such as iqn.2026-11.local.sanctum:host1")
     })
 }
 
@@ -106,14 +106,14 @@ async fn add_portal(
     Body(NewDiscoveryPortal { address, chap }): Body<NewDiscoveryPortal>,
 ) -> Answer<Applied> {
     let chap = chap.map(Checked::new).transpose()?;
-    let what = format!("look for targets at {address}");
+    let what = format!("add discovery portal {address}");
     let stored = admin.clone();
     let changed = admin.edit_with_secrets(by, what, move |document| {
         let portals = &document.initiator.portals;
         fresh(
             portals.iter().any(|portal| portal.address == address),
-            &format!("portal {address}"),
-            "remove it first to give it another account: sanctum initiator portal remove",
+            &format!("discovery portal {address}"),
+            "to change its CHAP account, first remove it with `sanctum initiator portal remove ADDRESS`",
         )?;
         named(document)?;
         let (proof, secrets) = accounts(&stored, document, chap);
@@ -129,15 +129,15 @@ async fn remove_portal(
     Names(address): Names<SocketAddr>,
     by: By,
 ) -> Answer<Applied> {
-    let what = format!("look for targets at {address} no more");
+    let what = format!("remove discovery portal {address}");
     let changed = admin.edit(by, what, move |document| {
         let config = &mut document.initiator;
         let before = config.portals.len();
         config.portals.retain(|portal| portal.address != address);
         if config.portals.len() == before {
-            let what = format!("there is no discovery portal {address}");
+            let what = format!("discovery portal {address} does not exist");
             return Err(Problem::new(Code::NotFound, what)
-                .next("list what there is: sanctum initiator portal list"));
+                .next("check the address with `sanctum initiator portal list`"));
         }
         config.drop_unused_accounts();
         Ok(())
@@ -202,9 +202,10 @@ async fn search(
         }
     }
     if at.is_empty() {
-        let what = "this host knows no portal to look for targets at";
-        return Err(Problem::new(Code::Refused, what)
-            .next("name one, or add it for good: sanctum initiator portal add ADDRESS"));
+        let what = "no discovery portal is configured";
+        return Err(Problem::new(Code::Refused, what).next(
+            "give a portal address, or add one with `sanctum initiator portal add ADDRESS`",
+        ));
     }
     let mut found = Discovered::default();
     for (portal, proven) in &at {
@@ -326,8 +327,8 @@ async fn change(
 }
 
 pub(super) fn no_attachment(id: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("there is no attachment {id}"))
-        .next("list what is attached: sanctum initiator list")
+    Problem::new(Code::NotFound, format!("attachment {id} does not exist"))
+        .next("list the attachments with `sanctum initiator list`")
 }
 
 /// Offline first, which is refused while it is used; then out of the settings.
@@ -376,7 +377,7 @@ async fn ensure_name(admin: &Admin, by: &By) -> Result<bool, Problem> {
     if admin.current()?.document.initiator.name.is_some() {
         return Ok(false);
     }
-    let what = "give this host an initiator name".to_owned();
+    let what = "generate an initiator name".to_owned();
     let by = By {
         expect: None,
         ..by.clone()
@@ -412,9 +413,9 @@ impl Checked {
             }
             (None, None) => None,
             _ => {
-                let what = "the target's proof needs both its user and its secret";
+                let what = "mutual CHAP needs both the target's user name and its secret";
                 return Err(Problem::new(Code::InvalidRequest, what)
-                    .next("give both: --mutual-user and --mutual-secret-file"));
+                    .next("give both --mutual-user and --mutual-secret-file"));
             }
         };
         Ok(Self {

@@ -24,12 +24,12 @@ async fn show(State(admin): State<Admin>) -> Answer<IsnsShown> {
 }
 
 async fn set(State(admin): State<Admin>, by: By, Body(isns): Body<Isns>) -> Answer<Applied> {
-    let what = format!("tell the iSNS server at {}", isns.server);
+    let what = format!("register with iSNS server {}", isns.server);
     change(&admin, by, what, Some(isns)).await
 }
 
 async fn remove(State(admin): State<Admin>, by: By) -> Answer<Applied> {
-    change(&admin, by, "tell no iSNS server".to_owned(), None).await
+    change(&admin, by, "disable iSNS".to_owned(), None).await
 }
 
 async fn change(admin: &Admin, by: By, what: String, isns: Option<Isns>) -> Answer<Applied> {

@@ -5,7 +5,7 @@ use api::people::{
     AccessMade, Begin, Beginning, COOKIE, OwnAccess, OwnPassword, Session, SignIn, UserRole,
 };
 use api::{Code, Problem, Secret};
-use auth::accounts::{User, check_name};
+use auth::accounts::{User, check_new_name};
 use auth::{Address, Caller, Credential, sessions};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
@@ -50,7 +50,7 @@ async fn begin(
     }): Body<Begin>,
 ) -> Result<impl IntoResponse, Failed> {
     admin.auth().may_begin(&secret)?;
-    check_name(&name)?;
+    check_new_name("user", &name)?;
     let user = User {
         role: UserRole::Administrator,
         password: users::hashed(password.clone()).await?,
@@ -60,7 +60,7 @@ async fn begin(
     let deed = AuditEntry {
         code: "user-added",
         subject: name.clone(),
-        what: format!("became the first administrator, from {}", from.0),
+        what: format!("was created as the first administrator, from {}", from.0),
     };
     let deciding = admin.clone();
     users::change_accounts(&admin, by, deed, move |book| {
@@ -158,8 +158,8 @@ async fn set_password(
     Body(OwnPassword { old, new }): Body<OwnPassword>,
 ) -> Answer<()> {
     let Credential::User(name, _) = by.caller.proof.clone() else {
-        let what = "only who has signed in with a password has one to change";
-        let next = "at the command line: sanctum user set-password NAME";
+        let what = "only a user who signed in with a password can change that password";
+        let next = "use `sanctum user set-password NAME`";
         return Err(Problem::new(Code::Refused, what).next(next).into());
     };
     admin.auth().prove(admin.events(), from, &name, old).await?;

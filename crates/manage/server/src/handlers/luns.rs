@@ -36,18 +36,18 @@ async fn add(
             .any(|device| device.name == lun.device)
         {
             return Err(
-                Problem::new(Code::NotFound, format!("there is no device {}", lun.device))
-                    .next("list what there is: sanctum device list"),
+                Problem::new(Code::NotFound, format!("device {} does not exist", lun.device))
+                    .next("check the name with `sanctum device list`"),
             );
         }
         for other in &document.iscsi.targets {
             if let Some(used) = other.luns.iter().find(|used| used.device == lun.device) {
                 let what = format!(
-                    "device {} is LUN {} of {} already",
+                    "device {} is already LUN {} of {}",
                     lun.device, used.number, other.name
                 );
                 return Err(Problem::new(Code::InUse, what)
-                    .next("one device backs one LUN: remove that one first"));
+                    .next("a device can back only one LUN; first remove that LUN with `sanctum lun remove`"));
             }
         }
         insert(find(document, &target)?, lun)
@@ -80,8 +80,8 @@ async fn change(
 }
 
 fn no_lun(target: &str, number: u16) -> Problem {
-    let what = format!("target {target} has no LUN {number}");
-    Problem::new(Code::NotFound, what).next("list what there is: sanctum lun list")
+    let what = format!("LUN {number} of target {target} does not exist");
+    Problem::new(Code::NotFound, what).next("list the LUNs with `sanctum lun list`")
 }
 
 async fn remove(
@@ -106,12 +106,12 @@ async fn remove(
             Some(position) => Err(Problem::new(
                 Code::InUse,
                 format!(
-                    "access rule {} of {} maps LUN {number}",
+                    "cannot remove LUN {number}: access rule {} of {} maps it",
                     position + 1,
                     target.name
                 ),
             )
-            .next("change or remove the rule first")),
+            .next("first change or remove the rule with `sanctum access set` or `sanctum access remove`")),
             None => Ok(()),
         }
     });
@@ -123,19 +123,20 @@ fn insert(target: &mut Target, lun: NewLun) -> Result<u16, Problem> {
     let most = san_config::limits::LUNS_PER_TARGET_MAX;
     if target.luns.len() >= most {
         let what = format!(
-            "target {} has {most} LUNs, as many as it can have",
+            "target {} has reached the limit of {most} LUNs",
             target.name
         );
-        return Err(Problem::new(Code::Refused, what).next("add another target"));
+        return Err(Problem::new(Code::Refused, what)
+            .next("create another target with `sanctum target create`"));
     }
     let taken = |number: u16| target.luns.iter().any(|other| other.number == number);
     let number = match lun.number {
         Some(number) if taken(number) => {
             return Err(Problem::new(
                 Code::AlreadyExists,
-                format!("target {} has a LUN {number} already", target.name),
+                format!("LUN {number} of target {} already exists", target.name),
             )
-            .next("choose another number, or leave it to the service"));
+            .next("choose another number, or omit the number to use the lowest free one"));
         }
         Some(number) => number,
         // There are more numbers than LUNs.

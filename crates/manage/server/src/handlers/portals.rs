@@ -40,7 +40,11 @@ async fn list(State(admin): State<Admin>) -> Answer<Vec<PortalView>> {
 }
 
 async fn add(State(admin): State<Admin>, by: By, Body(portal): Body<Portal>) -> Answer<Applied> {
-    let what = format!("add portal {} on {}", portal.name, portal.socket_address());
+    let what = format!(
+        "create portal {} on {}",
+        portal.name,
+        portal.socket_address()
+    );
     let changed = admin.edit(by, what, |document| {
         let portals = &document.iscsi.portals;
         fresh(
@@ -103,7 +107,7 @@ async fn drain(
 }
 
 async fn resume(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
-    let what = format!("have portal {name} take sessions again");
+    let what = format!("resume portal {name}");
     set_drain(&admin, by, what, name, None).await
 }
 
@@ -122,15 +126,14 @@ async fn set_drain(
 }
 
 async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
-    let what = format!("remove portal {name}");
+    let what = format!("delete portal {name}");
     let changed = admin.edit(by, what, move |document| {
         let group = find(document, &name)?.group;
         if let Some(user) = named_by(document, &name).or_else(|| rests_on(document, &name, group)) {
-            return Err(Problem::new(
-                Code::InUse,
-                format!("portal {name} cannot be removed: {user}"),
-            )
-            .next("change that first"));
+            return Err(
+                Problem::new(Code::InUse, format!("cannot delete portal {name}: {user}"))
+                    .next("remove that reference first; see `sanctum target show TARGET`"),
+            );
         }
         document.iscsi.portals.retain(|portal| portal.name != name);
         Ok(())
@@ -154,7 +157,8 @@ fn rests_on(document: &Document, name: &str, group: u16) -> Option<String> {
     let target = targets.find(|target| target.groups.iter().any(|said| said.tag == group))?;
     let name = &target.name;
     Some(format!(
-        "target {name} has a state for its portal group (sanctum target group {name} {group} active-optimized)"
+        "target {name} has an ALUA state for its portal group (reset it with `sanctum target alua {name} {group} \
+         active-optimized`)"
     ))
 }
 
@@ -169,14 +173,14 @@ fn named_by(document: &Document, name: &str) -> Option<String> {
             .chain(redirected)
             .any(|portal| portal == name)
         {
-            return Some(format!("target {} names it", target.name));
+            return Some(format!("target {} uses it", target.name));
         }
         let rule = target
             .access
             .iter()
             .position(|rule| rule.portal.as_deref() == Some(name))?;
         Some(format!(
-            "access rule {} of target {} names it",
+            "access rule {} of target {} uses it",
             rule + 1,
             target.name
         ))

@@ -31,7 +31,7 @@ async fn end(State(admin): State<Admin>, Names(tsih): Names<u16>, by: By) -> Ans
     let deed = AuditEntry {
         code: "session-dropped",
         subject: format!("session {tsih}"),
-        what: "ended a session".to_owned(),
+        what: format!("disconnected session {tsih}"),
     };
     let drop = move |service: San| async move { service.drop_session(tsih).await };
     Ok(Json(admin.act(by, deed, drop).await?))

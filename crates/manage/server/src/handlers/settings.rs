@@ -99,8 +99,8 @@ async fn export(
     // Before it is handed out: nobody takes secrets away without a trace.
     let deed = AuditEntry {
         code: "secrets-exported",
-        subject: format!("generation {generation}"),
-        what: "exported the settings with all secrets, under a passphrase".to_owned(),
+        subject: format!("revision {generation}"),
+        what: "exported the settings with all secrets, encrypted with a passphrase".to_owned(),
     };
     admin.audit(&by, &deed, None);
     traced(&admin, &deed).await?;
@@ -113,8 +113,8 @@ async fn traced(admin: &Admin, deed: &AuditEntry) -> Result<(), Problem> {
     // It has a bound of its own.
     let synced = blocking(move || events.sync(limits::EVENTS_SYNC_MAX)).await?;
     let Err(error) = synced else { return Ok(()) };
-    let what = "the secrets are not handed out: the event of their export is not on disk";
-    let next = "mend the disk of the data directory or make room on it, then export again";
+    let what = "the secrets were not exported: the audit event could not be written to disk";
+    let next = "check the disk of the data directory and its free space, then export again";
     let draft = Draft::warning("secrets-not-exported", &deed.subject, what);
     let draft = draft.cause(&error.to_string()).next_step(next);
     admin.events().record(draft);
@@ -138,7 +138,7 @@ async fn apply(
 ) -> Answer<SettingsApplied> {
     let what = match &body.file {
         Some(file) => format!("apply {}", file.display()),
-        None => "apply a document".to_owned(),
+        None => "apply a settings document".to_owned(),
     };
     let imported = blocking(move || import(&body)).await??;
     let changed = admin.carry_out(by, what, move |admin| {
@@ -173,7 +173,7 @@ async fn roll_back(
     by: By,
     Body(Rollback { generation }): Body<Rollback>,
 ) -> Answer<SettingsApplied> {
-    let what = format!("roll back to generation {generation}");
+    let what = format!("roll back to revision {generation}");
     let changed = admin.carry_out(by, what, move |admin| {
         let plan = admin.store().propose_rollback(generation, &|document| {
             admin.check_stored(document, &Vec::new())

@@ -32,7 +32,7 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
     }
     for portal in enabled().filter(|portal| !portal.listening) {
         attention.push(format!(
-            "portal {} does not listen on {}",
+            "portal {} is not listening on {}; see `sanctum event list` for the cause",
             portal.name, portal.address
         ));
     }
@@ -43,11 +43,13 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
     }
     let health = admin.events().health();
     if let Some(fault) = &health.fault {
-        attention.push(format!("events cannot be written: {fault}"));
+        attention.push(format!(
+            "the event log cannot be written: {fault}; check the disk of the data directory"
+        ));
     }
     if status.notices_dropped > 0 {
         attention.push(format!(
-            "{} events of the data path found no room and are lost; look for what floods them",
+            "{} data path events were dropped because the queue was full; find the source with `sanctum event list`",
             status.notices_dropped
         ));
     }
@@ -88,9 +90,9 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
 fn trouble(state: &DeviceState) -> Option<&str> {
     match state {
         DeviceState::NotReady { reason } => Some(reason),
-        DeviceState::Empty => {
-            Some("its contents ended with an earlier start; `sanctum device load` accepts it empty")
-        }
+        DeviceState::Empty => Some(
+            "the contents of this RAM disk were lost at a restart; run `sanctum device load` to serve it empty",
+        ),
         DeviceState::Ready | DeviceState::Ejected => None,
     }
 }

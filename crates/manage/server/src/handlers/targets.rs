@@ -60,13 +60,13 @@ async fn add(
 ) -> Answer<Applied> {
     let rules: Result<Vec<_>, _> = target.access.iter().map(super::access::as_meant).collect();
     target.access = rules?.concat();
-    let what = format!("add target {}", target.name);
+    let what = format!("create target {}", target.name);
     let changed = admin.edit(by, what, |document| {
         let targets = &document.iscsi.targets;
         fresh(
             targets.iter().any(|other| other.name == target.name),
             &format!("target {}", target.name),
-            "choose another name, or change the target: sanctum target update",
+            "choose another name, or change the target with `sanctum target set`",
         )?;
         document.iscsi.targets.push(target);
         Ok(())
@@ -85,7 +85,7 @@ async fn change(
         if let Some(PortalGroup { tag, .. }) = to.group {
             let mut portals = document.iscsi.portals.iter();
             let found = portals.find(|portal| portal.group == tag);
-            named(found, "portal", &format!("portal of group {tag}"))?;
+            named(found, "portal", &format!("portal group {tag}"))?;
         }
         to.apply_to(find(document, &name)?);
         Ok(())
@@ -94,7 +94,7 @@ async fn change(
 }
 
 async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
-    let what = format!("remove target {name}");
+    let what = format!("delete target {name}");
     let changed = admin.edit(by, what, move |document| {
         let name = find(document, &name)?.name.clone();
         document.iscsi.targets.retain(|target| target.name != name);

@@ -39,7 +39,7 @@ async fn cancel(State(admin): State<Admin>, Names(id): Names<u64>, by: By) -> An
     let deed = AuditEntry {
         code: "task-cancelled",
         subject: format!("task {id}"),
-        what: format!("cancelled: {}", task.what),
+        what: format!("canceled the task: {}", task.what),
     };
     admin.audit(&by, &deed, None);
     Ok(Json(task))

@@ -5,7 +5,7 @@ use api::people::{
     AccessMade, NewAccess, NewUser, TokenView, UserChange, UserMade, UserRole, UserView,
 };
 use api::{Code, Problem, Secret};
-use auth::accounts::{Accounts, Token, User, check_name};
+use auth::accounts::{Accounts, Token, User, check_new_name};
 use auth::{Caller, Credential, TOKEN_MARK, password, sessions};
 use axum::Json;
 use axum::extract::State;
@@ -52,7 +52,7 @@ async fn add(
         password,
     }): Body<NewUser>,
 ) -> Answer<UserMade> {
-    check_name(&name)?;
+    check_new_name("user", &name)?;
     let (password, shown) = match password {
         Some(password) => (password, None),
         None => {
@@ -66,7 +66,11 @@ async fn add(
         name: name.clone(),
         role,
     };
-    let deed = deed("user-added", &name, format!("made {name} {}", role.name()));
+    let deed = deed(
+        "user-added",
+        &name,
+        format!("created user {name} as {}", role.name()),
+    );
     change_accounts(&admin, by, deed, |book| book.add_user(user)).await?;
     Ok(Json(UserMade {
         name,
@@ -99,9 +103,11 @@ async fn change(
         None => None,
     };
     let what = match (role, &hash) {
-        (Some(role), None) => format!("made {name} {}", role.name()),
-        (Some(role), Some(_)) => format!("made {name} {}, with a new password", role.name()),
-        (None, Some(_)) => format!("gave {name} a new password"),
+        (Some(role), None) => format!("made user {name} {}", role.name()),
+        (Some(role), Some(_)) => {
+            format!("made user {name} {} and changed the password", role.name())
+        }
+        (None, Some(_)) => format!("changed the password of user {name}"),
         (None, None) => return Ok(Json(())),
     };
     let deed = deed("user-changed", &name, what);
@@ -122,12 +128,16 @@ pub(super) async fn set_password(
     new: Secret,
 ) -> Result<(), Problem> {
     let hash = hashed(new).await?;
-    let deed = deed("user-changed", &name, format!("gave {name} a new password"));
+    let deed = deed(
+        "user-changed",
+        &name,
+        format!("changed the password of user {name}"),
+    );
     change_accounts(admin, by, deed, move |book| book.set_password(&name, hash)).await
 }
 
 async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
-    let deed = deed("user-removed", &name, format!("removed the user {name}"));
+    let deed = deed("user-removed", &name, format!("deleted user {name}"));
     change_accounts(&admin, by, deed, move |book| book.remove_user(&name)).await?;
     Ok(Json(()))
 }
@@ -178,7 +188,7 @@ pub(super) async fn make_token(
         days,
         user,
     } = new;
-    check_name(&name)?;
+    check_new_name("token", &name)?;
     let chance = sessions::chance().map_err(|error| tasks::internal(&error))?;
     let shown = format!("{TOKEN_MARK}{chance}");
     let token = Token {
@@ -192,7 +202,10 @@ pub(super) async fn make_token(
     let deed = deed(
         "token-added",
         &name,
-        format!("made the token {name}, {}", role.name()),
+        format!(
+            "created API token {name} with the rights of {}",
+            role.name()
+        ),
     );
     change_accounts(admin, by, deed, |book| book.add_token(token)).await?;
     Ok(AccessMade {
@@ -220,8 +233,11 @@ fn end_of(days: u32) -> Result<Timestamp, Problem> {
     let length = SignedDuration::from_hours(24 * i64::from(days));
     let end = Timestamp::now().checked_add(length);
     end.map_err(|_| {
-        Problem::new(Code::InvalidRequest, format!("{days} days are too many"))
-            .next("leave them out for a token that does not end")
+        Problem::new(
+            Code::InvalidRequest,
+            format!("a token lifetime of {days} days is too long"),
+        )
+        .next("omit --days to create a token that never expires")
     })
 }
 
@@ -235,7 +251,7 @@ async fn remove_token(
 }
 
 pub(super) async fn end_token(admin: &Admin, by: By, name: String) -> Result<(), Problem> {
-    let deed = deed("token-removed", &name, format!("removed the token {name}"));
+    let deed = deed("token-removed", &name, format!("deleted API token {name}"));
     change_accounts(admin, by, deed, move |book| book.remove_token(&name)).await
 }
 
@@ -247,8 +263,9 @@ pub(super) async fn change_accounts<T: Send + 'static>(
     edit: impl FnOnce(&mut Accounts) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
     if by.expect.is_some() {
-        let what = "users and tokens have no versions to rest on";
-        return Err(Problem::new(Code::InvalidRequest, what).next("leave the condition out"));
+        let what = "changes to users and tokens do not support a precondition";
+        return Err(Problem::new(Code::InvalidRequest, what)
+            .next("send the request without `If-Match` or `expect`"));
     }
     let changing = admin.clone();
     let changed = blocking(move || {

@@ -38,7 +38,7 @@ pub(super) async fn disk(
     let device = device(app, &grant)?;
     let trust = machine.clustered.trust();
     trust.check(&grant.membership).map_err(|error| {
-        Problem::new(Code::Refused, error.to_string()).next("look which host asks for this")
+        Problem::new(Code::Refused, error.to_string()).next("check which host sent the request")
     })?;
     with_token(&machine, &caller, &headers, Purpose::Disk, true)?;
     let identity = format!("naa.{}", device.naa);
@@ -75,7 +75,9 @@ pub(super) async fn portals(
     body: Bytes,
 ) -> Result<Json<SanAddresses>, Failed> {
     if !super::is_member(&machine, &caller) {
-        return Err(super::refused("only members of a cluster may ask for this"));
+        return Err(super::refused(
+            "only members of a cluster may send this request",
+        ));
     }
     let known: Vec<TargetPortals> = parsed(&body)?;
     let known = known.iter().take(cluster::limits::DISKS_MAX);
@@ -132,7 +134,7 @@ fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
     let senseless = || {
         Problem::new(
             Code::InvalidRequest,
-            "the cluster's identity cannot be read",
+            "invalid cluster identity in the request",
         )
         .next("run the same release on all hosts")
     };
@@ -146,9 +148,12 @@ fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
 
 fn device(app: &App, grant: &DiskGrant) -> Result<san_config::info::DeviceInfo, Problem> {
     let missing = || {
-        let what = format!("target {} has no LUN {} here", grant.target, grant.lun);
+        let what = format!(
+            "LUN {} of target {} does not exist on this SAN",
+            grant.lun, grant.target
+        );
         Problem::new(Code::NotFound, what)
-            .next("list what there is, on the SAN: sanctum target list")
+            .next("run `sanctum lun list` on the SAN to list its LUNs")
     };
     let current = app.current()?;
     let mut targets = current.document.iscsi.targets.iter();
@@ -207,7 +212,7 @@ async fn let_in(
         why: None,
     };
     let what = format!(
-        "give LUN {} of {} to cluster {}",
+        "assign LUN {} of {} to cluster {}",
         grant.lun, grant.target, grant.name
     );
     let (grant, new) = (grant.clone(), both.clone());
@@ -338,9 +343,9 @@ pub(super) async fn advance(
 ) -> Result<Json<()>, Failed> {
     let of_cluster = matches!(&caller, Caller::Member { cluster: shown, .. } if *shown == cluster);
     if !of_cluster {
-        let what = "only members of the cluster may say so";
+        let what = "only members of the cluster may change the owner of a cluster disk";
         return Err(Problem::new(Code::Forbidden, what)
-            .next("see which hosts are members: sanctum cluster status")
+            .next("list the cluster's members with `sanctum cluster status`")
             .into());
     }
     let signed: Signed = parsed(&body)?;

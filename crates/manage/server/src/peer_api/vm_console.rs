@@ -29,7 +29,7 @@ pub(super) async fn give(
     let asked = request.headers().get(header::UPGRADE);
     let asked = asked.and_then(|asked| named(asked.to_str().ok()?));
     let to = asked.ok_or_else(|| {
-        let what = "this node knows no such connector of a virtual machine";
+        let what = "this node does not support the requested type of VM console";
         Problem::new(Code::InvalidRequest, what).next("run the same release on all hosts")
     })?;
     let node = machine.clustered.needed()?;
@@ -39,7 +39,8 @@ pub(super) async fn give(
     let connected = connected.map_err(|error| match error {
         // The node that has asked knows whom to tell what to do.
         GuestError::Taken(what) => Problem::new(Code::InUse, what),
-        error => Problem::new(Code::NotFound, error.to_string()).next("look again where it runs"),
+        error => Problem::new(Code::NotFound, error.to_string())
+            .next("check where the VM runs with `sanctum vm list`"),
     })?;
     let upgrade = hyper::upgrade::on(request);
     tokio::spawn(async move {

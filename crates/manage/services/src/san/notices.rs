@@ -35,18 +35,18 @@ fn draft(notice: &Notice) -> Draft {
 /// What to type for the next step. The service below knows no command line.
 fn command(notice: &Notice) -> Option<String> {
     match notice {
-        Notice::LoginRefused { target, .. } => {
-            Some(format!("sanctum access list {target}; sanctum chap list"))
-        }
-        Notice::DeviceFailed { device, .. } => Some(format!("sanctum device load {device}")),
+        Notice::LoginRefused { target, .. } => Some(format!(
+            "`sanctum access list {target}`, `sanctum chap list`"
+        )),
+        Notice::DeviceFailed { device, .. } => Some(format!("`sanctum device load {device}`")),
         Notice::DeviceStuck { device } | Notice::Erase { device, .. } => {
-            Some(format!("sanctum device show {device}"))
+            Some(format!("`sanctum device show {device}`"))
         }
         Notice::DiskError { device, .. } => Some(format!(
-            "sanctum device show {device}; sanctum device load {device}"
+            "`sanctum device show {device}`, `sanctum device load {device}`"
         )),
-        Notice::PortalFailed { .. } => Some("sanctum portal list".to_owned()),
-        Notice::IsnsFailed { .. } => Some("sanctum isns show".to_owned()),
+        Notice::PortalFailed { .. } => Some("`sanctum portal list`".to_owned()),
+        Notice::IsnsFailed { .. } => Some("`sanctum isns show`".to_owned()),
         _ => None,
     }
 }

@@ -75,7 +75,8 @@ impl Kind {
         if key.schema["format"] == "uint64" && value.get_ref().is_integer() {
             // A size has to fit TOML's signed numbers, or it could be read and not be written.
             let size = deserialize::<u64>(value.get_ref().clone())?;
-            i64::try_from(size).map_err(|_| Error::custom("a size is less than 2^63 bytes"))?;
+            i64::try_from(size)
+                .map_err(|_| Error::custom("a size must be less than 2^63 bytes"))?;
         }
         let mut device: DeTable<'_> = self.sample.clone();
         device.insert(unplaced(Cow::Borrowed(&key.name)), value.clone());

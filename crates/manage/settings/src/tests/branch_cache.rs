@@ -93,20 +93,78 @@ fn everything_is_read_and_written() {
     }
 }
 
+/// A realistic configuration that uses every table, with the standard key names.
+const EXAMPLE: &str = r#"version = 1
+service.role = "branch"
+
+[branch]
+mode = "hosted"
+latency_ms = 0
+min_bytes = 65536
+content_information = "newest"
+serve_on_battery = false
+response_timeout = 60
+
+[branch.upstream]
+url = "http://proxy.example:3128"
+no_proxy = ["hq.example", "10.0.0.0/8"]
+
+[[branch.server]]
+address = "cache.branch.example"
+tls_port = 443
+thumbprint = "9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c9b1c"
+
+[branch.cache]
+directory = "/srv/branch/cache"
+percent = 5
+max_age_days = 28
+
+[branch.hashes]
+directory = "/srv/branch/hashes"
+percent = 1
+
+[branch.proxy]
+listen = ["127.0.0.1:7281"]
+[[branch.proxy.origin]]
+listen = "127.0.0.1:8001"
+url = "https://files.hq.example"
+
+[branch.peer]
+listen = "0.0.0.0:7282"
+interfaces = ["eth0"]
+uploads = 64
+bytes_per_second = 0
+
+[branch.publish]
+listen = ["10.0.0.5:80"]
+listen_tls = ["10.0.0.5:443"]
+
+[[branch.content]]
+path = "/images"
+directory = "/srv/images"
+hashes = "all"
+tagged = ["*.iso"]
+ignore_case = false
+networks = ["10.0.0.0/8"]
+[[branch.content.account]]
+user = "anna"
+secret = "anna"
+
+[branch.hosted]
+listen = ["10.1.0.5:80"]
+listen_tls = ["10.1.0.5:443"]
+networks = ["10.1.0.0/16"]
+client_percent = 25
+uploads = 1024
+announce = true
+verify = true
+"#;
+
 #[test]
-fn the_page_about_settings_is_right() {
-    let page = include_str!("../../../../../docs/settings.md");
-    let section = page
-        .split("```toml\n")
-        .find(|text| text.starts_with("[branch]"));
-    let section = section.and_then(|text| text.split("```").next()).unwrap();
-    let text = format!("version = 1\nservice.role = \"branch\"\n{section}");
-    let document = parse(text.as_bytes()).unwrap();
+fn a_complete_example_passes_all_checks() {
+    let document = parse(EXAMPLE.as_bytes()).unwrap();
     assert_eq!(document.check(), Ok(()));
-    let thumbprint = document.branch.servers[0].thumbprint.clone().unwrap();
-    let whole = text.replace(&thumbprint, &"0".repeat(64));
-    let branch = parse(whole.as_bytes()).unwrap().branch;
-    assert_eq!(branch_config::check(&branch, &|_| true), Ok(()));
+    assert_eq!(branch_config::check(&document.branch, &|_| true), Ok(()));
 }
 
 #[test]

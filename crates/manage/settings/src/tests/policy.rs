@@ -122,7 +122,7 @@ fn what_is_no_policy_says_why() {
         Ok(policy) => panic!("{policy:?}"),
         Err(problems) => problems.to_string(),
     };
-    insta::assert_snapshot!(refused("version = 1"), @"this fixes no setting");
+    insta::assert_snapshot!(refused("version = 1"), @"the policy contains no settings");
     let unknown = refused("version = 1\n[service]\nspin = 1");
     assert!(unknown.starts_with("line 3, column 1: service.spin: unknown key"));
     insta::assert_snapshot!(refused(BASE), @r"

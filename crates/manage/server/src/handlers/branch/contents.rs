@@ -61,7 +61,7 @@ async fn replace(
 
 async fn remove(State(admin): State<Admin>, Names(path): Names<String>, by: By) -> Answer<Applied> {
     admin.branch_cache()?;
-    let what = format!("publish {path} no more");
+    let what = format!("remove content {path}");
     let changed = admin.edit(by, what, move |document| {
         let place = find(document, &path)?;
         document.branch.contents.remove(place);
@@ -74,11 +74,8 @@ fn find(document: &Document, path: &str) -> Result<usize, Problem> {
     let mut contents = document.branch.contents.iter();
     let found = contents.position(|content| content.path == path);
     found.ok_or_else(|| {
-        Problem::new(
-            Code::NotFound,
-            format!("nothing is published under {path} here"),
-        )
-        .next("see what is: sanctum branch status")
+        Problem::new(Code::NotFound, format!("no content is published at {path}"))
+            .next("list the content with `sanctum branch content list`")
     })
 }
 
@@ -87,10 +84,10 @@ async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) ->
     admin.branch_cache()?;
     let source = match (&new.directory, &new.origin) {
         (Some(directory), _) => directory.display().to_string(),
-        (None, Some(_)) => "another server".to_owned(),
+        (None, Some(_)) => "an origin server".to_owned(),
         (None, None) => "nothing".to_owned(),
     };
-    let what = format!("publish {source} under {}", new.path);
+    let what = format!("publish {source} at {}", new.path);
     let at = admin.clone();
     let changed = admin.edit_with_secrets(by, what, move |document| {
         if let Some(directory) = &new.directory {
@@ -104,8 +101,8 @@ async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) ->
         let mut others = contents.iter().enumerate();
         fresh(
             others.any(|(n, other)| Some(n) != place && other.path == new.path),
-            &format!("content under {}", new.path),
-            "choose another path, or take that away first: sanctum branch unserve PATH",
+            &format!("content at {}", new.path),
+            "choose another path, or remove the content with `sanctum branch content remove PATH`",
         )?;
         let before = place.map_or(&[][..], |place| &contents[place].accounts);
         let (accounts, secrets) = accounts(&new.accounts, before, &|name| at.has_secret(name))?;
@@ -139,15 +136,15 @@ fn readable(directory: &Path) -> Result<(), Problem> {
     let (path, user) = (directory.display(), rustix::process::geteuid().as_raw());
     let (what, next) = match error.kind() {
         ErrorKind::NotFound => (
-            format!("there is no directory {path} on this host"),
+            format!("directory {path} does not exist on this host"),
             "check the path",
         ),
         ErrorKind::PermissionDenied => (
-            format!("the service (user number {user}) may not read the directory {path}"),
-            "let its user read what it is to publish; it sees nothing of /home, /root and /tmp",
+            format!("the service user (uid {user}) is not allowed to read directory {path}"),
+            "give the service user read access; the service cannot access /home, /root or /tmp",
         ),
         _ => (
-            format!("the directory {path} cannot be read: {error}"),
+            format!("cannot read directory {path}: {error}"),
             "check the path",
         ),
     };
@@ -175,16 +172,15 @@ fn accounts(
         let secret = match (password, known) {
             (None, Some(known)) => known.secret.clone(),
             (None, None) => {
-                let what = format!("{user} needs a password");
-                return Err(
-                    Problem::new(Code::InvalidRequest, what).next("give one: --password-file FILE")
-                );
+                let what = format!("account {user} needs a password");
+                return Err(Problem::new(Code::InvalidRequest, what)
+                    .next("give the password with `--password-file FILE`"));
             }
             (Some(password), known) => {
                 let password = SecretString::from(password.expose());
                 settings::check_secret(&password).map_err(|fault| {
-                    let what = format!("the password of {user} cannot be used: {fault}");
-                    Problem::new(Code::InvalidRequest, what).next("choose another one")
+                    let what = format!("invalid password for account {user}: {fault}");
+                    Problem::new(Code::InvalidRequest, what).next("choose another password")
                 })?;
                 let taken =
                     |name: &str| stored(name) || secrets.iter().any(|(other, _)| other == name);

@@ -37,14 +37,14 @@ impl Long {
     /// What it does, for people.
     fn what(&self) -> String {
         let of = |path: &Option<String>| match path {
-            Some(path) => format!("what is published under {path}"),
-            None => "all that is published".to_owned(),
+            Some(path) => format!("the content at {path}"),
+            None => "all content".to_owned(),
         };
         match self {
-            Self::Publish(path) => format!("make the hashes of {}", of(path)),
-            Self::Verify(path) => format!("compare the hashes of {}", of(path)),
-            Self::Export(path, file) => format!("write {} into {}", of(path), file.display()),
-            Self::Import(file) => format!("take {} into the branch cache", file.display()),
+            Self::Publish(path) => format!("hash {}", of(path)),
+            Self::Verify(path) => format!("verify the hashes of {}", of(path)),
+            Self::Export(path, file) => format!("export {} to {}", of(path), file.display()),
+            Self::Import(file) => format!("import {} into the branch cache", file.display()),
         }
     }
 
@@ -109,8 +109,8 @@ fn whole(file: &Path) -> Result<(), Problem> {
     if file.is_absolute() {
         return Ok(());
     }
-    let what = format!("{} is no whole path of a file", file.display());
-    Err(Problem::new(Code::InvalidRequest, what).next("begin it with `/`"))
+    let what = format!("{} is not an absolute file path", file.display());
+    Err(Problem::new(Code::InvalidRequest, what).next("give a path that starts with \"/\""))
 }
 
 /// What is there is never written over.
@@ -119,14 +119,15 @@ fn new_file(file: &Path) -> Result<(), Problem> {
     if file.symlink_metadata().is_err() {
         return Ok(());
     }
-    let what = format!("{} is there already", file.display());
-    Err(Problem::new(Code::AlreadyExists, what).next("choose another name, or remove it first"))
+    let what = format!("{} already exists", file.display());
+    Err(Problem::new(Code::AlreadyExists, what)
+        .next("choose another file name, or delete the file first"))
 }
 
 fn among_our_own(file: &Path) -> Problem {
-    let what = format!("{} would lie among the service's own files", file.display());
+    let what = format!("{} is inside the service's data directory", file.display());
     Problem::new(Code::Refused, what)
-        .next("choose another directory that the service's user may write to")
+        .next("choose another directory that the service user can write to")
 }
 
 /// Runs it as a task, on the branch cache's own threads.
@@ -138,7 +139,7 @@ async fn begin(admin: &Admin, by: By, work: Long) -> Answer<Task> {
     let deed = AuditEntry {
         code: work.code(),
         subject: SUBJECT.to_owned(),
-        what: format!("had this done: {what}"),
+        what: format!("completed the task: {what}"),
     };
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
     let admin = admin.clone();
@@ -154,8 +155,8 @@ async fn begin(admin: &Admin, by: By, work: Long) -> Answer<Task> {
         };
         let ended = match done {
             _ if running.is_cancelled() => {
-                Err(Problem::new(Code::Cancelled, format!("{what}: cancelled"))
-                    .next("what was done until then stays; begin it again to have the rest"))
+                Err(Problem::new(Code::Cancelled, format!("{what}: canceled"))
+                    .next("the completed part is kept; run the command again to finish"))
             }
             Ok(_) => Ok(admin
                 .current()

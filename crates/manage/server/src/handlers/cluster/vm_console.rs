@@ -47,21 +47,26 @@ async fn open(
     socket: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Failed> {
     if !is_from_here(&caller, &headers) {
-        let problem = Problem::new(Code::Forbidden, "a page of another site may not see this");
-        return Err(problem.next("open the console of this host").into());
+        let problem = Problem::new(
+            Code::Forbidden,
+            "cross-origin requests for a VM console are not allowed",
+        );
+        return Err(problem
+            .next("open the VM from the web console of this host")
+            .into());
     }
     let socket = socket.map_err(|rejection| {
-        let what = format!("a {} is a WebSocket", to.name());
+        let what = format!("the {} of a VM requires a WebSocket connection", to.name());
         Problem::new(Code::InvalidRequest, what)
             .detail(rejection.body_text())
-            .next("look at it in the console")
+            .next("use the web console or `sanctum vm serial`")
     })?;
     let place = app.auth().screens.take_as(caller.proof.person())?;
     let node = app.node()?;
     let machine = node.connect(&name, to).await;
     let machine = machine.map_err(|error| refused(&error))?;
     let who = &caller.name;
-    let message = format!("{who} opened the {} of {name}", to.name());
+    let message = format!("{who} opened the {} of VM {name}", to.name());
     let code = match to {
         Connector::Screen => "screen-opened",
         Connector::Serial => "serial-opened",

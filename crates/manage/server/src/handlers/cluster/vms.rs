@@ -108,31 +108,37 @@ async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<Mach
         match timeout(limits::GUEST_TIME_MAX, node.guest(&name, &Ask::Look)).await {
             Ok(Ok(guest)) => machine.guest = Some(guest),
             Ok(Err(error)) => machine.untold = Some(error.to_string()),
-            Err(_) => machine.untold = Some("its node does not answer in time".to_owned()),
+            Err(_) => machine.untold = Some("the VM's node did not respond in time".to_owned()),
         }
     }
     Ok(Json(machine))
 }
 
 fn unknown(name: &str) -> Problem {
-    Problem::new(
-        Code::NotFound,
-        format!("there is no virtual machine {name}"),
-    )
-    .next("list them: sanctum vm list")
+    Problem::new(Code::NotFound, format!("VM {name} does not exist"))
+        .next("check the name with `sanctum vm list`")
 }
 
 /// Why a machine does not do what it is asked for.
 pub(super) fn refused(error: &GuestError) -> Problem {
     let (code, next) = match error {
-        GuestError::Nowhere(_) => (Code::Refused, "see how it stands: sanctum vm list"),
-        GuestError::Moves(_) => (Code::Refused, "wait until it has moved: sanctum vm show"),
+        GuestError::Nowhere(_) => (Code::Refused, "check the VM's state with `sanctum vm list`"),
+        GuestError::Moves(_) => (
+            Code::Refused,
+            "wait for the migration to finish; `sanctum vm show VM` shows its progress",
+        ),
         GuestError::Silent(_) => {
-            let next = "see whether its node is there: sanctum cluster status";
+            let next = "check that the VM's node is up with `sanctum cluster status`";
             (Code::Refused, next)
         }
-        GuestError::Taken(_) => (Code::InUse, "try again when they have left"),
-        GuestError::Refused(_) => (Code::Refused, "see how it is: sanctum vm show"),
+        GuestError::Taken(_) => (
+            Code::InUse,
+            "try again when the other user has disconnected",
+        ),
+        GuestError::Refused(_) => (
+            Code::Refused,
+            "check the VM's state with `sanctum vm show VM`",
+        ),
     };
     Problem::new(code, error.to_string()).next(next)
 }
@@ -155,12 +161,12 @@ async fn ask(
     let guest = guest.map_err(|error| refused(&error))?;
     let done = match wanted {
         Ask::Look => return Ok(Json(guest)),
-        Ask::Pause => format!("paused {name}"),
-        Ask::Resume => format!("resumed {name}"),
-        Ask::Reset => format!("reset {name}"),
-        Ask::PowerButton => format!("pressed the power button of {name}"),
-        Ask::Eject { number } => format!("ejected what was in drive {number} of {name}"),
-        Ask::Insert { number } => format!("put its disk into drive {number} of {name}"),
+        Ask::Pause => format!("paused VM {name}"),
+        Ask::Resume => format!("resumed VM {name}"),
+        Ask::Reset => format!("reset VM {name}"),
+        Ask::PowerButton => format!("pressed the power button of VM {name}"),
+        Ask::Eject { number } => format!("ejected the medium from drive {number} of VM {name}"),
+        Ask::Insert { number } => format!("inserted the medium into drive {number} of VM {name}"),
     };
     tell(&app, &by, &name, &done, "").await;
     Ok(Json(guest))
@@ -179,17 +185,17 @@ async fn end(
         ends(state, &name, (ending, next), to)
     })?;
     let way = match ending {
-        Ending::Save => "had the memory kept of",
-        Ending::ShutDown => "had shut down",
-        Ending::SwitchOff => "switched off",
+        Ending::Save => "saved the state of",
+        Ending::ShutDown => "shut down",
+        Ending::SwitchOff => "powered off",
     };
     let next = match (next, to) {
         (Then::Off, _) => String::new(),
-        (Then::Again, _) => ", to start it again".to_owned(),
-        (Then::Elsewhere, None) => ", to move it".to_owned(),
-        (Then::Elsewhere, Some(to)) => format!(", to move it to {to}"),
+        (Then::Again, _) => " to restart it".to_owned(),
+        (Then::Elsewhere, None) => " to migrate it".to_owned(),
+        (Then::Elsewhere, Some(to)) => format!(" to migrate it to {to}"),
     };
-    act(&app, &by, command, &name, &format!("{way} {name}{next}")).await
+    act(&app, &by, command, &name, &format!("{way} VM {name}{next}")).await
 }
 
 /// What ends a machine where it is.
@@ -221,8 +227,8 @@ fn ends(
             wish: Wish::Offline,
         }),
         None => {
-            let next = format!("start it: sanctum vm start {name}");
-            let what = format!("{name} runs on no node now");
+            let next = format!("start it with `sanctum vm start {name}`");
+            let what = format!("VM {name} is not running");
             Err(Problem::new(Code::Refused, what).next(next))
         }
     }
@@ -231,9 +237,9 @@ fn ends(
 /// Calls a move off that is under way, or is to begin.
 async fn stay(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<ClusterView> {
     let node = app.node()?;
-    let why = format!("called off by {}", by.caller.name);
+    let why = format!("canceled by {}", by.caller.name);
     let command = look(&node, |state| calling_off(state, &name, why))?;
-    let what = format!("called off the move of {name}");
+    let what = format!("canceled the migration of VM {name}");
     act(&app, &by, command, &name, &what).await
 }
 
@@ -258,19 +264,23 @@ fn calling_off(state: &Database, name: &str, why: String) -> Result<Command, Pro
         });
     }
     let refused = |what: String, next: String| Err(Problem::new(Code::Refused, what).next(next));
-    let next = format!("see where it runs: sanctum vm show {name}");
+    let next = format!("check where it runs with `sanctum vm show {name}`");
     if standing.arrives() {
-        let what = format!("{name} has left its node already: it is too late for that");
+        let what = format!(
+            "cannot cancel the migration of VM {name}: the VM has already left its source node"
+        );
         return refused(what, next);
     }
     match (&standing.at, state.waits_to_move(name, node::clock())) {
         (Some(at), Some(_)) => {
             let node = state.node_name(at.node);
-            let what = format!("nobody has asked for a move of {name}: its node {node} is drained");
-            let next = format!("have that take roles again: sanctum cluster node resume {node}");
+            let what = format!(
+                "cannot cancel the migration of VM {name}: its node {node} is being drained"
+            );
+            let next = format!("stop the drain with `sanctum cluster node resume {node}`");
             refused(what, next)
         }
-        _ => refused(format!("{name} is not moving"), next),
+        _ => refused(format!("VM {name} is not migrating"), next),
     }
 }
 
@@ -285,7 +295,7 @@ async fn set_rules(
     Body(moves): Body<Moves>,
 ) -> Answer<ClusterView> {
     let command = Command::SetMoves { moves };
-    let what = "changed the rules for moves of virtual machines";
+    let what = "changed the live migration settings";
     act(&app, &by, command, "cluster", what).await
 }
 
@@ -307,7 +317,7 @@ async fn create(
     let name = new.name.clone();
     let role = look(&node, |state| role(state, &name, role_of(new)?, wish))?;
     let (role, about) = (Box::new(role), name.clone());
-    let what = format!("made the virtual machine {name}");
+    let what = format!("created VM {name}");
     act(&app, &by, Command::AddRole { name, role }, &about, &what).await
 }
 

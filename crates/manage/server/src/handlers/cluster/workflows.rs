@@ -45,7 +45,7 @@ async fn report(
 ) -> Json<ProcessReport> {
     let report = progress.report();
     let rest = match report.has_failure() {
-        true => "; not all of it was done",
+        true => "; some steps failed",
         false => "",
     };
     tell(app, by, subject, &format!("{what}{rest}"), "").await;
@@ -75,7 +75,7 @@ async fn create(
     };
     let mut progress = progress();
     lifecycle::create(app.cluster(), cluster, &mut progress).await?;
-    let what = format!("made the cluster {}", new.name);
+    let what = format!("created cluster {}", new.name);
     Ok(report(&app, &by, &new.name, &what, progress).await)
 }
 
@@ -86,7 +86,7 @@ async fn destroy(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     let name = lifecycle::destroy(app.cluster(), force, &mut progress).await?;
-    Ok(report(&app, &by, &name, "ended the cluster", progress).await)
+    Ok(report(&app, &by, &name, "destroyed the cluster", progress).await)
 }
 
 async fn force(
@@ -96,7 +96,7 @@ async fn force(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     lifecycle::force_quorum(app.cluster(), &confirm, &mut progress).await?;
-    let what = "made this node decide alone";
+    let what = "forced quorum on this node";
     Ok(report(&app, &by, "cluster", what, progress).await)
 }
 
@@ -107,7 +107,7 @@ async fn add_node(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     let name = nodes::add(app.cluster(), token.expose(), &mut progress).await?;
-    let what = format!("took {name} into the cluster");
+    let what = format!("added node {name}");
     Ok(report(&app, &by, &name, &what, progress).await)
 }
 
@@ -119,7 +119,7 @@ async fn remove_node(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     nodes::evict(app.cluster(), &name, force, &mut progress).await?;
-    let what = format!("put {name} out of the cluster");
+    let what = format!("evicted node {name}");
     Ok(report(&app, &by, &name, &what, progress).await)
 }
 
@@ -130,14 +130,14 @@ async fn set_witness(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     let name = witness::set(app.cluster(), token.expose(), &mut progress).await?;
-    let what = format!("chose {name} as the cluster's witness");
+    let what = format!("set {name} as the witness");
     Ok(report(&app, &by, &name, &what, progress).await)
 }
 
 async fn remove_witness(State(app): State<App>, by: By) -> Answer<ProcessReport> {
     let mut progress = progress();
     let name = witness::remove(app.cluster(), &mut progress).await?;
-    let what = format!("took the cluster's witness {name} away");
+    let what = format!("removed witness {name}");
     Ok(report(&app, &by, &name, &what, progress).await)
 }
 
@@ -166,7 +166,7 @@ async fn add_disk(
         let added = disks::add_third_party(host, disk, &new.portals, chap, identity, &mut progress);
         Box::pin(added).await?;
     }
-    let what = format!("added the cluster disk {}", new.name);
+    let what = format!("added cluster disk {}", new.name);
     Ok(report(&app, &by, &new.name, &what, progress).await)
 }
 
@@ -189,9 +189,12 @@ async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String, Probl
     let luns = luns.map_err(|error| find_trouble(&error))?;
     let found = luns.into_iter().find(|found| found.number == Some(new.lun));
     found.map(|found| found.identity).ok_or_else(|| {
-        let what = format!("{} shows no LUN {} to this node", new.target, new.lun);
+        let what = format!(
+            "target {} does not present LUN {} to this node",
+            new.target, new.lun
+        );
         Problem::new(Code::NotFound, what).next(format!(
-            "let the nodes in, whose names begin with {}",
+            "on the SAN, allow access for initiator names that start with {}",
             initiator_prefix(node.cluster())
         ))
     })
@@ -204,6 +207,6 @@ async fn remove_disk(
 ) -> Answer<ProcessReport> {
     let mut progress = progress();
     disks::remove(app.cluster(), &name, &mut progress).await?;
-    let what = format!("let the cluster disk {name} go");
+    let what = format!("removed cluster disk {name}");
     Ok(report(&app, &by, &name, &what, progress).await)
 }

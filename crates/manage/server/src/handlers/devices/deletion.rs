@@ -57,7 +57,9 @@ pub(super) async fn remove_unused(
         Ok(removal) => Some(delete_unused(admin, name, removal?)),
         Err(problem) => {
             let path = path.display();
-            let what = format!("the image {path} stays, which was made for device {name}");
+            let what = format!(
+                "image {path}, created for device {name}, is unused and could not be deleted"
+            );
             let draft = Draft::error("file-not-deleted", &name, &what).cause(&problem.what);
             admin.events().record(draft.next_step(REMOVE_BY_HAND));
             None
@@ -75,11 +77,12 @@ fn begin(admin: &Admin, path: &Path, file: FileId) -> Result<Removal, Problem> {
 /// Removes an image without a device.
 fn delete_unused(admin: &Admin, name: String, removal: Removal) -> Deleting {
     let admin = admin.clone();
-    let late = format!("the image {} is not deleted yet", removal.path().display());
+    let late = format!("image {} is still being deleted", removal.path().display());
     Deleting::begin(late, removal, move |path, removed| {
         let Err(error) = removed else { return Ok(()) };
         let path = path.display();
-        let what = format!("the image {path} stays, which was made for device {name}");
+        let what =
+            format!("image {path}, created for device {name}, is unused and could not be deleted");
         let problem = Problem::new(Code::Internal, what).causes(&error);
         let problem = problem.detail(error.to_string()).next(REMOVE_BY_HAND);
         admin.events().record(not_deleted_event(&name, &problem));
@@ -93,15 +96,15 @@ pub(super) fn recognised(admin: &Admin, name: &str, path: &Path) -> Result<Remov
     let refused = |why: &str| {
         Problem::new(
             Code::Refused,
-            format!("device {name} is not deleted with its file: {why}"),
+            format!("cannot delete device {name} with its file: {why}"),
         )
         .next(format!(
-            "remove the device alone, then what is to go by hand: sanctum device delete {name}"
+            "delete only the device with `sanctum device delete {name}`, then delete the file manually"
         ))
     };
     let Some(file) = admin.san().file_of(name) else {
         return Err(refused(&format!(
-            "it could not be opened, so the service cannot tell whether {} is its file",
+            "the device is not open, so the service cannot verify that {} is its file",
             path.display()
         )));
     };
@@ -115,7 +118,7 @@ pub(super) fn recognised(admin: &Admin, name: &str, path: &Path) -> Result<Remov
 pub(super) fn delete(admin: &Admin, by: By, name: String, removal: Removal) -> Deleting {
     let admin = admin.clone();
     let path = removal.path().display();
-    let late = format!("device {name} is removed; its file {path} is not deleted yet");
+    let late = format!("device {name} was deleted, but its file {path} is still being deleted");
     Deleting::begin(late, removal, move |path, removed| {
         let Err(error) = removed else {
             let mut deed = deed("file-deleted", &name, "deleted the file of device");
@@ -155,14 +158,16 @@ impl Deleting {
     async fn ended_within(self, bound: Duration) -> Result<(), Problem> {
         match timeout(bound, self.work).await {
             Ok(Ok(ended)) => ended,
-            Ok(Err(_)) => Err(Problem::new(Code::Internal, "the deletion broke off")
-                .next("see the service's log")),
+            Ok(Err(_)) => Err(Problem::new(
+                Code::Internal,
+                "the deletion of the file ended unexpectedly",
+            )
+            .next("see the service log")),
             Err(_) => {
-                let why = format!("the disk did not answer in {} s", bound.as_secs());
+                let why = format!("the disk did not respond within {} s", bound.as_secs());
                 Err(Problem::new(Code::TimedOut, self.late).detail(why).next(
-                    "the change itself holds, and the deletion goes on: an event file-deleted or \
-                     file-not-deleted tells of its end. Until then no device can have this file; \
-                     if the service ends before, look what is left and remove it by hand",
+                    "wait for the event file-deleted or file-not-deleted; until then no device can use this file. \
+                     If the service stops first, delete the remaining files manually",
                 ))
             }
         }
@@ -178,7 +183,7 @@ impl Deleting {
 }
 
 /// What to do with an image that stays and that no device has.
-const REMOVE_BY_HAND: &str = "look whether anybody needs it, and remove it by hand";
+const REMOVE_BY_HAND: &str = "delete the file manually if it is not needed";
 
 fn not_deleted_event(name: &str, problem: &Problem) -> Draft {
     let draft = Draft::error("file-not-deleted", name, &problem.what);
@@ -189,13 +194,13 @@ fn not_deleted_event(name: &str, problem: &Problem) -> Draft {
 /// A device is gone, and its file is there still.
 fn not_deleted(name: &str, path: &Path, error: &ProvisionError) -> Problem {
     let path = path.display();
-    let what = format!("device {name} is removed, but not all of its file {path}");
+    let what =
+        format!("device {name} was deleted, but its file {path} could not be deleted completely");
     Problem::new(Code::Internal, what)
         .detail(error.to_string())
         .causes(error)
         .next(format!(
-            "the device is gone, so this cannot be repeated: look at what is left at {path} and at \
-             {path}.sanctum, and remove by hand what nobody needs"
+            "do not repeat the command; delete {path} and {path}.sanctum manually if they are not needed"
         ))
 }
 

@@ -37,7 +37,7 @@ pub(crate) async fn connect(
     let chosen = admin.look(move |_| {
         ways::choose(way, &ways::probe()).map_err(|reason| {
             Problem::new(Code::Refused, reason).next(
-                "see what this host can: sanctum initiator show; for virtual machines: --via nbd",
+                "list the available attach methods with `sanctum initiator show`; for VMs, use `--method nbd`",
             )
         })
     });
@@ -102,9 +102,8 @@ async fn find(admin: &Admin, wish: &Connect, chap: Option<&Checked>) -> Result<F
             let mut targets = found.targets.into_iter();
             let same = targets.find(|target| target.name.eq_ignore_ascii_case(name));
             same.ok_or_else(|| {
-                Problem::new(Code::NotFound, format!("no portal tells of target {name}")).next(
-                    "see what there is: sanctum initiator target list; or name a portal: \
-                           --portal ADDRESS",
+                Problem::new(Code::NotFound, format!("target {name} was not found on any discovery portal")).next(
+                    "list the targets with `sanctum initiator target list`, or give `--portal ADDRESS`",
                 )
             })?
         }
@@ -163,15 +162,15 @@ async fn only_target(
     match targets.len() {
         1 => Ok(targets.remove(0)),
         0 => Err(
-            Problem::new(Code::NotFound, "no target is found there").next(
-                "see which name the target's access rules have to let in: sanctum initiator show",
+            Problem::new(Code::NotFound, "discovery found no targets").next(
+                "allow this host in the target's access rules; `sanctum initiator show` prints its initiator name",
             ),
         ),
         _ => Err(Problem::new(
             Code::InvalidRequest,
-            format!("there are {} targets: {}", names.len(), names.join(", ")),
+            format!("discovery found {} targets: {}", names.len(), names.join(", ")),
         )
-        .next("name one: sanctum initiator connect TARGET --portal ADDRESS")),
+        .next("choose one with `sanctum initiator connect TARGET --portal ADDRESS`")),
     }
 }
 
@@ -179,8 +178,8 @@ async fn only_target(
 fn wanted(target: &str, seen: Vec<LunSeen>, which: Which) -> Result<Vec<LunSeen>, Problem> {
     let numbers: Vec<String> = seen.iter().map(|lun| lun.number.to_string()).collect();
     let there = match numbers.as_slice() {
-        [] => "it offers this host no LUNs".to_owned(),
-        numbers => format!("it has {}", numbers.join(", ")),
+        [] => "no LUNs are presented to this host".to_owned(),
+        numbers => format!("available LUNs: {}", numbers.join(", ")),
     };
     let is_disk = |lun: &LunSeen| lun.device_type == 0;
     let luns: Vec<LunSeen> = match which {
@@ -192,24 +191,25 @@ fn wanted(target: &str, seen: Vec<LunSeen>, which: Which) -> Result<Vec<LunSeen>
     };
     if let Some(lun) = luns.iter().find(|lun| !is_disk(lun)) {
         let what = format!(
-            "LUN {} of {target} is no disk (SCSI device type {})",
+            "LUN {} of {target} is not a disk (SCSI device type {})",
             lun.number, lun.device_type
         );
         return Err(Problem::new(Code::Refused, what).next("choose a LUN that is a disk"));
     }
     match (luns.len(), which) {
         (0, Which::Number(number)) => {
-            let what = format!("{target} has no LUN {number}; {there}");
-            Err(Problem::new(Code::NotFound, what).next("choose one of these: --lun N"))
+            let what = format!("LUN {number} of {target} does not exist; {there}");
+            Err(Problem::new(Code::NotFound, what).next("choose an available LUN with `--lun N`"))
         }
         (0, _) => {
-            let what = format!("{target} has no disk for this host: {there}");
+            let what = format!("target {target} presents no disk; {there}");
             Err(Problem::new(Code::NotFound, what)
-                .next("see the LUNs of the target and its access rules for this host"))
+                .next("check the LUNs of the target and its access rules for this host"))
         }
         (2.., Which::Only) => {
-            let what = format!("{target} has several disks: {there}");
-            Err(Problem::new(Code::InvalidRequest, what).next("choose: --lun N, or --lun all"))
+            let what = format!("target {target} has several disks; {there}");
+            Err(Problem::new(Code::InvalidRequest, what)
+                .next("choose with `--lun N` or `--lun all`"))
         }
         _ => Ok(luns),
     }
@@ -233,8 +233,8 @@ fn insert(
             if wish.lun == Which::All {
                 continue;
             }
-            let what = format!("LUN {} of {} is attached already", lun.number, found.target);
-            let next = format!("it is {}: sanctum initiator list", at.id);
+            let what = format!("LUN {} of {} is already attached", lun.number, found.target);
+            let next = format!("use attachment {}; see `sanctum initiator list`", at.id);
             return Err(Problem::new(Code::AlreadyExists, what).next(next));
         }
         let mut there = config.attachments.iter();
@@ -243,13 +243,11 @@ fn insert(
         };
         if let Some(at) = there.find(twin) {
             let what = format!(
-                "LUN {} of {} is the unit that is attached as {} already: two disks of it would \
-                 destroy each other's data",
+                "LUN {} of {} is the same disk as attachment {}; attaching it twice would corrupt its data",
                 lun.number, found.target, at.id
             );
             return Err(Problem::new(Code::AlreadyExists, what).next(
-                "to reach it by several paths, disconnect it and name all portals of one target: \
-                 --portal",
+                "for multipath, disconnect the attachment and connect again with one --portal for each path",
             ));
         }
         let id = free_id(config, &found.target, lun.number);
