@@ -57,7 +57,10 @@ mod tests {
             let read = serde_json::from_str::<crate::request::NewSecret>(&body);
             let error = read.unwrap_err().to_string();
             assert!(!error.contains("8675309"), "{error}");
-            assert!(error.contains("a secret is a text"), "{error}");
+            assert!(
+                error.contains("a secret must be a quoted string"),
+                "{error}"
+            );
         }
     }
 

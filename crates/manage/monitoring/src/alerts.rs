@@ -265,7 +265,7 @@ mod tests {
             batch,
         };
         assert_eq!(told.subject(), "[san] error: It failed");
-        assert!(told.text().contains("What to do: mend it") && told.text().contains("7 more"));
+        assert!(told.text().contains("Next step: mend it") && told.text().contains("7 more"));
     }
 
     #[test]

@@ -312,7 +312,7 @@ fn a_disk_that_does_not_answer_keeps_nobody() {
         hand.forward(limits::ANSWER_TIME_MAX);
         let health = asking.health();
         let fault = health.fault.expect("told");
-        assert!(fault.contains("has not answered for 5 s"), "{fault}");
+        assert!(fault.contains("has not responded for 5 s"), "{fault}");
         assert!(!health.saved);
         let synced = asking.sync(Duration::from_millis(1));
         let kind = synced.map_err(|error| error.kind());

@@ -94,6 +94,6 @@ mod tests {
         after.service.spin_us += 1;
         let told = later(&before, &after);
         assert_eq!(told.len(), 2);
-        assert!(told[0].starts_with("branch.cache.directory comes into force"));
+        assert!(told[0].starts_with("branch.cache.directory takes effect"));
     }
 }

@@ -258,7 +258,7 @@ mod tests {
             let problem = looked.await.unwrap_err();
             assert_eq!(problem.code, Code::TimedOut);
             assert!(
-                problem.what.contains("data directory does not answer"),
+                problem.what.contains("data directory did not respond"),
                 "{problem}"
             );
         }

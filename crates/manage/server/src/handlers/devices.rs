@@ -589,7 +589,7 @@ mod tests {
             [
                 (
                     "settings-changed",
-                    "test changed the settings: remove device d and delete its file"
+                    "test changed the settings: delete device d and its file"
                 ),
                 ("file-deleted", &deleted),
             ]
@@ -601,11 +601,11 @@ mod tests {
         let deleting = delete(&admin, by(), "d".to_owned(), removal);
         let problem = deleting.ended().await.unwrap_err();
         assert!(
-            problem.what.contains("removed, but not all of its file"),
+            problem.what.contains("could not be deleted completely"),
             "{problem}"
         );
         assert!(
-            problem.next_step.contains("cannot be repeated"),
+            problem.next_step.contains("do not repeat the command"),
             "{problem}"
         );
         let (code, text, next_step) = told(&admin).pop().unwrap();

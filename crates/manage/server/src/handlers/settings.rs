@@ -229,7 +229,10 @@ mod tests {
         let admin = serving_with(&dir.path().join("other"), events).await;
         let problem = exported(&admin).await.unwrap_err();
         assert_eq!(problem.code, Code::Refused);
-        assert!(problem.what.contains("not handed out"), "{problem}");
+        assert!(
+            problem.what.contains("secrets were not exported"),
+            "{problem}"
+        );
         let told = admin.events().query(&events::Filter::default());
         assert_eq!(told.last().unwrap().code, "secrets-not-exported");
         admin.stop(StopBounds::default()).await.unwrap();

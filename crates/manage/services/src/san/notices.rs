@@ -107,7 +107,7 @@ mod tests {
         }));
         let recorded = events.query(&events::Filter::default());
         let step = recorded[0].next_step.clone().unwrap_or_default();
-        assert!(step.ends_with("; sanctum device load d0"), "{step}");
+        assert!(step.ends_with(", `sanctum device load d0`"), "{step}");
     }
 
     #[test]

@@ -395,7 +395,7 @@ fn there_is_a_last_number() {
     let plan = store.propose(numbered(1), &anything).expect("a plan");
     let error = store.stage(plan, "tester", "a change").expect_err("full");
     assert!(
-        matches!(&error, StageError::Write(source) if source.to_string().contains("no number")),
+        matches!(&error, StageError::Write(source) if source.to_string().contains("no revision number")),
         "{error:?}"
     );
 }

@@ -66,7 +66,7 @@ fn what_a_policy_fixes_stays() {
     assert!(
         plan.checks[1]
             .reason
-            .contains("`branches` has fixed this to 20")
+            .contains("`branches` requires this setting to be 20")
     );
 
     let mut own = now;
@@ -126,10 +126,10 @@ fn what_is_no_policy_says_why() {
     let unknown = refused("version = 1\n[service]\nspin = 1");
     assert!(unknown.starts_with("line 3, column 1: service.spin: unknown key"));
     insta::assert_snapshot!(refused(BASE), @r"
-    line 5, column 1: service.name: this belongs to one host; a policy is for many
-    line 7, column 9: iscsi.portal: this belongs to one host; a policy is for many
-    line 11, column 9: iscsi.device: this belongs to one host; a policy is for many
-    line 26, column 9: iscsi.target: this belongs to one host; a policy is for many
+    line 5, column 1: service.name: this setting is specific to one host; remove it from the policy
+    line 7, column 9: iscsi.portal: this setting is specific to one host; remove it from the policy
+    line 11, column 9: iscsi.device: this setting is specific to one host; remove it from the policy
+    line 26, column 9: iscsi.target: this setting is specific to one host; remove it from the policy
     ");
     assert!(Policy::new("a b", FIXED, "anna", noon()).is_err());
 }

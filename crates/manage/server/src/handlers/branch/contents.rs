@@ -255,6 +255,9 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         assert!(readable(temporary.path()).is_ok());
         let missing = readable(&temporary.path().join("none")).unwrap_err();
-        assert!(missing.what.contains("there is no directory"), "{missing}");
+        assert!(
+            missing.what.contains("does not exist on this host"),
+            "{missing}"
+        );
     }
 }

@@ -542,7 +542,7 @@ mod tests {
             ..Standing::default()
         };
         state.roles.insert("mail".to_owned(), standing);
-        assert_eq!(refused(&state).what, "mail is not moving");
+        assert_eq!(refused(&state).what, "VM mail is not migrating");
         let moving = Moving {
             to: NodeId::default(),
             epoch: Epoch(7),
@@ -582,7 +582,7 @@ mod tests {
         );
         assert_eq!(
             ends(&state, Then::Again).unwrap_err().what,
-            "mail runs on no node now"
+            "VM mail is not running"
         );
         let at = Placement::new(NodeId(1), Epoch(6), Wait::NONE);
         state.roles.get_mut("mail").unwrap().at = Some(at);

@@ -305,13 +305,16 @@ mod tests {
         let refused = numbers(several(), Which::Only).unwrap_err();
         assert_eq!(refused, "t has several disks: it has 0, 1, 2");
         let refused = numbers(several(), Which::Number(9)).unwrap_err();
-        assert_eq!(refused, "t has no LUN 9; it has 0, 1, 2");
+        assert_eq!(
+            refused,
+            "LUN 9 of t does not exist; available LUNs: 0, 1, 2"
+        );
         let refused = numbers(several(), Which::Number(1)).unwrap_err();
-        assert_eq!(refused, "LUN 1 of t is no disk (SCSI device type 5)");
+        assert_eq!(refused, "LUN 1 of t is not a disk (SCSI device type 5)");
         let refused = numbers(vec![], Which::All).unwrap_err();
         assert_eq!(
             refused,
-            "t has no disk for this host: it offers this host no LUNs"
+            "target t presents no disk; no LUNs are presented to this host"
         );
     }
 }
