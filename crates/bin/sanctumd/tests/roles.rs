@@ -140,7 +140,7 @@ fn only_a_san_starts_the_iscsi_service() {
         }
         let (status, body) = service.request("POST", "/devices/disk0/load", "");
         assert!(
-            status == 404 && body.contains("no device named disk0"),
+            status == 404 && body.contains("device disk0 does not exist"),
             "{role}: {body}"
         );
         assert_eq!(service.shard_threads(), 0, "{role}");

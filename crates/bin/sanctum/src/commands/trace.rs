@@ -353,6 +353,18 @@ impl Lines {
     }
 }
 
+/// Columns of the per-command statistics.
+const HEADER: [&str; 8] = [
+    "command",
+    "requests",
+    "responses",
+    "errors",
+    "bytes",
+    "p50 us",
+    "p99 us",
+    "max us",
+];
+
 /// The summary for people.
 fn told(summary: &Summary) -> String {
     let listed = |map: &std::collections::BTreeMap<&'static str, u64>| {
@@ -401,16 +413,6 @@ fn told(summary: &Summary) -> String {
     }
     let mut text = format!("\n{}", output::block(fields));
     if !summary.commands.is_empty() {
-        let header = [
-            "command",
-            "requests",
-            "responses",
-            "errors",
-            "bytes",
-            "p50 us",
-            "p99 us",
-            "max us",
-        ];
         let rows = summary.commands.iter().map(|(name, of)| {
             vec![
                 (*name).to_owned(),
@@ -424,7 +426,7 @@ fn told(summary: &Summary) -> String {
             ]
         });
         text.push('\n');
-        text.push_str(&output::table(&header, rows.collect()));
+        text.push_str(&output::table(&HEADER, rows.collect()));
     }
     text
 }

@@ -96,10 +96,7 @@ fn a_policy_is_kept_on_all_hosts() {
     );
     other.run("device create ram scratch --size 8M").ok();
     let events = other.run("event list").ok();
-    assert!(
-        events.out.contains("put the policy branches in force"),
-        "{events:?}"
-    );
+    assert!(events.out.contains("applied policy branches"), "{events:?}");
 
     desk.manages("apply --remove --to branches").ok();
     other.run("settings rollback 1").ok();

@@ -104,7 +104,7 @@ fn step(instruction: &str, commands: &[String]) -> String {
 fn sign_in(addresses: &[SocketAddr], sanctum: &str) -> String {
     let set = [format!("{sanctum} host set --console ADDRESS")];
     let reachable = addresses.iter().find(|address| !address.ip().is_loopback());
-    let Some(address) = reachable.or(addresses.first()) else {
+    let Some(address) = reachable.or_else(|| addresses.first()) else {
         return step("The web console is disabled. To enable it:", &set);
     };
     let authority = match address.ip().is_unspecified() {
