@@ -35,6 +35,7 @@ import { OwnPassword } from "./parts/password";
 import { may, Session } from "./parts/session";
 import { dark, setDark } from "./parts/theme";
 import { Nothing, Trouble } from "./parts/trouble";
+import { Help } from "./parts/view";
 import { SignIn } from "./sign-in";
 
 export function App() {
@@ -94,14 +95,14 @@ function Frame({ session }: { session: Schemas["Session"] }) {
               document.getElementById("content")?.focus();
             }}
           >
-            Skip to the page
+            Skip to content
           </SkipToContent>
         }
         mainContainerId="content"
       >
         {!connected && (
-          <Alert isInline variant="warning" title="The service does not answer">
-            What is shown is what was known last. This page goes on trying.
+          <Alert isInline variant="warning" title="The service is not responding">
+            The data on this page may be out of date. The web console reconnects automatically.
           </Alert>
         )}
         <Suspense fallback={<Spinner aria-label="Loading" />}>
@@ -109,13 +110,15 @@ function Frame({ session }: { session: Schemas["Session"] }) {
             <Switch>
               {offered
                 .flatMap(([, group]) => group)
-                .map(({ path, view: View }) => (
+                .map(({ path, help, view: View }) => (
                   <Route key={path} path={path} nest={path !== "/"}>
-                    <View />
+                    <Help.Provider value={help}>
+                      <View />
+                    </Help.Provider>
                   </Route>
                 ))}
               <Route>
-                <Nothing title="There is no such page">Choose one on the left.</Nothing>
+                <Nothing title="Page not found">Select a page in the navigation.</Nothing>
               </Route>
             </Switch>
           ) : (
@@ -204,7 +207,7 @@ function Own({ session }: { session: Schemas["Session"] }) {
       <Menu
         plain
         title={`${session.name} (${session.role})`}
-        items={[{ title: isDark ? "Light" : "Dark", onClick: turn }, ...(isLocal ? [] : own)]}
+        items={[{ title: isDark ? "Light theme" : "Dark theme", onClick: turn }, ...(isLocal ? [] : own)]}
       />
       {password && <OwnPassword onClose={() => setPassword(false)} />}
     </>

@@ -8,6 +8,8 @@ export interface Page {
   path: string;
   title: string;
   view: LazyExoticComponent<ComponentType>;
+  /** The manual page that the Help link opens, without ".md". */
+  help?: string;
   /** Who sees it in the navigation; everybody unless said. */
   least?: Role;
   /** What a service does for which it means something; all services have it unless said. */
@@ -20,36 +22,88 @@ const BRANCH: Page["of"] = ["branch"];
 
 export const pages: Record<string, Page[]> = {
   Host: [
-    { path: "/", title: "General", view: lazy(() => import("./pages/general")) },
-    { path: "/performance", title: "Performance", view: lazy(() => import("./pages/performance")), of: DISKS },
-    { path: "/events", title: "Events", view: lazy(() => import("./pages/events")) },
-    { path: "/settings", title: "Settings", view: lazy(() => import("./pages/settings")) },
-    { path: "/people", title: "Users and tokens", view: lazy(() => import("./pages/people")), least: "administrator" },
+    { path: "/", title: "Dashboard", help: "administration", view: lazy(() => import("./pages/general")) },
+    {
+      path: "/performance",
+      title: "Performance",
+      help: "performance",
+      view: lazy(() => import("./pages/performance")),
+      of: DISKS,
+    },
+    { path: "/events", title: "Events", help: "troubleshooting", view: lazy(() => import("./pages/events")) },
+    { path: "/settings", title: "Settings", help: "reference/settings", view: lazy(() => import("./pages/settings")) },
+    {
+      path: "/people",
+      title: "Users and tokens",
+      help: "administration",
+      view: lazy(() => import("./pages/people")),
+      least: "administrator",
+    },
   ],
   "iSCSI SAN": [
-    { path: "/targets", title: "Targets", view: lazy(() => import("./pages/targets")), of: DISKS },
-    { path: "/devices", title: "Devices", view: lazy(() => import("./pages/devices")), of: DISKS },
-    { path: "/access", title: "Access rights", view: lazy(() => import("./pages/access")), of: DISKS },
-    { path: "/chap", title: "CHAP permissions", view: lazy(() => import("./pages/chap")), of: DISKS },
-    { path: "/network", title: "Network", view: lazy(() => import("./pages/network")), of: DISKS },
-    { path: "/sessions", title: "Sessions", view: lazy(() => import("./pages/sessions")), of: DISKS },
+    { path: "/targets", title: "Targets", help: "san", view: lazy(() => import("./pages/targets")), of: DISKS },
+    { path: "/devices", title: "Devices", help: "san", view: lazy(() => import("./pages/devices")), of: DISKS },
+    { path: "/access", title: "Access rules", help: "san", view: lazy(() => import("./pages/access")), of: DISKS },
+    { path: "/chap", title: "CHAP accounts", help: "san", view: lazy(() => import("./pages/chap")), of: DISKS },
+    { path: "/network", title: "Network", help: "san", view: lazy(() => import("./pages/network")), of: DISKS },
+    { path: "/sessions", title: "Sessions", help: "san", view: lazy(() => import("./pages/sessions")), of: DISKS },
   ],
-  Disks: [{ path: "/disks", title: "Initiator and disks", view: lazy(() => import("./pages/disks")), of: DISKS }],
+  Disks: [
+    {
+      path: "/disks",
+      title: "Initiator and disks",
+      help: "initiators",
+      view: lazy(() => import("./pages/disks")),
+      of: DISKS,
+    },
+  ],
   "Failover cluster": [
-    { path: "/cluster", title: "Cluster", view: lazy(() => import("./pages/cluster")), of: DISKS },
-    { path: "/machines", title: "Virtual machines", view: lazy(() => import("./pages/machines")), of: DISKS },
-    { path: "/validation", title: "Validation", view: lazy(() => import("./pages/validation")), of: DISKS },
+    { path: "/cluster", title: "Cluster", help: "cluster", view: lazy(() => import("./pages/cluster")), of: DISKS },
+    {
+      path: "/machines",
+      title: "Virtual machines",
+      help: "vms",
+      view: lazy(() => import("./pages/machines")),
+      of: DISKS,
+    },
+    {
+      path: "/validation",
+      title: "Validation",
+      help: "cluster",
+      view: lazy(() => import("./pages/validation")),
+      of: DISKS,
+    },
   ],
   "Branch cache": [
-    { path: "/branch", title: "Overview", view: lazy(() => import("./pages/branch")), of: BRANCH },
+    {
+      path: "/branch",
+      title: "Overview",
+      help: "branch-cache",
+      view: lazy(() => import("./pages/branch")),
+      of: BRANCH,
+    },
     {
       path: "/fetched",
-      title: "Contents fetched",
+      title: "Downloads",
+      help: "branch-cache",
       view: lazy(() => import("./pages/branch/fetched")),
       least: "operator",
       of: BRANCH,
     },
-    { path: "/published", title: "Published", view: lazy(() => import("./pages/branch/published")), of: BRANCH },
-    { path: "/hosted", title: "Hosted cache", view: lazy(() => import("./pages/branch/hosted")), of: BRANCH },
+    {
+      path: "/published",
+      title: "Content server",
+      help: "branch-cache",
+      view: lazy(() => import("./pages/branch/published")),
+      of: BRANCH,
+    },
+    {
+      path: "/hosted",
+      title: "Hosted cache",
+      help: "branch-cache",
+      view: lazy(() => import("./pages/branch/hosted")),
+      of: BRANCH,
+    },
   ],
+  Documentation: [{ path: "/manual", title: "Manual", view: lazy(() => import("./pages/manual")) }],
 };

@@ -16,7 +16,7 @@ export function SignIn({ onDone }: { onDone: () => void }) {
         {({ needed, host }) => (
           <Card className="entry">
             <CardTitle>
-              <Title headingLevel="h1">{needed ? `Begin with ${host}` : `Sign in to ${host}`}</Title>
+              <Title headingLevel="h1">{needed ? `Set up ${host}` : `Sign in to ${host}`}</Title>
             </CardTitle>
             <CardBody>
               <Entry first={needed} onDone={onDone} />
@@ -58,26 +58,26 @@ function Entry({ first, onDone }: { first: boolean; onDone: () => void }) {
           label="Setup secret"
           value={secret}
           onChange={setSecret}
-          help="It stands on the host, in the file people/setup-secret of the data directory; only root and the service read it."
+          help="On the host, read the file people/setup-secret in the service's data directory as root."
           autoComplete="off"
           required
         />
       )}
-      <TextField label="User" value={user} onChange={setUser} autoComplete="username" required />
+      <TextField label="User name" value={user} onChange={setUser} autoComplete="username" required />
       <TextField
         label="Password"
         type="password"
         value={password}
         onChange={setPassword}
         wrong={first && wrongPassword(password)}
-        help={first && `At least ${PASSWORD_CHARS} characters; a sentence is easy to keep in mind.`}
+        help={first && `At least ${PASSWORD_CHARS} characters.`}
         autoComplete={first ? "new-password" : "current-password"}
         required
       />
       {error !== undefined && <Trouble error={error} />}
       <ActionGroup>
         <Button type="submit" isDisabled={!ready || busy} isLoading={busy}>
-          {first ? "Make the first administrator" : "Sign in"}
+          {first ? "Create administrator" : "Sign in"}
         </Button>
       </ActionGroup>
     </Form>

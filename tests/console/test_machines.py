@@ -66,27 +66,27 @@ def test_a_machine_is_made_shown_and_moved(context: Context) -> None:
 def _create(window: Window, first: Machine) -> None:
     """The wizard, with wrong input, until the machine runs."""
     window.open("/machines")
-    window.press("Create a virtual machine")
+    window.press("Create VM")
     window.type("Name", "two words")
-    window.sees("letters, digits, dots and hyphens")
+    window.sees("letters, digits, dots, hyphens and underscores")
     expect(window.named("Next").is_disabled(), "a wrong name")
     window.type("Name", "mail")
     window.type("Memory", "much")
-    window.sees("a number and a unit")
+    window.sees("Enter a size")
     window.type("Memory", "64 MiB")
     window.press("Next")
     expect(window.named("Next").is_disabled(), "without a disk")
-    window.choose("Starts from", "mail")
+    window.choose("Boot disk", "mail")
     window.press("Next")
-    window.sees("It gets no network")
+    window.sees("This VM has no NIC")
     window.press("Next")
-    window.type("Starts after", "nobody")
-    window.sees("there is no such role")
+    window.type("Start after", "nobody")
+    window.sees("Enter the names of existing roles")
     expect(window.named("Next").is_disabled(), "it starts after a role that is not there")
-    window.type("Starts after", "")
+    window.type("Start after", "")
     window.press("Next")
-    window.press("Create virtual machine")
-    window.sees("How it stands")
+    window.press("Create VM")
+    window.sees("Hardware")
     wait.until("it runs", lambda: role(first, "mail")["state"] == "online", 60)
     machine = ask(first, "vm", "show", "mail")
     expect_equal((machine["disks"], machine["machine"]["memory"]), (["mail"], 64), "what it has")
@@ -137,12 +137,12 @@ def _move(window: Window, first: Machine) -> None:
     there = "node2" if here == "node1" else "node1"
     window.open("/machines/mail")
     window.press("Actions")
-    window.press("Move")
-    window.choose("To", there)
-    window.press("It may change over before all its memory has")
-    window.sees("started anew from its disks")
-    window.press("It may change over before all its memory has")
-    window.press("Move")
+    window.press("Migrate")
+    window.choose("Destination node", there)
+    window.press("Allow post-copy")
+    window.sees("the VM restarts from its disks")
+    window.press("Allow post-copy")
+    window.press("Migrate")
     window.done()
 
     def moved() -> bool:
@@ -167,7 +167,7 @@ def _change(window: Window, first: Machine) -> None:
     """Its memory is changed where it is looked at."""
     window.open("/machines/mail")
     window.press("Actions")
-    window.press("Change")
+    window.press("Edit")
     expect_equal(window.field("Memory").input_value(), "64 MiB", "what it has")
     window.type("Memory", "96 MiB")
     window.press("Save")
@@ -185,17 +185,17 @@ def _change(window: Window, first: Machine) -> None:
 def _look(people: Desk) -> None:
     """Light and dark, narrow and wide: no barrier for people with disabilities."""
     pages = {
-        "machines": ("/machines", "64 MiB"),
-        "machine": ("/machines/mail", "What it has"),
-        "machine-new": ("/machines/new", "Processors"),
+        "/machines": "64 MiB",
+        "/machines/mail": "Hardware",
+        "/machines/new": "vCPUs",
         # One at a time has it: not the last page, on which each of these windows stays.
-        "machine-serial": ("/machines/mail/serial", "connected"),
-        "machine-screen": ("/machines/mail/screen", "connected"),
+        "/machines/mail/serial": "connected",
+        "/machines/mail/screen": "connected",
     }
     faults = []
     for dark, width in ((False, 1280), (True, 1280), (False, 400)):
         window = people.window("anna", dark=dark, width=width)
-        for name, (path, text) in pages.items():
+        for path, text in pages.items():
             window.open(path)
             window.sees(text)
             window.misses("Loading")
@@ -203,7 +203,8 @@ def _look(people: Desk) -> None:
                 faults.append(f"{path} is wider than a screen of {width}")
             if width > 400:  # noqa: PLR2004
                 faults += [f"{path}: {each}" for each in window.barriers()]
-                window.picture(name)
+                if path == "/machines/mail" and not dark:
+                    window.picture("vm", height=1000)
         faults += window.unforeseen("/screen", "/serial")
     expect(not faults, "\n".join(faults))
 
@@ -232,7 +233,7 @@ def _who_sees_it(place: Site, first: Machine, at: str) -> None:
             expect(" 403 " in said and " 101 " not in said, f"{told}: {said}")
     for of in ("screen", "serial"):
         said = answer(viewer, of=of)
-        expect(" 403 " in said and "needs an operator" in said, f"a viewer: {said}")
+        expect(" 403 " in said and "requires an operator" in said, f"a viewer: {said}")
     expect(" 101 " in answer(operator, of="serial"), "an operator's program has its serial line")
     codes = {event["code"] for event in ask(first, "event", "list", "--limit", "200")}
     expect({"screen-opened", "serial-opened"} <= codes, "nobody could tell who has seen it")

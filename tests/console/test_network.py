@@ -165,7 +165,7 @@ def test_a_remote_host_by_command_line(context: Context) -> None:
         code, said = there.there(*add, stdin=password)
         expect(code == 2 and "--fingerprint" in said, f"without a key, and nobody to ask: {said}")
         code, said = there.there(*add, "--fingerprint", key, stdin="wrong\n")
-        expect(code == 1 and "wrong" in said, f"a wrong password: {said}")
+        expect(code == 1 and "incorrect user name or password" in said, f"a wrong password: {said}")
         code, said = there.there(*add, "--fingerprint", key, stdin=password)
         expect(code == 0 and "an operator" in said, f"the right ones: {said}")
         file = there.directory / "config/sanctum/hosts.toml"

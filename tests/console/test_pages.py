@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 from console.site import PASSWORD, SAN, Site, site
@@ -11,31 +12,36 @@ from harness.runner import Context, case, expect, expect_equal
 
 #: Every page, with a text that is there once it is.
 PAGES = {
-    "/": "This host",
-    "/performance": "Devices now",
-    "/events": "What happened",
-    "/settings": "In force",
-    "/people": "Add user",
-    "/targets": "iSCSI name",
+    "/": "Recent events",
+    "/performance": "Current activity",
+    "/events": "Message",
+    "/settings": "Active settings",
+    "/people": "Create user",
+    "/targets": "IQN",
     "/targets/new": "Alias",
     "/devices": "Image file",
-    "/access": "Who could connect?",
+    "/devices/disk0": "NAA identifier",
+    "/access": "Test access",
     "/chap": "Used by",
     "/network": "Interfaces",
     "/sessions": "No sessions",
-    "/disks": "Disks of this host",
-    "/cluster": "This host belongs to no cluster",
-    "/machines": "One host is enough to begin with",
-    "/validation": "Run the tests",
+    "/disks": "Disks on this host",
+    "/cluster": "This host is not in a cluster",
+    "/machines": "One node is enough",
+    "/validation": "Run validation",
+    "/manual": "Guides",
+    "/manual/san": "sanctum lun create",
 }
 #: Those that only a service with a branch cache has.
 BRANCH_PAGES = {
-    "/branch": "Where content came from",
-    "/fetched": "Came from",
-    "/published": "Who may ask",
-    "/hosted": "What it holds",
+    "/branch": "Traffic by source",
+    "/fetched": "Last requested",
+    "/published": "Allowed users",
+    "/hosted": "Cache usage",
 }
 SECRET = "fourteen chars"
+#: Two initiators; the pattern matches the name that QEMU uses.
+HOSTS = ("iqn.1993-08.org.debian:desk", "iqn.2008-11.org.linux-kvm*")
 
 
 def _answered_there(there: Site, *words: str, environment: dict[str, str] | None = None) -> str:
@@ -46,9 +52,9 @@ def _answered_there(there: Site, *words: str, environment: dict[str, str] | None
 def _add_portal(window: Window) -> None:
     """In the network in which the desk is."""
     window.open("/network")
-    window.press("Add portal")
+    window.press("Create portal")
     window.choose("Address", f"{SAN} (eth0)")
-    window.press("Add portal")
+    window.press("Create portal")
     window.sees("portal1")
 
 
@@ -59,13 +65,13 @@ def test_from_nothing_to_a_lun_in_use(context: Context) -> None:
         window = people.window()
         window.open()
         window.type("Setup secret", (there.data / "people/setup-secret").read_text())
-        window.type("User", "anna")
+        window.type("User name", "anna")
         window.type("Password", PASSWORD)
-        window.press("Make the first administrator")
-        window.sees("This host")
+        window.press("Create administrator")
+        window.sees("Recent events")
         _add_portal(window)
         window.open("/targets")
-        window.press("Add target")
+        window.press("Create target")
         window.type("Alias", "Mail store")
         window.press("Next")
         window.press("Hard disk")
@@ -74,22 +80,29 @@ def test_from_nothing_to_a_lun_in_use(context: Context) -> None:
         window.press("Next")
         window.type("Size", "64 MiB")
         window.press("Next")
-        window.press("Reserve all space now")
+        window.press("Thick provisioning")
         window.press("Next")
         window.press("Write-back")
         window.press("Next")
-        window.type("Only from this network", "10.44.0.0/24")
-        window.choose("CHAP account", "A new account")
-        window.type("User", "mail")
-        window.type("Secret", SECRET)
+        window.type("Allowed initiators", f"{HOSTS[0]}, {HOSTS[1]}")
+        window.choose("CHAP account", "Create an account")
+        window.type("CHAP user name", "mail")
         window.press("Next")
-        window.sees("Every one")
+        window.sees(", ".join(HOSTS))
+        # Going back from the review keeps what was entered.
+        window.press("Back")
+        expect_equal(window.field("CHAP user name").input_value(), "mail", "the user name")
+        window.type("Allowed network", "10.44.0.0/24")
+        window.press("Next")
+        window.sees("10.44.0.0/24")
         window.press("Create target")
-        window.sees("The target is ready")
+        window.sees("How to connect")
         window.sees("iscsiadm -m discovery")
         target = "iqn.2026-11.local.sanctum:mail-store"
-        proof = {"LIBISCSI_CHAP_USERNAME": "mail", "LIBISCSI_CHAP_PASSWORD": SECRET}
-        seen = _answered_there(there, "iscsi-ls", "-s", f"iscsi://{SAN}:3260", environment=proof)
+        rules = json.loads(there.here("--output", "json", "access", "list", target))
+        expect_equal([rule["initiator"] for rule in rules], list(HOSTS), "one access rule for each initiator")
+        proof = {"LIBISCSI_CHAP_USERNAME": "mail", "LIBISCSI_CHAP_PASSWORD": window.secret("CHAP secret of mail")}
+        seen = _answered_there(there, "iscsi-ls", "-i", HOSTS[0], "-s", f"iscsi://{SAN}:3260", environment=proof)
         expect(target in seen and "Size:63M" in seen, f"the target and its LUN: {seen}")
         url = f"iscsi://{SAN}:3260/{target}/0"
         written = _answered_there(there, "qemu-io", "-f", "raw", "-c", "write -P 7 1M 1M", url, environment=proof)
@@ -118,25 +131,28 @@ def test_wrong_input_is_told_at_its_field(context: Context) -> None:
             window.misses(said)
 
         expect(window.named("Next").is_disabled(), "without an alias")
-        refuses("Alias", "!!", "a word with Latin letters or digits", "Disk")
-        refuses("iSCSI name", "disk", "such as iqn.2026-11.com.example:disks", "")
+        refuses("Alias", "!!", "Include a letter (a to z) or a digit", "Disk")
+        refuses("IQN", "disk", "such as iqn.2026-11.com.example:disks", "")
         taken = there.here("--output", "json", "target", "list").split('"name": "')[1].split('"')[0]
-        refuses("iSCSI name", taken, "a target of this name is there", "")
+        refuses("IQN", taken, "A target with this IQN already exists", "")
         window.press("Next")
         window.press("Next")
         window.press("Next")
         for wrong in ("ten", "-5G", "0", "1.5"):
-            refuses("Size", wrong, "a number and a unit", "1 GiB")
+            refuses("Size", wrong, "Enter a size", "1 GiB")
         refuses("Size", "1000", "a multiple of 512 bytes", "1 GiB")
-        refuses("Location", "disk.img", "a whole path begins with /", "")
+        refuses("Path", "disk.img", "Enter an absolute path", "")
         for _ in range(3):
             window.press("Next")
-        refuses("Only from this network", "10.0.0", "such as 10.0.0.0/24", "")
-        window.choose("CHAP account", "A new account")
-        window.type("User", "x")
-        refuses("Secret", "short", "12 to 16 characters: Windows", SECRET)
-        window.choose("CHAP account", "No proof is asked")
-        window.sees("Whoever reaches a portal may read and write this disk")
+        expect(window.named("Next").is_disabled(), "no initiator has access by default")
+        window.type("Allowed initiators", "*")
+        refuses("Allowed network", "10.0.0", "such as 10.0.0.0/24", "")
+        window.choose("CHAP account", "Create an account")
+        window.type("CHAP user name", "x")
+        window.press("Enter a secret")
+        refuses("CHAP secret", "short", "Enter 12 to 16 characters", SECRET)
+        window.choose("CHAP account", "None")
+        window.sees("Any host that can reach a portal can read and write this LUN")
         window.press("Next")
         # What only the service can know is told, too, and nothing is left of the half that was done.
         (there.data / "images").mkdir(exist_ok=True)
@@ -158,18 +174,18 @@ def test_two_people_change_one_thing(context: Context) -> None:
         for window in windows:
             window.open("/targets")
             window.page.get_by_role("grid").get_by_role("link").first.click()
-            window.press("Change")
+            window.press("Edit")
         anna, ben = windows
         anna.type("Alias", "from anna")
         ben.type("Alias", "from ben")
         anna.press("Save")
-        anna.misses("Change the target")
+        anna.misses("Edit target")
         ben.press("Save")
-        ben.sees("somebody else has changed this meanwhile")
-        ben.sees('"from anna"')
+        ben.sees("Another user changed these settings")
+        ben.sees("from anna", within="[role=dialog] dl")
         expect("from anna" in there.here("target", "list"), "nothing was written over")
         ben.press("Save")
-        ben.misses("Change the target")
+        ben.misses("Edit target")
         expect("from ben" in there.here("target", "list"), "once he knew")
         anna.sees("from ben")
 
@@ -181,18 +197,18 @@ def test_the_service_dies_and_comes_back(context: Context) -> None:
         there.add("anna", "administrator")
         window = people.window("anna")
         window.open("/chap")
-        window.press("Add account")
-        window.type("User", "half typed")
+        window.press("Create account")
+        window.type("User name", "half typed")
         there.san.processes[-1].kill()
-        window.sees("The service does not answer")
+        window.sees("The service is not responding")
         there.serve()
         # Sessions live in memory: one signs in anew.
         window.sees("Sign in to")
-        window.type("User", "anna")
+        window.type("User name", "anna")
         window.type("Password", PASSWORD)
         window.press("Sign in")
-        window.sees("CHAP permissions")
-        window.misses("The service does not answer")
+        window.sees("Discovery authentication")
+        window.misses("The service is not responding")
 
 
 @case(seconds=120)
@@ -202,9 +218,9 @@ def test_a_viewer_is_offered_nothing(context: Context) -> None:
         there.add("vera", "viewer")
         before = there.here("settings", "show")
         window = people.window("vera")
-        changing = re.compile(r"(Add|Create|Change|Remove|Connect|Export|Run|Make|Kebab|Put)\b")
+        changing = re.compile(r"(Actions|Add|Apply|Change|Configure|Connect|Create|Delete|Edit|Export|Kebab|Remove|Run)\b")
         for path in PAGES:
-            if path in ("/people", "/targets/new"):
+            if path in ("/people", "/targets/new", "/manual/san"):
                 continue
             window.open(path)
             window.sees(_for_viewers(path))
@@ -231,9 +247,12 @@ def _furnish(there: Site) -> None:
     there.here("lun", "add", name, "mail")
     there.here("access", "add", name, "allow", "--initiator", "iqn.1993-08.org.debian:*", "--network", "10.44.0.0/24")
     there.here("access", "add", name, "read-only", "--initiator", "iqn.2004-10.backup:*")
+    for lun, size in (("sql-data", "200G"), ("vm-store", "500G")):
+        hosts = [f"--initiator=iqn.1991-05.com.microsoft:hv{number}.example.com" for number in (1, 2)]
+        there.here("lun", "create", lun, "--size", size, *hosts, "--chap")
 
 
-def faults_of(people: Desk, pages: dict[str, str]) -> list[str]:
+def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, str]) -> list[str]:
     """Light and dark, narrow and wide: barriers for people with disabilities, and what the pages complain of."""
     faults: list[str] = []
     for dark in (False, True):
@@ -243,7 +262,8 @@ def faults_of(people: Desk, pages: dict[str, str]) -> list[str]:
             window.sees(text)
             wait.until(f"{path} has loaded", lambda: window.page.get_by_text("Loading").count() == 0, 15)
             faults += [f"{path}: {each}" for each in window.barriers()]
-            window.picture(path.strip("/").replace("/", "-") or "general")
+            if path in pictures and not dark:
+                window.picture(pictures[path])
         faults += window.complaints
     narrow = people.window("anna", width=400)
     title = ""
@@ -264,5 +284,5 @@ def test_every_page_is_whole(context: Context) -> None:
     with site(context) as there, desk(there) as people:
         there.add("anna", "administrator")
         _furnish(there)
-        faults = faults_of(people, PAGES)
+        faults = faults_of(people, PAGES, {"/": "dashboard", "/targets": "targets"})
         expect(not faults, "\n".join(faults))

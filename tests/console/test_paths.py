@@ -29,7 +29,7 @@ FOCUSED = """() => {
 def _begin(window: Window, alias: str, storage: str, device: str | None = None) -> None:
     """The wizard, as far as to where the storage is."""
     window.open("/targets")
-    window.press("Add target")
+    window.press("Create target")
     window.type("Alias", alias)
     window.press("Next")
     window.press(storage)
@@ -46,8 +46,10 @@ def _refuses(window: Window, label: str, wrong: str, said: str) -> None:
 
 
 def _finish(window: Window) -> None:
-    """Takes what is offered on the steps that are left."""
+    """Accepts the defaults of the remaining steps, and allows the desk's network."""
     while not window.named("Create target").is_visible():
+        if window.field("Allowed network").is_visible():
+            window.type("Allowed network", "10.44.0.0/24")
         window.press("Next")
     window.press("Create target")
 
@@ -82,53 +84,72 @@ def test_each_kind_of_storage(context: Context) -> None:
 
         _begin(window, "Install", "Optical drive")
         expect(window.named("Next").is_disabled(), "without an image")
-        _refuses(window, "ISO image", "install.iso", "a whole path begins with /")
+        _refuses(window, "ISO image", "install.iso", "Enter an absolute path")
         window.type("ISO image", str(folder / "none.iso"))
         _finish(window)
         window.sees("none.iso", within=".pf-v6-c-alert.pf-m-danger")
         window.press("Location and size")
         window.type("ISO image", str(folder / "install.iso"))
         _finish(window)
-        window.sees("The target is ready")
+        window.sees("Target created")
         expect("Device Type:MMC" in (seen := _inquiry(there, "install")), seen)
 
         with _loop(folder / "disk.raw") as device:
             _begin(window, "Raw", "Hard disk", "Physical disk")
             expect(window.named("Next").is_disabled(), "without a disk")
-            window.choose("Disk", "A partition or volume, by its path")
-            _refuses(window, "Path", "loop0", "a whole path begins with /")
+            window.choose("Disk", "Other (enter a path)")
+            _refuses(window, "Path", "loop0", "Enter an absolute path")
             window.type("Path", device)
             _finish(window)
-            window.sees("The target is ready")
+            window.sees("Target created")
             expect("DIRECT_ACCESS" in (seen := _inquiry(there, "raw")), seen)
             there.here("target", "delete", "iqn.2026-11.local.sanctum:raw")
             there.here("device", "delete", "raw")
 
         _begin(window, "Scratch", "Hard disk", "RAM disk")
-        _refuses(window, "Size", "much", "a number and a unit")
+        _refuses(window, "Size", "much", "Enter a size")
         window.type("Size", "16 MiB")
         _finish(window)
-        window.sees("The target is ready")
+        window.sees("Target created")
 
         _begin(window, "Old", "Hard disk", "Image file")
-        window.press("Use one that is there")
+        window.press("Use an existing file")
         expect(window.named("Next").is_disabled(), "without a file")
-        _refuses(window, "File", "old.img", "a whole path begins with /")
+        _refuses(window, "File", "old.img", "Enter an absolute path")
         _browse(window, folder / "old.img")
         _finish(window)
-        window.sees("The target is ready")
+        window.sees("Target created")
         expect_equal((folder / "old.img").read_bytes()[:7], b"old.img", "what was in it")
         kinds = {
             device["name"]: device["kind"] for device in json.loads(there.here("--output", "json", "device", "list"))
         }
         wanted = {"install": "iso", "scratch": "ram", "old": "image"}
         expect_equal({name: kinds.get(name) for name in wanted}, wanted, "devices")
+        _same_defaults(window, there)
+
+
+def _same_defaults(window: Window, there: Site) -> None:
+    """The wizard's defaults are those of `device create image` and `target create`."""
+    _begin(window, "Wizard", "Hard disk", "Image file")
+    window.type("Size", "16 MiB")
+    _finish(window)
+    window.sees("Target created")
+    prefix = "iqn.2026-11.local.sanctum:"
+    there.here("device", "create", "image", "cli", "--size", "16M")
+    there.here("target", "create", f"{prefix}cli")
+
+    def options(noun: str, name: str) -> dict[str, object]:
+        shown = json.loads(there.here("--output", "json", noun, "show", name))
+        return {key: shown[key] for key in shown.keys() - {"name", "alias", "path", "live", "lun", "access"}}
+
+    expect_equal(options("device", "wizard"), options("device", "cli"), "device options")
+    expect_equal(options("target", f"{prefix}wizard"), options("target", f"{prefix}cli"), "target options")
 
 
 def _browse(window: Window, file: Path) -> None:
     """Finds a file from the root on."""
     window.type("File", "")
-    up = window.page.get_by_role("button", name="One level up")
+    up = window.page.get_by_role("button", name="Parent directory")
     while True:
         window.page.get_by_role("group", name="Files in").wait_for()
         if not up.is_visible():
@@ -147,7 +168,7 @@ def test_without_a_mouse(context: Context) -> None:
         there.add("anna", "operator")
         window = people.window("anna")
         window.open("/targets")
-        window.sees("iSCSI name")
+        window.sees("IQN")
         keys = window.page.keyboard
 
         def go(name: str) -> None:
@@ -165,7 +186,7 @@ def test_without_a_mouse(context: Context) -> None:
             go("Next")
             keys.press("Enter")
 
-        go("Add target")
+        go("Create target")
         keys.press("Enter")
         go("Alias")
         keys.type("Mail store")
@@ -176,19 +197,19 @@ def test_without_a_mouse(context: Context) -> None:
         go("Size")
         keys.type("16 MiB")
         on()
-        go("Allow multiple concurrent connections (clustering)")
+        go("Allow multiple initiators")
         on("Space")
         on()
-        go("Only from this network")
+        go("Allowed network")
         keys.type("10.44.0.0/24")
         on()
-        window.sees("Several initiators")
+        window.sees("Not allowed")
         go("Create target")
         keys.press("Enter")
-        window.sees("The target is ready")
+        window.sees("Target created")
         made = json.loads(there.here("--output", "json", "target", "list"))
         made = next(target for target in made if target.get("alias") == "Mail store")
-        expect(made["allow_multiple"], f"what was chosen with the space bar: {made}")
+        expect(not made["allow_multiple"], f"what was chosen with the space bar: {made}")
 
 
 @case(seconds=90)
@@ -218,12 +239,12 @@ def test_loading_empty_and_failed(context: Context) -> None:
         window.sees("What to do: look at it")
         answers.append((200, []))
         window.sees("No targets")
-        window.sees("Add one: it takes a minute.")
+        window.sees("Create a target to present storage to initiators.")
 
         rates = {"reads": 9, "writes": 1, "bytes_read": 1 << 20, "bytes_written": 1 << 10, "latency": 0.5}
         day = {"points": [rates] * 144, "step": 600, "end": "2026-12-01T12:00:00Z"}
         window.page.route("**/api/v1/performance?day=true*", lambda route: route.fulfill(json=day))
         window.open("/performance")
-        window.press("Last day")
-        for title in ("Throughput", "Operations", "Latency"):
+        window.press("Last 24 hours")
+        for title in ("Throughput", "IOPS", "Latency"):
             window.page.get_by_role("img", name=title).locator("canvas").wait_for()

@@ -41,37 +41,37 @@ def test_a_cluster_is_validated_made_and_used(context: Context) -> None:
             expect_equal(anna.complaints, [], "what the page complained of")
         _late_changes_are_refused(first)
         told = sanctum(first, "event", "list", "--changes")
-        expect("ben changed the role web" in told and "anna moved the role web" in told, f"who did what: {told}")
+        expect("ben changed role web" in told and "anna moved role web" in told, f"who did what: {told}")
 
 
 def _create(window: Window, place: Site) -> None:
     """The wizard, with wrong input at each of its fields."""
     window.open("/cluster")
-    window.press("Create a cluster")
-    for field, purpose in (("Node 2", "join"), ("Witness", "witness")):
+    window.press("Create cluster")
+    for field, purpose in (("Join token of node 2", "join"), ("Witness token", "witness")):
         window.type(field, "sanctum-disk-wrong")
-        window.sees(f"a token that begins with sanctum-{purpose}-")
+        window.sees(f"a token that starts with sanctum-{purpose}-")
         expect(window.named("Next").is_disabled(), f"a wrong token at {field}")
         window.type(field, "")
-    window.type("Node 2", token(place.nodes[1], "join"))
-    window.type("Witness", token(place.san, "witness"))
+    window.type("Join token of node 2", token(place.nodes[1], "join"))
+    window.type("Witness token", token(place.san, "witness"))
     window.press("Next")
     for chapter in ("Storage", "System"):
         window.press(chapter)
-    window.press("Run the tests")
+    window.press("Run validation")
     window.page.get_by_role("grid", name="findings").wait_for(timeout=120_000)
     window.press("Next")
     expect(window.named("Next").is_disabled(), "a cluster without a name")
     window.type("Name", "blue")
-    window.type("Address", CLUSTER)
-    window.sees("with the length of its network")
+    window.type("Cluster address", CLUSTER)
+    window.sees("Include the prefix length")
     expect(window.named("Next").is_disabled(), "an address without its network")
-    window.type("Address", f"{CLUSTER}/24")
-    window.choose("Give up a silent node", "Fast: for one rack")
+    window.type("Cluster address", f"{CLUSTER}/24")
+    window.choose("Heartbeat timeout", "Fast (1 s): nodes in one rack")
     window.press("Next")
     window.press("Create cluster")
-    window.page.get_by_text("The cluster blue is there").wait_for(timeout=90_000)
-    window.press("Look at it, and add disks and roles")
+    window.page.get_by_text("Cluster blue created").wait_for(timeout=90_000)
+    window.press("Open the cluster to add disks and roles")
     window.sees("Cluster blue")
     window.sees("node2")
 
@@ -81,17 +81,17 @@ def _add(window: Window, place: Site) -> None:
     window.open("/cluster")
     window.press("Add disk")
     window.type("Name", "data")
-    window.type("Token of the SAN", token(place.san, "disk"))
-    window.type("Target", place.add_disk("data"))
+    window.type("SAN token", token(place.san, "disk"))
+    window.type("Target IQN", place.add_disk("data"))
     window.press("Add disk")
-    window.sees("which lets all nodes in")
+    window.sees("all nodes have access")
     window.press("Done")
-    window.press("Add role")
+    window.press("Create role")
     window.type("Name", "web")
-    window.type("Address", ROLE)
-    window.sees("with the length of its network")
-    window.type("Address", f"{ROLE}/24")
-    window.press("Add role")
+    window.type("IP address", ROLE)
+    window.sees("Include the prefix length")
+    window.type("IP address", f"{ROLE}/24")
+    window.press("Create role")
     window.done()
     wait.until("it runs", lambda: role(place.nodes[0], "web")["state"] == "online", 60)
 
@@ -104,7 +104,7 @@ def _move(window: Window, first: Machine) -> None:
     there = "node2" if here == "node1" else "node1"
     window.press("Actions")
     window.press(f"Move to {there}")
-    window.sees(f"web moves to {there}")
+    window.sees(f"Moving web to {there}")
     wait.until("it is there", lambda: _is_online(first, there), 60)
     window.press(there)
 
@@ -120,11 +120,11 @@ def _maintain(window: Window, first: Machine) -> None:
     other = "node2" if name == "node1" else "node1"
     window.page.get_by_role("grid", name="roles").get_by_role("link", name="web").wait_for()
     window.press("Actions")
-    window.press("Move its roles away, for maintenance")
+    window.press("Drain")
     wait.until("it has left", lambda: _is_online(first, other), 60)
     window.sees("drained")
     window.press("Actions")
-    window.press("Let it take roles again")
+    window.press("Resume")
     wait.until("it takes roles", lambda: all(node["state"] == "up" for node in status(first)["nodes"]), 30)
     window.press("Cluster blue")
     window.sees("Quorum")
@@ -135,16 +135,17 @@ def _look(people: Desk, first: Machine) -> None:
     faults = []
     for dark in (False, True):
         window = people.window("anna", dark=dark)
-        for name, path, text in (
-            ("cluster", "/cluster", "Lately"),
-            ("cluster-role", "/cluster/role/web", "Should be on"),
-            ("cluster-node", f"/cluster/node/{role(first, 'web')['node']}", "Roles here"),
+        for path, text in (
+            ("/cluster", "Recent events"),
+            ("/cluster/role/web", "Preferred owners"),
+            (f"/cluster/node/{role(first, 'web')['node']}", "Roles on this node"),
         ):
             window.open(path)
             window.sees(text)
             window.misses("Loading")
             faults += [f"{path}: {each}" for each in window.barriers()]
-            window.picture(name)
+            if path == "/cluster" and not dark:
+                window.picture("cluster", height=1100)
         faults += window.complaints
     expect(not faults, "\n".join(faults))
 
@@ -154,14 +155,14 @@ def _two_change_a_role(anna: Window, ben: Window, first: Machine) -> None:
     for window in (anna, ben):
         window.open("/cluster/role/web")
         window.press("Actions")
-        window.press("Change")
-    anna.choose("Should be on", "node1")
-    ben.choose("Should be on", "node2")
+        window.press("Edit")
+    anna.choose("Preferred owner", "node1")
+    ben.choose("Preferred owner", "node2")
     anna.press("Save")
     anna.done()
     ben.press("Save")
-    ben.sees("somebody else has changed this meanwhile")
-    ben.sees('["node1"]')
+    ben.sees("Another user changed these settings")
+    ben.sees("node1", within="[role=dialog] dl")
     expect_equal(role(first, "web")["role"]["preferred"], ["node1"], "what anna has saved")
     ben.press("Save")
     ben.done()
@@ -172,13 +173,13 @@ def _two_change_the_cluster(anna: Window, ben: Window, first: Machine) -> None:
     """The same of the cluster as a whole."""
     for window in (anna, ben):
         window.open("/cluster")
-        window.press("Change")
+        window.press("Edit")
     anna.type("Name", "green")
-    ben.choose("Give up a silent node", "Normal: a host may hang for a moment")
+    ben.choose("Heartbeat timeout", "Normal (3 s): tolerates brief pauses")
     anna.press("Save")
     anna.done()
     ben.press("Save")
-    ben.sees('"green"')
+    ben.sees("green", within="[role=dialog] dl")
     expect_equal(status(first)["name"], "green", "what anna has saved")
     ben.press("Cancel")
 

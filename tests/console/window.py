@@ -11,16 +11,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from playwright.sync_api import (
-    Browser,
-    BrowserContext,
-    ConsoleMessage,
-    ElementHandle,
-    Locator,
-    Page,
-    expect,
-    sync_playwright,
-)
+from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Locator, Page, expect, sync_playwright
 
 from console.site import AT, PASSWORD, Site
 from harness.runner import Skip
@@ -73,10 +64,10 @@ class Window:
     def sign_in(self, user: str) -> None:
         """Signs in."""
         self.open()
-        self.type("User", user)
+        self.type("User name", user)
         self.type("Password", PASSWORD)
         self.press("Sign in")
-        self.sees("This host")
+        self.sees("Recent events")
 
     def field(self, label: str) -> Locator:
         """The field of this label, which may say that it has to be filled."""
@@ -123,31 +114,28 @@ class Window:
         expect(here).not_to_have_text(before, timeout=PATIENCE)
         return here.inner_text()
 
+    def confirm(self, name: str) -> None:
+        """Presses a button of the open dialog."""
+        self.page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
+
     def done(self) -> None:
         """Waits until no dialog is open any more."""
         expect(self.page.get_by_role("dialog")).to_have_count(0, timeout=PATIENCE)
 
-    def picture(self, name: str) -> None:
-        """Keeps how the page looks, where somebody asks for it."""
+    def picture(self, name: str, height: int = 800) -> None:
+        """Saves a screenshot for the manual as `name`.png in the directory SANCTUM_SCREENSHOTS, if that is set."""
         kept = os.environ.get("SANCTUM_SCREENSHOTS")
         if kept:
-            # The page scrolls inside its frame: a window that shows all of it is as high as that.
             before = self.page.viewport_size
             assert before
-            hidden = self.page.evaluate("(place) => place ? place.scrollHeight - place.clientHeight : 0", self._frame())
-            self.page.set_viewport_size({"width": before["width"], "height": before["height"] + hidden})
-            dark = "-dark" if self.page.evaluate("matchMedia('(prefers-color-scheme: dark)').matches") else ""
-            self.page.screenshot(path=Path(kept) / f"{name}{dark}.png", animations="disabled")
+            self.page.set_viewport_size({"width": before["width"], "height": height})
+            self.page.screenshot(path=Path(kept) / f"{name}.png", animations="disabled")
             self.page.set_viewport_size(before)
 
-    def pictures(self, name: str) -> None:
-        """Both light and dark."""
-        for scheme in ("dark", "light"):
-            self.page.emulate_media(color_scheme=scheme)  # type: ignore[arg-type]
-            self.picture(name)
-
-    def _frame(self) -> ElementHandle | None:
-        return self.page.query_selector(".pf-v6-c-page__main")
+    def secret(self, title: str) -> str:
+        """A generated secret, which the page shows once."""
+        self.sees("Copy it now. It is not shown again.")
+        return self.page.get_by_role("textbox", name=title).input_value()
 
     def barriers(self) -> list[str]:
         """What axe-core finds to be serious for people with disabilities."""

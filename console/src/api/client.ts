@@ -72,8 +72,8 @@ export function problemOf(error: unknown): Problem {
   if (typeof error === "object" && error !== null && "code" in error && "what" in error) return error as Problem;
   return {
     code: "busy",
-    what: "the service does not answer",
-    next_step: "try again in a moment; see on the host whether it runs: systemctl status 'sanctum-*'",
+    what: "The service is not responding",
+    next_step: "Try again. If the error persists, check the service on the host with `systemctl status 'sanctum-*'`.",
     details: error instanceof Error ? [error.message] : [],
   };
 }

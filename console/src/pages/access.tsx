@@ -20,6 +20,7 @@ import { answerOf, useAct } from "../parts/act";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { versioned } from "../parts/edit";
 import { ChoiceField, TextField } from "../parts/fields";
+import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { useMay } from "../parts/session";
 import { Answered, Nothing, Trouble } from "../parts/trouble";
@@ -43,14 +44,12 @@ function Of({ name }: { name?: string }) {
   const targets = api.useQuery("get", "/api/v1/targets");
   const [, go] = useLocation();
   return (
-    <View
-      title="Access rights"
-      about="The first rule that matches decides. Where none does, an initiator is not let in."
-    >
+    <View title="Access rules" about="The first matching rule applies. If no rule matches, access is denied.">
       <Answered of={targets}>
         {(targets) => {
           const target = targets.find((target) => target.name === name) ?? targets[0];
-          if (!target) return <Nothing title="No targets">Add one first: the wizard asks who may use it.</Nothing>;
+          if (!target)
+            return <Nothing title="No targets">Access rules belong to a target. Create a target first.</Nothing>;
           return (
             <Stack hasGutter>
               <StackItem>
@@ -91,7 +90,7 @@ function Rules({ target }: { target: string }) {
   const [question, setQuestion] = useState<Question>();
   const headers = rules.data?.headers;
   const move = (position: number, to: number) =>
-    act("The rule was moved", () =>
+    act("Rule moved", () =>
       answerOf(
         client.POST("/api/v1/targets/{target}/access/{position}/move", {
           params: { path: { target, position } },
@@ -102,9 +101,9 @@ function Rules({ target }: { target: string }) {
     );
   const removal = (rule: Schemas["RuleView"]): Question => ({
     title: `Remove rule ${rule.position}?`,
-    lost: "Sessions that no other rule allows end at once.",
+    lost: "Sessions that no other rule allows are disconnected immediately.",
     act: "Remove",
-    done: "The rule was removed",
+    done: "Rule removed",
     work: () =>
       answerOf(
         client.DELETE("/api/v1/targets/{target}/access/{position}", {
@@ -122,14 +121,14 @@ function Rules({ target }: { target: string }) {
             rows={rules}
             keyOf={(rule) => rule.position}
             columns={[
-              { title: "Order", cell: (rule) => rule.position },
+              { title: "Position", cell: (rule) => rule.position },
               { title: "Initiator", cell: (rule) => <span className="exact">{rule.initiator}</span> },
-              { title: "From", cell: (rule) => rule.network ?? "every network" },
-              { title: "Portal", cell: (rule) => rule.portal ?? "every portal" },
-              { title: "What follows", cell: (rule) => <Label color={COLORS[rule.action]}>{rule.action}</Label> },
+              { title: "Network", cell: (rule) => rule.network ?? "Any" },
+              { title: "Portal", cell: (rule) => rule.portal ?? "Any" },
+              { title: "Action", cell: (rule) => <Label color={COLORS[rule.action]}>{labelOf(rule.action)}</Label> },
               {
                 title: "LUNs",
-                cell: (rule) => rule.luns?.map(({ seen, lun }) => `${lun} as ${seen}`).join(", ") ?? "all",
+                cell: (rule) => rule.luns?.map(({ seen, lun }) => `${lun} as ${seen}`).join(", ") ?? "All",
               },
             ]}
             actions={(rule) =>
@@ -150,7 +149,7 @@ function Rules({ target }: { target: string }) {
                   ]
                 : []
             }
-            empty="Nobody may use this target."
+            empty="All initiators are denied access to this target."
           />
           {operator && (
             <Button variant="secondary" className="below" onClick={() => setAdding(true)}>
@@ -187,8 +186,10 @@ function RuleForm({ target, count, editing, onClose }: RuleFormProps) {
   const [action, setAction] = useState<Schemas["Action"]>(editing?.view.action ?? "allow");
   const [position, setPosition] = useState(String(count + 1));
   const place = Number(position);
-  const wrongPlace = !(Number.isInteger(place) && place >= 1 && place <= count + 1) && `1 to ${count + 1}`;
-  const wrongNetwork = network !== "" && !isNetworkOrHost(network) && "such as 10.0.0.0/24";
+  const wrongPlace =
+    !(Number.isInteger(place) && place >= 1 && place <= count + 1) && `Enter a number from 1 to ${count + 1}.`;
+  const wrongNetwork =
+    network !== "" && !isNetworkOrHost(network) && "Enter an address or a network, such as 10.0.0.0/24.";
   const save = () => {
     const rule = { initiator: initiator.trim() || "*", action, ...(network && { network }) };
     if (editing) {
@@ -207,7 +208,7 @@ function RuleForm({ target, count, editing, onClose }: RuleFormProps) {
   };
   return (
     <FormDialog
-      title={editing ? `Edit rule ${editing.view.position}` : "Add a rule"}
+      title={editing ? `Edit rule ${editing.view.position}` : "Add access rule"}
       save={editing ? "Save" : "Add rule"}
       wrong={Boolean(wrongPlace || wrongNetwork)}
       onSave={save}
@@ -218,34 +219,28 @@ function RuleForm({ target, count, editing, onClose }: RuleFormProps) {
         value={initiator}
         onChange={setInitiator}
         placeholder="*"
-        help="One name, or several with commas between them; * and ? are wildcards. Empty: every initiator."
+        help="Initiator names (IQNs), separated by commas. * and ? are wildcards. Leave empty to match any initiator."
       />
       <TextField
         label="Network"
         value={network}
         onChange={setNetwork}
         placeholder="10.0.0.0/24"
-        help="Left empty: from everywhere."
+        help="Leave empty to match any network."
         wrong={wrongNetwork}
       />
       <ChoiceField
-        label="What follows"
+        label="Action"
         value={action}
         onChange={setAction}
         options={[
-          ["allow", "It reads and writes"],
-          ["read-only", "It only reads"],
-          ["deny", "It is not let in", "The target is not even shown to it."],
+          ["allow", "Allow", "Read and write access."],
+          ["read-only", "Read-only"],
+          ["deny", "Deny", "The target is also hidden from discovery."],
         ]}
       />
       {!editing && (
-        <TextField
-          label="Place in the order"
-          type="number"
-          value={position}
-          onChange={setPosition}
-          wrong={wrongPlace}
-        />
+        <TextField label="Position" type="number" value={position} onChange={setPosition} wrong={wrongPlace} />
       )}
     </FormDialog>
   );
@@ -270,7 +265,7 @@ function Tester({ target }: { target: string }) {
   };
   return (
     <Card>
-      <CardTitle component="h2">Who could connect?</CardTitle>
+      <CardTitle component="h2">Test access</CardTitle>
       <CardBody>
         <Form
           isWidthLimited
@@ -280,30 +275,30 @@ function Tester({ target }: { target: string }) {
           }}
         >
           <TextField label="Initiator name" value={initiator} onChange={setInitiator} required />
-          <TextField label="Its address" value={address} onChange={setAddress} placeholder="10.0.0.7" required />
+          <TextField label="Initiator address" value={address} onChange={setAddress} placeholder="10.0.0.7" required />
           <div>
             <Button type="submit" variant="secondary" isDisabled={!initiator.trim() || !address.trim()}>
-              Ask the rules
+              Test
             </Button>
           </div>
         </Form>
         {error !== undefined && <Trouble error={error} />}
         {said && (
           <Listing
-            label="answers"
+            label="results"
             rows={said}
             keyOf={(decision) => decision.portal}
             columns={[
               { title: "Portal", cell: (decision) => decision.portal },
-              { title: "Answer", cell: (decision) => <Answer {...decision} /> },
-              { title: "Because of", cell: ({ rule }) => (rule ? `rule ${rule}` : "no rule that matches") },
+              { title: "Result", cell: (decision) => <Answer {...decision} /> },
+              { title: "Matching rule", cell: ({ rule }) => (rule ? `Rule ${rule}` : "None") },
               {
-                title: "It sees",
+                title: "Visible LUNs",
                 cell: ({ luns }) =>
-                  luns.map((lun) => `LUN ${lun.seen}${lun.read_only ? " (read only)" : ""}`).join(", ") || "nothing",
+                  luns.map((lun) => `LUN ${lun.seen}${lun.read_only ? " (read-only)" : ""}`).join(", ") || "None",
               },
             ]}
-            empty="The target answers on no portal."
+            empty="The target is not available on any portal."
           />
         )}
       </CardBody>
@@ -312,8 +307,13 @@ function Tester({ target }: { target: string }) {
 }
 
 function Answer({ allowed, obstacle, accounts }: Schemas["Decision"]) {
-  if (!allowed) return <Label color="red">not let in</Label>;
-  if (obstacle) return <Label color="orange">allowed, but {obstacle}</Label>;
-  const proof = accounts.length ? `, once it proves to be ${accounts.join(" or ")}` : "";
-  return <Label color="green">{`let in${proof}`}</Label>;
+  if (!allowed) return <Label color="red">Denied</Label>;
+  if (obstacle)
+    return (
+      <>
+        <Label color="orange">Allowed</Label> but {obstacle}
+      </>
+    );
+  const proof = accounts.length ? ` with CHAP account ${accounts.join(" or ")}` : "";
+  return <Label color="green">{`Allowed${proof}`}</Label>;
 }

@@ -5,6 +5,8 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf } from "../parts/act";
+import { withCode } from "../parts/code";
+import { Details } from "../parts/details";
 import { Ask, type Question } from "../parts/dialog";
 import { Facts } from "../parts/facts";
 import { Listing } from "../parts/listing";
@@ -20,36 +22,36 @@ import { TakePackage } from "./branch/package";
 type Status = Schemas["BranchStatus"];
 
 const PURPOSES: Record<Schemas["Purpose"], string> = {
-  proxy: "Programs of this host, as their proxy",
-  origin: "Programs of this host, in the place of a server",
-  peer: "Machines of the branch that fetch blocks",
-  discovery: "Machines of the branch that look for blocks (UDP)",
-  content: "Clients of what is published",
-  "content-tls": "Clients of what is published (HTTPS)",
-  "hosted-cache": "Clients of the hosted cache",
-  "hosted-cache-tls": "Offers to the hosted cache (TLS)",
+  proxy: "HTTP proxy for local applications",
+  origin: "Reverse proxy for local applications",
+  peer: "Block retrieval for peers",
+  discovery: "Peer discovery (UDP)",
+  content: "Content server (HTTP)",
+  "content-tls": "Content server (HTTPS)",
+  "hosted-cache": "Hosted cache (HTTP)",
+  "hosted-cache-tls": "Hosted cache offers (HTTPS)",
 };
 
 const flush: Question = {
-  title: "Empty the cache?",
-  lost: "What this host keeps for its programs and for its branch comes over the link once more.",
-  act: "Empty it",
-  done: "The cache is empty",
+  title: "Flush the cache?",
+  lost: "All cached content on this host is deleted. It is downloaded again when it is next requested.",
+  act: "Flush",
+  done: "Cache flushed",
   work: () => answerOf(client.POST("/api/v1/branch/flush")),
 };
 
 export default function Branch() {
   const status = api.useQuery("get", "/api/v1/branch", {}, { refetchInterval: 5000 });
   return (
-    <View title="Branch cache" about="Each block of what a branch reads crosses its slow link once.">
+    <View title="Branch cache" about="Cache content in the branch office so that it crosses the WAN link only once.">
       <Answered of={status}>
         {(status) => (
           <Grid hasGutter>
             {status.problems.map(({ what, cause, next_step }) => (
               <GridItem key={what}>
                 <Alert isInline variant="warning" title={what}>
-                  <p>Why: {cause}</p>
-                  <p>What to do: {next_step}</p>
+                  <p>Cause: {cause}</p>
+                  <p>What to do: {withCode(next_step)}</p>
                 </Alert>
               </GridItem>
             ))}
@@ -76,18 +78,18 @@ function Came({ figures }: { figures: Schemas["BranchFigures"] }) {
   const { all, near } = cameOf(figures);
   return (
     <Card>
-      <CardTitle component="h2">Where content came from</CardTitle>
+      <CardTitle component="h2">Traffic by source</CardTitle>
       <CardBody>
         <Sources figures={figures} all />
         <div className="below">
           <Facts
             facts={[
-              ["Spared the link", all > 0 && `${bytes(near)} of ${bytes(all)} (${Math.floor((100 * near) / all)} %)`],
-              ["Hashes that came in its place", bytes(figures.hashes)],
-              ["Given to others of the branch", bytes(figures.given)],
-              ["Sent to clients of what is published", figures.published > 0 && bytes(figures.published)],
-              ["Spared them", figures.spared > 0 && bytes(figures.spared)],
-              ["Refused, for not being what they should", figures.bad_blocks > 0 && some(figures.bad_blocks, "block")],
+              ["Bandwidth saved", all > 0 && `${bytes(near)} of ${bytes(all)} (${Math.floor((100 * near) / all)}%)`],
+              ["Content information received", bytes(figures.hashes)],
+              ["Served to peers", bytes(figures.given)],
+              ["Sent by the content server", figures.published > 0 && bytes(figures.published)],
+              ["Saved by the content server", figures.spared > 0 && bytes(figures.spared)],
+              ["Failed verification", figures.bad_blocks > 0 && some(figures.bad_blocks, "block")],
             ]}
           />
         </div>
@@ -105,15 +107,15 @@ function Client({ status }: { status: Status }) {
   const [mode, about] = MODES[status.mode];
   return (
     <Card isFullHeight>
-      <CardTitle component="h2">Where content is looked for</CardTitle>
+      <CardTitle component="h2">Client</CardTitle>
       <CardBody>
         <Facts
           columns="1Col"
           facts={[
             ["Mode", mode],
-            ["Before a server is asked", status.mode !== "disabled" && about],
+            ["Description", status.mode !== "disabled" && about],
             ["Hosted cache", hosted && <Caches caches={status.hosted_caches} />],
-            ["Machines of the branch, in the last hour", status.peers],
+            ["Peers in the last hour", status.peers],
           ]}
         />
         {administrator && settings.data && (
@@ -131,9 +133,12 @@ function Client({ status }: { status: Status }) {
 function Caches({ caches }: { caches: Status["hosted_caches"] }) {
   const used = caches.find(({ in_use }) => in_use);
   if (used) return <>{used.address}</>;
-  if (caches.length === 0) return <>none was found yet</>;
+  if (caches.length === 0) return <>None discovered yet</>;
   return caches.map(({ address, trouble }) => (
-    <div key={address}>{trouble ? `${address} is not used: ${trouble}` : `${address} was not asked yet`}</div>
+    <div key={address}>
+      {address}: {trouble ? "unavailable" : "not contacted yet"}
+      <Details lines={[trouble]} />
+    </div>
   ));
 }
 
@@ -147,17 +152,17 @@ function Kept({ status: { cache, hashes } }: { status: Status }) {
   const { latency_ms, min_bytes, cache: kept } = settings.data?.settings ?? {};
   return (
     <Card isFullHeight>
-      <CardTitle component="h2">What is kept</CardTitle>
+      <CardTitle component="h2">Local cache</CardTitle>
       <CardBody>
-        <Full title="Blocks" cache={cache} />
-        {hashes.entries > 0 && <Full title="Hashes of what is published" cache={hashes} />}
+        <Full title="Cached data" cache={cache} />
+        {hashes.entries > 0 && <Full title="Content information cache" cache={hashes} />}
         <Facts
           columns="2Col"
           facts={[
             ["Segments", cache.entries],
-            ["Kept for", kept && some(kept.days, "day")],
-            ["Smallest content that is shared", min_bytes !== undefined && bytes(min_bytes)],
-            ["Asked without the branch", latency_ms ? `servers that answer within ${latency_ms} ms` : "no server"],
+            ["Retention", kept && some(kept.days, "day")],
+            ["Minimum content size", min_bytes !== undefined && bytes(min_bytes)],
+            ["Latency threshold", latency_ms ? `${latency_ms} ms` : "None"],
             [
               "Directory",
               kept?.directory && (
@@ -171,13 +176,13 @@ function Kept({ status: { cache, hashes } }: { status: Status }) {
         <div className="below actions">
           {administrator && settings.data && (
             <Button variant="secondary" onClick={() => setChanging(true)}>
-              Change limits
+              Edit limits
             </Button>
           )}
           {administrator && <TakePackage />}
           {operator && (
             <Button variant="danger" isDisabled={cache.entries === 0} onClick={() => setQuestion(flush)}>
-              Empty the cache
+              Flush cache
             </Button>
           )}
         </div>
@@ -191,19 +196,19 @@ function Kept({ status: { cache, hashes } }: { status: Status }) {
 function Listening({ listening }: { listening: Status["listening"] }) {
   return (
     <Card>
-      <CardTitle component="h2">Where this host answers</CardTitle>
+      <CardTitle component="h2">Listeners</CardTitle>
       <CardBody>
         <Listing
-          label="addresses"
+          label="listeners"
           rows={listening}
           keyOf={({ address, what }) => `${address} ${what}`}
           columns={[
             { title: "Address", by: ({ address }) => address, cell: ({ address }) => address },
-            { title: "Whom", by: ({ what }) => PURPOSES[what], cell: ({ what }) => PURPOSES[what] },
+            { title: "Service", by: ({ what }) => PURPOSES[what], cell: ({ what }) => PURPOSES[what] },
           ]}
           empty={
             <>
-              Choose above where content is looked for, or <Link href="~/published">publish</Link> some.
+              Select a client mode above, or <Link href="~/published">add content</Link> to the content server.
             </>
           }
         />

@@ -1,17 +1,26 @@
 /** Accounts that initiators and targets prove themselves with. */
 
-import { Alert, Button, Card, CardBody, CardTitle } from "@patternfly/react-core";
+import { Alert, Button, Card, CardBody, CardTitle, Stack } from "@patternfly/react-core";
 import { useState } from "react";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf } from "../parts/act";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { useEdit } from "../parts/edit";
-import { ChoiceField, SelectField, TextField } from "../parts/fields";
+import { SelectField, TextField } from "../parts/fields";
 import { Listing } from "../parts/listing";
+import { generateSecret, SecretFields, ShownOnce, wrongSecret } from "../parts/secret";
 import { useMay } from "../parts/session";
 import { Theirs } from "../parts/theirs";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
+
+/** A secret that was just saved. */
+interface Stored {
+  user: string;
+  /** The secret, if it was generated. */
+  generated?: string;
+  advice?: string | null;
+}
 
 export default function Chap() {
   const accounts = api.useQuery("get", "/api/v1/chap");
@@ -19,27 +28,22 @@ export default function Chap() {
   const operator = useMay("operator");
   const [asking, setAsking] = useState(false);
   const [user, setUser] = useState<string>();
-  const [stored, setStored] = useState<Schemas["SecretStored"]>();
+  const [stored, setStored] = useState<Stored>();
   const [question, setQuestion] = useState<Question>();
   const removal = (user: string): Question => ({
-    title: `Remove the account ${user}?`,
-    lost: "Its secret is forgotten.",
-    act: "Remove",
-    done: `The account ${user} was removed`,
+    title: `Delete CHAP account ${user}?`,
+    lost: "The account's secret is also deleted.",
+    act: "Delete",
+    done: `CHAP account ${user} deleted`,
     work: () => answerOf(client.DELETE("/api/v1/chap/{user}", { params: { path: { user } } })),
   });
   return (
     <View
-      title="CHAP permissions"
-      about="Accounts with which initiators prove who they are. Which target asks for which is said at the target."
-      actions={operator && <Button onClick={() => setUser("")}>Add account</Button>}
+      title="CHAP accounts"
+      about="Initiators authenticate with these accounts. To require an account, edit the target."
+      actions={operator && <Button onClick={() => setUser("")}>Create account</Button>}
     >
-      {stored && (
-        <Alert isInline variant="success" title="The secret is stored">
-          It stands on the host in <span className="exact">{stored.file}</span>, as {stored.secret}.{" "}
-          {stored.advice && `Mind: ${stored.advice}.`}
-        </Alert>
-      )}
+      {stored && <Saved stored={stored} onClose={() => setStored(undefined)} />}
       <Answered of={accounts}>
         {(accounts) => (
           <Listing
@@ -47,34 +51,34 @@ export default function Chap() {
             rows={accounts}
             keyOf={(account) => account.user}
             columns={[
-              { title: "User", by: (account) => account.user, cell: (account) => account.user },
-              { title: "Secret", cell: (account) => (account.secret_stored ? "stored" : "missing: give it one") },
-              { title: "Used by", cell: (account) => account.used_by.join(", ") || "nothing" },
+              { title: "User name", by: (account) => account.user, cell: (account) => account.user },
+              { title: "Secret", cell: (account) => (account.secret_stored ? "Set" : "Missing") },
+              { title: "Used by", cell: (account) => account.used_by.join(", ") || "Not used" },
             ]}
             actions={({ user }) =>
               operator
                 ? [
-                    { title: "Give it another secret", onClick: () => setUser(user) },
-                    { title: "Remove", isDanger: true, onClick: () => setQuestion(removal(user)) },
+                    { title: "Change secret", onClick: () => setUser(user) },
+                    { title: "Delete", isDanger: true, onClick: () => setQuestion(removal(user)) },
                   ]
                 : []
             }
-            empty="Without one, targets ask for no proof."
+            empty="Create an account to require CHAP authentication on a target."
           />
         )}
       </Answered>
       <Answered of={discovery}>
         {(proof) => (
           <Card className="below">
-            <CardTitle component="h2">To see which targets there are</CardTitle>
+            <CardTitle component="h2">Discovery authentication</CardTitle>
             <CardBody>
               {proof.accounts?.length
-                ? `Initiators prove to be ${proof.accounts.join(" or ")}.`
-                : "No proof is asked. An initiator is told only of targets whose rules let it in."}
+                ? `Discovery requires CHAP account ${proof.accounts.join(" or ")}.`
+                : "Discovery requires no authentication. An initiator discovers only the targets that it is allowed to access."}
               {operator && (
                 <div className="below">
                   <Button variant="secondary" onClick={() => setAsking(true)}>
-                    Change
+                    Edit
                   </Button>
                 </div>
               )}
@@ -95,6 +99,17 @@ export default function Chap() {
   );
 }
 
+function Saved({ stored: { user, generated, advice }, onClose }: { stored: Stored; onClose: () => void }) {
+  return (
+    <Stack hasGutter className="full">
+      <Alert isInline variant={advice ? "warning" : "success"} title={`Secret of ${user} saved`}>
+        {advice}
+      </Alert>
+      {generated && <ShownOnce title={`CHAP secret of ${user}`} secret={generated} onClose={onClose} />}
+    </Stack>
+  );
+}
+
 type Proof = Schemas["Authentication"];
 
 /** What is asked for in discovery. */
@@ -109,13 +124,13 @@ function Discovery({ proof, users, onClose }: { proof: Proof; users: string[]; o
       answerOf(client.PUT("/api/v1/discovery", { body: user ? { ...now, accounts: [user] } : {}, headers })),
   });
   return (
-    <FormDialog title="Who is told of targets" save="Save" onSave={edit.submit} onClose={onClose}>
+    <FormDialog title="Edit discovery authentication" save="Save" onSave={edit.submit} onClose={onClose}>
       <SelectField
         label="CHAP account"
         value={user}
         onChange={setUser}
-        options={[["", "No proof is asked"], ...users.map((user) => [user, user] as const)]}
-        help="Initiators need it to look for targets, beside what a target itself asks for."
+        options={[["", "None"], ...users.map((user) => [user, user] as const)]}
+        help="Required for discovery sessions. Each target has its own authentication setting."
       />
       <Theirs values={edit.theirs} />
     </FormDialog>
@@ -125,51 +140,31 @@ function Discovery({ proof, users, onClose }: { proof: Proof; users: string[]; o
 interface SecretProps {
   /** The account; a new one where empty. */
   of: string;
-  onStored: (stored: Schemas["SecretStored"]) => void;
+  onStored: (stored: Stored) => void;
   onClose: () => void;
 }
 
 function Secret({ of, onStored, onClose }: SecretProps) {
   const [user, setUser] = useState(of);
-  const [way, setWay] = useState<"own" | "made">("own");
-  const [secret, setSecret] = useState("");
-  const wrong = (secret.length < 12 || secret.length > 16) && "12 to 16 characters: Windows takes no others";
+  const [typed, setTyped] = useState<string>();
   const save = async () => {
-    const body = way === "own" ? { secret } : {};
+    const body = { secret: typed ?? generateSecret() };
     const asked = of
       ? client.PUT("/api/v1/chap/{user}/secret", { params: { path: { user } }, body })
       : client.POST("/api/v1/chap", { body: { user, ...body } });
-    onStored(await answerOf(asked));
+    const { advice } = await answerOf(asked);
+    onStored({ user, advice, ...(typed === undefined && { generated: body.secret }) });
   };
   return (
     <FormDialog
-      title={of ? `Another secret for ${of}` : "Add an account"}
-      save={of ? "Set secret" : "Add account"}
-      wrong={!user.trim() || (way === "own" && Boolean(wrong))}
+      title={of ? `Change the secret of ${of}` : "Create CHAP account"}
+      save={of ? "Save" : "Create account"}
+      wrong={!user.trim() || Boolean(wrongSecret(typed))}
       onSave={save}
       onClose={onClose}
     >
-      {!of && <TextField label="User" value={user} onChange={setUser} autoComplete="off" required />}
-      <ChoiceField
-        label="Secret"
-        value={way}
-        onChange={setWay}
-        options={[
-          ["own", "I choose it"],
-          ["made", "Make one of chance", "It is written to a file that only root reads on the host."],
-        ]}
-      />
-      {way === "own" && (
-        <TextField
-          label="Secret itself"
-          type="password"
-          value={secret}
-          onChange={setSecret}
-          wrong={secret !== "" && wrong}
-          autoComplete="new-password"
-          required
-        />
-      )}
+      {!of && <TextField label="User name" value={user} onChange={setUser} autoComplete="off" required />}
+      <SecretFields secret={typed} onChange={setTyped} />
     </FormDialog>
   );
 }

@@ -5,10 +5,12 @@ import { type ReactNode, useState } from "react";
 import { Link, Route, Switch } from "wouter";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf, useAct } from "../parts/act";
+import { Details } from "../parts/details";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { useEdit } from "../parts/edit";
 import { Facts } from "../parts/facts";
 import { SelectField, TextField } from "../parts/fields";
+import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { isMember } from "../parts/member";
 import { useMay } from "../parts/session";
@@ -76,13 +78,13 @@ function Overview({ cluster }: { cluster: Cluster }) {
   return (
     <View
       title={`Cluster ${cluster.name}`}
-      about={cluster.addresses.length > 0 && `It answers at ${cluster.addresses.join(", ")}.`}
+      about={cluster.addresses.length > 0 && `Cluster address: ${cluster.addresses.join(", ")}`}
       actions={
         <>
           <TokenButton />
           {administrator && (
             <Button variant="secondary" onClick={() => setChanging(true)}>
-              Change
+              Edit
             </Button>
           )}
         </>
@@ -99,7 +101,7 @@ function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void })
   const [values, setValues] = useState(settable(cluster));
   const [addresses, setAddresses] = useState(cluster.addresses.join(" "));
   const wanted = addresses.split(/[\s,]+/).filter(Boolean);
-  const wrong = !wanted.every(isNetwork) && "with the length of their network, such as 10.0.0.100/24";
+  const wrong = !wanted.every(isNetwork) && "Include the prefix length, such as 10.0.0.100/24.";
   const edit = useEdit({
     was: cluster,
     of: settable,
@@ -108,7 +110,7 @@ function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void })
   });
   return (
     <FormDialog
-      title="Change the cluster"
+      title="Edit cluster"
       save="Save"
       wrong={!values.name.trim() || Boolean(wrong)}
       onSave={edit.submit}
@@ -116,14 +118,14 @@ function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void })
     >
       <TextField label="Name" value={values.name} onChange={(name) => setValues({ ...values, name })} required />
       <TextField
-        label="Addresses"
+        label="Cluster addresses"
         value={addresses}
         onChange={setAddresses}
-        help="The cluster answers here, whichever node leads; with spaces between them. They must be free."
+        help="Unused IP addresses for managing the cluster, separated by spaces. They fail over between nodes."
         wrong={wrong}
       />
       <SelectField
-        label="Give up a silent node"
+        label="Heartbeat timeout"
         value={values.sensitivity}
         onChange={(value) => setValues({ ...values, sensitivity: value as Schemas["Sensitivity"] })}
         options={SENSITIVITIES}
@@ -141,7 +143,7 @@ function TokenButton() {
   return (
     <>
       <Button variant="secondary" onClick={() => setOpen(true)}>
-        Make a token for another host
+        Create host token
       </Button>
       {open && <MakeToken onClose={() => setOpen(false)} />}
     </>
@@ -154,14 +156,14 @@ function Without({ host }: { host: Schemas["HostView"] }) {
   const reached = host.listen.length > 0;
   return (
     <View title="Cluster">
-      <Nothing title="This host belongs to no cluster">
-        Two or more hosts that share disks become one: what runs on one of them comes back on another when it is lost.
+      <Nothing title="This host is not in a cluster">
+        In a failover cluster, hosts share disks. If a node fails, its services and VMs restart on another node.
       </Nothing>
       {administrator && !reached && <Reach />}
       {administrator && reached && (
         <>
           <Link href="/new" asChild>
-            <Button component="a">Create a cluster</Button>
+            <Button component="a">Create cluster</Button>
           </Link>{" "}
           <TokenButton />
         </>
@@ -186,37 +188,38 @@ function Parts({ cluster }: { cluster: Cluster }) {
         <Alert
           isInline
           variant="danger"
-          title="The cluster has no quorum: nothing can be decided, and roles are stopped"
+          title="The cluster has no quorum. Roles are stopped, and no changes are possible."
         >
-          Start the hosts that are down. Only when they are lost for good: sanctum cluster force-quorum on one node.
+          Start the hosts that are down. Only if they are permanently lost, run{" "}
+          <span className="exact">sanctum cluster force-quorum</span> on one node.
         </Alert>
       )}
       {cluster.shortage && (
-        <Alert isInline variant="warning" title="There is too little room for the loss of a node">
-          {`${cluster.shortage}. Add memory or a node, or stop what is not needed.`}
+        <Alert isInline variant="warning" title="Not enough capacity to tolerate a node failure">
+          {`${cluster.shortage}. Add memory or a node, or stop VMs that are not needed.`}
         </Alert>
       )}
-      <Part title="At a glance">
+      <Part title="Summary">
         <Glance cluster={cluster} />
       </Part>
       <Part title="Roles">
         <Roles cluster={cluster} ask={setQuestion} />
-        {add("role", "Add role")}
+        {add("role", "Create role")}
       </Part>
       <Part title="Nodes">
         <Nodes cluster={cluster} ask={setQuestion} />
       </Part>
-      <Part title="Disks">
+      <Part title="Cluster disks">
         <Disks cluster={cluster} ask={setQuestion} />
         {add("disk", "Add disk")}
       </Part>
       <Part title="Networks">
         <Networks cluster={cluster} />
       </Part>
-      <Part title="How virtual machines move">
+      <Part title="Live migration settings">
         <MoveRules cluster={cluster} />
       </Part>
-      <Part title="Lately">
+      <Part title="Recent events">
         <Events events={cluster.events} />
       </Part>
       {adding === "role" && <AddRole cluster={cluster} onClose={() => setAdding(undefined)} />}
@@ -228,19 +231,23 @@ function Parts({ cluster }: { cluster: Cluster }) {
 
 function Glance({ cluster }: { cluster: Cluster }) {
   const voters = cluster.voters.map(
-    (voter) => `${voter.name}${voter.witness ? " (witness)" : ""}${voter.silent ? `: ${voter.silent}` : ""}`,
+    ({ name, witness, silent }) => `${name}${witness ? " (witness)" : ""}${silent ? ": not responding" : ""}`,
   );
+  const reasons = cluster.voters.map(({ name, silent }) => silent && `${name}: ${silent}`);
   return (
     <Facts
       facts={[
-        ["Quorum", cluster.quorum ? "yes" : "no"],
-        ["Leader", cluster.leader ?? "none"],
-        ["Voters", voters.join(", ")],
+        ["Quorum", cluster.quorum ? "Yes" : "No"],
+        ["Leader", cluster.leader ?? "None"],
         [
-          "Gives up silent nodes",
-          { fast: "fast", normal: "after some seconds", wide: "late: for two sites" }[cluster.sensitivity],
+          "Voters",
+          <>
+            {voters.join(", ")}
+            <Details lines={reasons} />
+          </>,
         ],
-        ["Told by", cluster.told_by],
+        ["Heartbeat timeout", labelOf(cluster.sensitivity)],
+        ["Reported by", cluster.told_by],
       ]}
     />
   );
@@ -249,10 +256,10 @@ function Glance({ cluster }: { cluster: Cluster }) {
 function Disks({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
   const administrator = useMayAct("administrator");
   const removal = (disk: string): Question => ({
-    title: `Let the disk ${disk} go?`,
-    lost: "The cluster does not guard it any more. What is on it stays.",
-    act: "Let it go",
-    done: `${disk} is no cluster disk any more`,
+    title: `Remove cluster disk ${disk}?`,
+    lost: "The cluster no longer controls access to the disk. The data on the disk is kept.",
+    act: "Remove",
+    done: `Cluster disk ${disk} removed`,
     work: () => answerOf(client.DELETE("/api/v1/cluster/disks/{disk}", { params: { path: { disk } } })),
   });
   return (
@@ -262,24 +269,24 @@ function Disks({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
       keyOf={(disk) => disk.name}
       columns={[
         { title: "Name", by: (disk) => disk.name, cell: (disk) => disk.name },
-        { title: "Unit", cell: (disk) => <span className="exact">{disk.unit}</span> },
-        { title: "Written by", cell: (disk) => disk.owner ?? "nobody" },
-        { title: "Role", cell: (disk) => disk.role ?? "none" },
-        { title: "SAN", cell: (disk) => disk.san ?? "another maker's" },
+        { title: "LUN identifier", cell: (disk) => <span className="exact">{disk.unit}</span> },
+        { title: "Owner", cell: (disk) => disk.owner ?? "None" },
+        { title: "Role", cell: (disk) => disk.role ?? "None" },
+        { title: "SAN", cell: (disk) => disk.san ?? "Third-party" },
       ]}
       actions={(disk) =>
-        administrator ? [{ title: "Let it go", isDanger: true, onClick: () => ask(removal(disk.name)) }] : []
+        administrator ? [{ title: "Remove", isDanger: true, onClick: () => ask(removal(disk.name)) }] : []
       }
-      empty="A LUN that all nodes reach becomes one."
+      empty="Add a LUN that all nodes can reach."
     />
   );
 }
 
 const PURPOSES = [
-  ["client", "clients, and nodes among themselves"],
-  ["cluster", "nodes among themselves"],
-  ["storage", "nodes and their SAN"],
-  ["migration", "virtual machines that move"],
+  ["client", "Cluster and client"],
+  ["cluster", "Cluster only"],
+  ["storage", "Storage"],
+  ["migration", "Live migration"],
 ] as const;
 
 function Networks({ cluster }: { cluster: Cluster }) {
@@ -292,22 +299,22 @@ function Networks({ cluster }: { cluster: Cluster }) {
       keyOf={(network) => network.subnet}
       columns={[
         { title: "Subnet", by: (network) => network.subnet, cell: (network) => network.subnet },
-        { title: "For", cell: (network) => PURPOSES.find(([role]) => role === network.role)?.[1] },
-        { title: "State", cell: (network) => <State state={network.state} /> },
-        { title: "Not heard over it", cell: (network) => network.silent.join(", ") || "none" },
+        { title: "Use", cell: (network) => PURPOSES.find(([role]) => role === network.role)?.[1] },
+        { title: "Status", cell: (network) => <State state={network.state} /> },
+        { title: "Unreachable nodes", cell: (network) => network.silent.join(", ") || "None" },
       ]}
       actions={({ subnet, role: now }) =>
         administrator
           ? PURPOSES.filter(([role]) => role !== now).map(([role, words]) => ({
-              title: `Use it for ${words}`,
+              title: `Set use: ${words}`,
               onClick: () =>
-                void act(`${subnet} is for ${words}`, () =>
+                void act(`Use of network ${subnet} set to "${words}"`, () =>
                   answerOf(client.PUT("/api/v1/cluster/networks", { body: { subnet, role } })),
                 ),
             }))
           : []
       }
-      empty="There are none."
+      empty="No cluster networks were detected."
     />
   );
 }

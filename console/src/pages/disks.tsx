@@ -7,8 +7,10 @@ import { api, client, type Schemas } from "../api/client";
 import { answerOf, useAct } from "../parts/act";
 import { Commands } from "../parts/commands";
 import { contentsOf } from "../parts/contents";
+import { Details } from "../parts/details";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { CheckField, SelectField, TextField } from "../parts/fields";
+import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { useMay } from "../parts/session";
 import { followed, type Task, TaskProgress } from "../parts/task";
@@ -33,13 +35,13 @@ export default function Disks() {
       about={
         name ? (
           <>
-            Targets know this host as <span className="exact">{name}</span>.
+            Initiator name of this host: <span className="exact">{name}</span>
           </>
         ) : (
-          "This host has attached nothing yet."
+          "Connect this host to iSCSI targets and manage its disks."
         )
       }
-      actions={operator && <Button onClick={() => setConnecting(true)}>Connect a target</Button>}
+      actions={operator && <Button onClick={() => setConnecting(true)}>Connect to target</Button>}
     >
       <Stack hasGutter>
         <StackItem>
@@ -52,7 +54,7 @@ export default function Disks() {
         </StackItem>
         <StackItem>
           <Card>
-            <CardTitle component="h2">Disks of this host</CardTitle>
+            <CardTitle component="h2">Disks on this host</CardTitle>
             <CardBody>
               <Answered of={disks}>{(disks) => <Local disks={disks} onInitialize={setInitializing} />}</Answered>
             </CardBody>
@@ -73,16 +75,16 @@ function Attachments({ attachments }: { attachments: Attachment[] }) {
     const disk = { params: { path: { disk: id } } };
     const offline = {
       title: `Take ${id} offline?`,
-      lost: "Programs that use the disk lose it. Unmount it first.",
+      lost: "Applications lose access to the disk. Unmount its file systems first.",
       act: "Take offline",
       done: `${id} is offline`,
       work: () => answerOf(client.POST("/api/v1/disks/{disk}/offline", disk)),
     };
     const away = {
       title: `Disconnect ${id}?`,
-      lost: "This host forgets the disk. What is on it stays at its target.",
+      lost: "The disk is removed from this host. Its data remains on the target.",
       act: "Disconnect",
-      done: `${id} was disconnected`,
+      done: `${id} disconnected`,
       work: () =>
         answerOf(client.DELETE("/api/v1/initiator/attachments/{attachment}", { params: { path: { attachment: id } } })),
     };
@@ -102,8 +104,8 @@ function Attachments({ attachments }: { attachments: Attachment[] }) {
         keyOf={({ attachment }) => attachment.id}
         columns={[
           { title: "Name", by: ({ attachment }) => attachment.id, cell: ({ attachment }) => attachment.id },
-          { title: "State", cell: ({ status }) => <State status={status} /> },
-          { title: "Device", cell: ({ status }) => status?.device ?? status?.nbd ?? "none" },
+          { title: "Status", cell: ({ status }) => <State status={status} /> },
+          { title: "Device", cell: ({ status }) => status?.device ?? status?.nbd ?? "None" },
           { title: "Target", cell: ({ attachment }) => <span className="exact">{attachment.target}</span> },
           { title: "LUN", cell: ({ attachment }) => attachment.lun },
           {
@@ -113,7 +115,7 @@ function Attachments({ attachments }: { attachments: Attachment[] }) {
           },
         ]}
         actions={(attachment) => (operator ? actions(attachment) : [])}
-        empty="Connect a target to use its disks here."
+        empty="Connect to a target to use its LUNs as disks on this host."
       />
       {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
     </>
@@ -121,14 +123,13 @@ function Attachments({ attachments }: { attachments: Attachment[] }) {
 }
 
 function State({ status }: { status: Attachment["status"] }) {
-  if (!status) return <Label>unknown</Label>;
+  if (!status) return <Label>Unknown</Label>;
   return (
     <>
       <Label color={status.state === "online" ? "green" : status.state === "offline" ? "grey" : "orange"}>
-        {status.state}
-      </Label>{" "}
-      {status.reason}
-      {status.next_step && <div>What to do: {status.next_step}</div>}
+        {labelOf(status.state)}
+      </Label>
+      <Details lines={[status.reason, status.next_step && `What to do: ${status.next_step}`]} />
     </>
   );
 }
@@ -145,16 +146,24 @@ function Local({ disks, onInitialize }: { disks: Disk[]; onInitialize: (disk: Di
         { title: "Disk", by: (disk) => disk.name, cell: (disk) => disk.path },
         { title: "Size", by: (disk) => disk.size, cell: (disk) => bytes(disk.size) },
         { title: "Model", by: (disk) => disk.model, cell: (disk) => disk.model },
-        { title: "Comes by", by: (disk) => disk.kind, cell: (disk) => disk.kind },
-        { title: "Holds", cell: (disk) => contentsOf(disk) ?? "nothing" },
-        { title: "Used at", cell: used },
+        { title: "Type", by: (disk) => disk.kind, cell: (disk) => labelOf(disk.kind) },
+        {
+          title: "Contents",
+          cell: (disk) => (
+            <>
+              {contentsOf(disk) ?? "Empty"}
+              <Details lines={[disk.unread]} />
+            </>
+          ),
+        },
+        { title: "Used by", cell: (disk) => <span className="details">{used(disk)}</span> },
       ]}
       actions={(disk) =>
         administrator && !used(disk) && !disk.read_only
           ? [{ title: "Initialize", isDanger: true, onClick: () => onInitialize(disk) }]
           : []
       }
-      empty="The kernel knows of none."
+      empty="No block devices were found on this host."
     />
   );
 }
@@ -187,10 +196,9 @@ function Initialize({ disk, onClose }: { disk: Disk; onClose: () => void }) {
     return (
       <FormDialog title={`${disk.path} is initialized`} save="Done" done onSave={save} onClose={onClose}>
         <Content component="p">
-          Its file system is on <span className="exact">{made.partition}</span>. Use it, and have it there after a
-          restart:
+          The file system is on <span className="exact">{made.partition}</span>. To mount it now and at every boot, run:
         </Content>
-        <Commands about="to mount it">
+        <Commands about="to mount the file system">
           {[
             "mkdir -p /srv/data",
             `echo 'UUID=${made.uuid} /srv/data ${made.file_system} nofail,_netdev 0 2' >> /etc/fstab`,
@@ -203,8 +211,8 @@ function Initialize({ disk, onClose }: { disk: Disk; onClose: () => void }) {
   return (
     <FormDialog
       title={`Initialize ${disk.path}`}
-      about={blank ? "Nothing is on it." : `What is on it is destroyed: ${contents}.`}
-      save={blank ? "Initialize" : "Destroy data and initialize"}
+      about={blank ? "The disk is empty." : `All data on the disk will be erased. Current contents: ${contents}.`}
+      save={blank ? "Initialize" : "Erase and initialize"}
       wrong={!blank && typed !== word}
       onSave={save}
       onClose={onClose}
@@ -219,7 +227,7 @@ function Initialize({ disk, onClose }: { disk: Disk; onClose: () => void }) {
         ]}
       />
       <TextField label="Label" value={label} onChange={setLabel} />
-      {!blank && <TextField label={`Type ${word} to go on`} value={typed} onChange={setTyped} required />}
+      {!blank && <TextField label={`Type ${word} to confirm`} value={typed} onChange={setTyped} required />}
       {task && <TaskProgress task={task} />}
     </FormDialog>
   );
@@ -241,7 +249,11 @@ function Connect({ onClose }: { onClose: () => void }) {
       );
       if (!targets.length)
         throw (
-          problems?.[0] ?? { code: "not-found", what: `${address} shows no targets`, next_step: "see its access rules" }
+          problems?.[0] ?? {
+            code: "not-found",
+            what: `No targets were discovered at ${address}`,
+            next_step: "Check that the target's access rules allow this host's initiator name.",
+          }
         );
       setFound(targets);
       setTarget(targets[0]?.name ?? "");
@@ -256,8 +268,8 @@ function Connect({ onClose }: { onClose: () => void }) {
   };
   return (
     <FormDialog
-      title="Connect a target"
-      save={found ? "Connect" : "Look for targets"}
+      title="Connect to target"
+      save={found ? "Connect" : "Discover targets"}
       wrong={!portal || (Boolean(user) && !secret)}
       onSave={save}
       onClose={onClose}
@@ -270,15 +282,15 @@ function Connect({ onClose }: { onClose: () => void }) {
           setFound(undefined);
         }}
         placeholder="10.0.0.1"
-        help="Address, and port where it is not 3260."
+        help="IP address and optional port. The default port is 3260."
         required
       />
       <TextField
-        label="CHAP user"
+        label="CHAP user name"
         value={user}
         onChange={setUser}
         autoComplete="off"
-        help="Where the target asks for a proof."
+        help="Leave empty if the target does not require authentication."
       />
       {user && (
         <TextField
@@ -298,7 +310,12 @@ function Connect({ onClose }: { onClose: () => void }) {
             onChange={setTarget}
             options={found.map(({ name }) => [name, name] as const)}
           />
-          <CheckField label="All of its LUNs" help="Otherwise the one that it has." value={all} onChange={setAll} />
+          <CheckField
+            label="Attach all LUNs"
+            help="Required if the target has more than one LUN."
+            value={all}
+            onChange={setAll}
+          />
         </>
       )}
     </FormDialog>

@@ -20,13 +20,13 @@ export default function Events() {
   const choice = (
     <>
       <ToolbarItem alignSelf="center">
-        <CheckField label="Only what somebody did" value={changes} onChange={setChanges} />
+        <CheckField label="User actions only" value={changes} onChange={setChanges} />
       </ToolbarItem>
       <ToolbarItem>
         <FormSelect aria-label="Severity" value={least} onChange={(_, value) => setLeast(value as Schemas["Severity"])}>
-          <FormSelectOption value="info" label="All" />
-          <FormSelectOption value="warning" label="Warnings and worse" />
-          <FormSelectOption value="error" label="Errors" />
+          <FormSelectOption value="info" label="All severities" />
+          <FormSelectOption value="warning" label="Warning and above" />
+          <FormSelectOption value="error" label="Error and above" />
         </FormSelect>
       </ToolbarItem>
     </>
@@ -37,11 +37,11 @@ export default function Events() {
       isDisabled={!events.data?.length}
       onClick={() => save("events.json", JSON.stringify(events.data, null, 2))}
     >
-      Save as JSON
+      Download JSON
     </Button>
   );
   return (
-    <View title="Events" about={`The last ${SHOWN}, the newest first.`} actions={download}>
+    <View title="Events" about={`The latest ${SHOWN} events, newest first.`} actions={download}>
       <Answered of={events}>
         {(events) => (
           <Listing
@@ -50,7 +50,7 @@ export default function Events() {
             keyOf={(event) => event.id}
             columns={[...eventColumns, { title: "Code", by: (event) => event.code, cell: (event) => event.code }]}
             tools={choice}
-            empty="Nothing has happened that matters so much."
+            empty="No events match the filters."
           />
         )}
       </Answered>

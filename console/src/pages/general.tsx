@@ -4,9 +4,11 @@ import { Alert, Button, Card, CardBody, CardTitle, Grid, GridItem, List, ListIte
 import { useState } from "react";
 import { Link } from "wouter";
 import { api, base, isLocal, type Schemas } from "../api/client";
+import { withCode } from "../parts/code";
 import { Facts } from "../parts/facts";
 import { eventColumns } from "../parts/happened";
 import { Connect, isThis, useKnown } from "../parts/hosts";
+import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { isMember } from "../parts/member";
 import { Answered } from "../parts/trouble";
@@ -18,7 +20,7 @@ export default function General() {
   const host = api.useQuery("get", "/api/v1/host");
   const events = api.useQuery("get", "/api/v1/events", { params: { query: { limit: 10 } } });
   return (
-    <View title="General">
+    <View title="Dashboard">
       <Answered of={status}>
         {(status) => (
           <Grid hasGutter>
@@ -43,7 +45,7 @@ export default function General() {
             </GridItem>
             <GridItem>
               <Card>
-                <CardTitle component="h2">Lately</CardTitle>
+                <CardTitle component="h2">Recent events</CardTitle>
                 <CardBody>
                   <Answered of={events}>
                     {(events) => (
@@ -52,7 +54,7 @@ export default function General() {
                         rows={[...events].reverse()}
                         keyOf={(event) => event.id}
                         columns={eventColumns}
-                        empty="Nothing has happened."
+                        empty="No events have been logged."
                       />
                     )}
                   </Answered>
@@ -67,12 +69,12 @@ export default function General() {
 }
 
 function Attention({ lines }: { lines: string[] }) {
-  if (!lines.length) return <Alert isInline variant="success" title="All is well" />;
+  if (!lines.length) return <Alert isInline variant="success" title="No problems detected" />;
   return (
-    <Alert isInline variant="warning" title={`${some(lines.length, "thing")} to look at`}>
+    <Alert isInline variant="warning" title={`${some(lines.length, "problem")} detected`}>
       <List>
         {lines.map((line) => (
-          <ListItem key={line}>{line}</ListItem>
+          <ListItem key={line}>{withCode(line)}</ListItem>
         ))}
       </List>
     </Alert>
@@ -83,8 +85,8 @@ function facts(status: Schemas["Status"], host?: Schemas["HostView"]): [string, 
   return [
     ["Name", host?.name],
     ["Version", status.version],
-    ["Running for", duration(status.uptime_seconds)],
-    ["Settings", <Link key="settings" href="/settings">{`Generation ${status.generation}`}</Link>],
+    ["Uptime", duration(status.uptime_seconds)],
+    ["Settings", <Link key="settings" href="/settings">{`Revision ${status.generation}`}</Link>],
     ...(status.role === "branch" ? branchFacts : diskFacts(status)),
     ["Fingerprint", host && <span className="exact">{host.console_fingerprint ?? host.fingerprint}</span>],
   ];
@@ -94,7 +96,7 @@ const branchFacts: [string, React.ReactNode][] = [
   [
     "Branch cache",
     <Link key="branch" href="/branch">
-      What was spared the link
+      Bandwidth saved
     </Link>,
   ],
 ];
@@ -125,10 +127,10 @@ function Manage() {
     <>
       <Answered of={hosts}>
         {(hosts) => (
-          <List aria-label="Hosts that are known">
+          <List aria-label="Known hosts">
             {hosts.map((host) => (
               <ListItem key={host.name}>
-                {isThis(host) ? `${host.name}, this one` : <a href={`${base}/../${host.name}/`}>{host.name}</a>} (
+                {isThis(host) ? `${host.name}, current` : <a href={`${base}/../${host.name}/`}>{host.name}</a>} (
                 {host.address})
               </ListItem>
             ))}
@@ -136,7 +138,7 @@ function Manage() {
         )}
       </Answered>
       <Button variant="secondary" className="below" onClick={() => setConnecting(true)}>
-        Connect to a host
+        Add host
       </Button>
       {connecting && <Connect onClose={() => setConnecting(false)} />}
     </>
@@ -151,10 +153,10 @@ function Others() {
   return (
     <>
       {nodes.length > 0 && (
-        <List aria-label="Nodes of the cluster">
+        <List aria-label="Cluster nodes">
           {nodes.map((node) => (
             <ListItem key={node.name}>
-              {node.name} ({node.state})
+              {node.name} ({labelOf(node.state)})
             </ListItem>
           ))}
         </List>
@@ -163,7 +165,7 @@ function Others() {
         <Manage />
       ) : (
         <>
-          <p>One console for all hosts runs on your own machine, which needs the package sanctum and no service:</p>
+          <p>To manage several hosts in one web console, install the sanctum package on your workstation and run:</p>
           <pre className="exact below">sanctum console</pre>
         </>
       )}

@@ -1,9 +1,10 @@
 /** Virtual machines: roles of the cluster that move while they run. */
 
-import { Button, Stack, StackItem } from "@patternfly/react-core";
+import { Button, Label, Stack, StackItem } from "@patternfly/react-core";
 import { type ReactNode, useState } from "react";
 import { Link, Route, Switch } from "wouter";
 import { api, type Schemas } from "../api/client";
+import { Details } from "../parts/details";
 import { Ask, type Question } from "../parts/dialog";
 import { Listing } from "../parts/listing";
 import { Answered, Nothing } from "../parts/trouble";
@@ -12,7 +13,7 @@ import { bytes } from "../parts/words";
 import { Within } from "./cluster";
 import { type Cluster, useMayAct } from "./cluster/acts";
 import { stateOf, useActions } from "./cluster/roles";
-import { Part, State } from "./cluster/shown";
+import { Part } from "./cluster/shown";
 import { Create } from "./machines/create";
 import { MachinePage } from "./machines/machine";
 import { Move } from "./machines/move";
@@ -55,9 +56,8 @@ export default function MachinePages() {
 function InCluster({ children }: { children: (cluster: Cluster) => ReactNode }) {
   const without = (
     <View title="Virtual machines">
-      <Nothing title="This host belongs to no cluster">
-        Virtual machines are roles of a cluster: <a href="#/cluster">make one first</a>. One host is enough to begin
-        with.
+      <Nothing title="This host is not in a cluster">
+        Virtual machines run as cluster roles. <a href="#/cluster">Set up a cluster</a> first. One node is enough.
       </Nothing>
     </View>
   );
@@ -73,11 +73,11 @@ function Overview({ cluster }: { cluster: Cluster }) {
   return (
     <View
       title="Virtual machines"
-      about="They move to another node while they run, and start anew elsewhere when their node is lost."
+      about="VMs can be live-migrated between nodes. If a node fails, its VMs restart on another node."
       actions={
         administrator && (
           <Link href="/new" asChild>
-            <Button component="a">Create a virtual machine</Button>
+            <Button component="a">Create VM</Button>
           </Link>
         )
       }
@@ -97,13 +97,13 @@ function Overview({ cluster }: { cluster: Cluster }) {
                     cell: ({ role }) => <Link href={`/${encodeURIComponent(role)}`}>{role}</Link>,
                   },
                   {
-                    title: "State",
+                    title: "Status",
                     by: ({ state }) => state,
                     cell: standOf,
                   },
-                  { title: "Node", by: ({ node }) => node ?? "", cell: ({ node }) => node ?? "none" },
+                  { title: "Node", by: ({ node }) => node ?? "", cell: ({ node }) => node ?? "None" },
                   {
-                    title: "Processors",
+                    title: "vCPUs",
                     by: ({ machine }) => machine.processors,
                     cell: ({ machine }) => machine.processors,
                   },
@@ -112,18 +112,18 @@ function Overview({ cluster }: { cluster: Cluster }) {
                     by: ({ machine }) => machine.memory,
                     cell: ({ machine }) => bytes(machine.memory * 2 ** 20),
                   },
-                  { title: "Disks", cell: ({ disks }) => disks.join(", ") || "none" },
+                  { title: "Disks", cell: ({ disks }) => disks.join(", ") || "None" },
                 ]}
                 actions={({ role }) => {
                   const known = cluster.roles.find(({ name }) => name === role);
                   return known ? actions(known) : [];
                 }}
-                empty="One is made of cluster disks, and of bridges that all nodes have."
+                empty="A VM needs a cluster disk and, for networking, a bridge that exists on every node."
               />
             )}
           </Answered>
         </StackItem>
-        <Part title="Moves">
+        <Part title="Migration history">
           <Moves />
         </Part>
       </Stack>
@@ -136,11 +136,12 @@ function Overview({ cluster }: { cluster: Cluster }) {
 /** How a machine stands; where it goes, if it does. */
 function standOf(machine: Schemas["MachineView"]) {
   const { moves_to, waits } = machine;
-  if (moves_to) return <State state={`moves to ${moves_to}`} />;
+  if (moves_to) return <Label color="blue">Migrating to {moves_to}</Label>;
   if (!waits) return stateOf(machine);
   return (
     <>
-      <State state={waits.to ? `waits to move to ${waits.to}` : "waits to move"} /> {waits.why}
+      <Label color="blue">{waits.to ? `Migration to ${waits.to} queued` : "Migration queued"}</Label>
+      <Details lines={[waits.why]} />
     </>
   );
 }

@@ -32,7 +32,7 @@ export default function Network() {
     <View
       title="Network"
       about="Portals are the addresses that initiators connect to."
-      actions={operator && <Button onClick={() => setAdding(true)}>Add portal</Button>}
+      actions={operator && <Button onClick={() => setAdding(true)}>Create portal</Button>}
     >
       <Stack hasGutter>
         <StackItem>
@@ -59,14 +59,14 @@ export default function Network() {
                     columns={[
                       { title: "Name", by: (each) => each.name, cell: (each) => each.name },
                       {
-                        title: "State",
-                        cell: (each) => <Label color={each.up ? "green" : "grey"}>{each.up ? "up" : "down"}</Label>,
+                        title: "Status",
+                        cell: (each) => <Label color={each.up ? "green" : "grey"}>{each.up ? "Up" : "Down"}</Label>,
                       },
-                      { title: "Addresses", cell: (each) => each.addresses.join(", ") || "none" },
+                      { title: "Addresses", cell: (each) => each.addresses.join(", ") || "None" },
                       { title: "MTU", by: (each) => each.mtu, cell: (each) => each.mtu },
-                      { title: "Portals", cell: (each) => each.addresses.map(at).filter(Boolean).join(", ") || "none" },
+                      { title: "Portals", cell: (each) => each.addresses.map(at).filter(Boolean).join(", ") || "None" },
                     ]}
-                    empty="The kernel tells of none."
+                    empty="No network interfaces were found."
                   />
                 )}
               </Answered>
@@ -96,20 +96,20 @@ function Portals({ portals }: { portals: Portal[] }) {
     );
   const lost = (portal: Portal) =>
     portal.connections
-      ? `${some(portal.connections, "connection")} of initiators end at once: who has no other portal loses its disks.`
-      : "Nobody is connected to it.";
+      ? `This closes ${some(portal.connections, "connection")} immediately. Initiators without another path lose access to their disks.`
+      : "No initiators are connected to this portal.";
   const disabling = (portal: Portal): Question => ({
-    title: `Disable ${portal.name}?`,
+    title: `Disable portal ${portal.name}?`,
     lost: lost(portal),
     act: "Disable",
-    done: `${portal.name} does not listen any more`,
+    done: `Portal ${portal.name} disabled`,
     work: enable(portal, false),
   });
   const removal = (portal: Portal): Question => ({
-    title: `Remove ${portal.name}?`,
+    title: `Delete portal ${portal.name}?`,
     lost: lost(portal),
-    act: "Remove",
-    done: `${portal.name} was removed`,
+    act: "Delete",
+    done: `Portal ${portal.name} deleted`,
     work: () => answerOf(client.DELETE("/api/v1/portals/{portal}", { params: { path: { portal: portal.name } } })),
   });
   return (
@@ -123,7 +123,7 @@ function Portals({ portals }: { portals: Portal[] }) {
           { title: "Address", by: (portal) => portal.address, cell: (portal) => portal.address },
           { title: "Port", by: (portal) => portal.port, cell: (portal) => portal.port },
           {
-            title: "State",
+            title: "Status",
             cell: (portal) => (
               <Label color={portal.drain ? "orange" : portal.listening ? "green" : portal.enabled ? "red" : "grey"}>
                 {stateOf(portal)}
@@ -137,18 +137,18 @@ function Portals({ portals }: { portals: Portal[] }) {
             ? [
                 portal.drain
                   ? {
-                      title: "Take sessions again",
-                      onClick: () => void act(`${portal.name} takes sessions`, resume(portal)),
+                      title: "Resume",
+                      onClick: () => void act(`Portal ${portal.name} resumed`, resume(portal)),
                     }
                   : { title: "Drain", onClick: () => setDraining(portal) },
                 portal.enabled
                   ? { title: "Disable", isDanger: true, onClick: () => setQuestion(disabling(portal)) }
-                  : { title: "Enable", onClick: () => void act(`${portal.name} listens`, enable(portal, true)) },
-                { title: "Remove", isDanger: true, onClick: () => setQuestion(removal(portal)) },
+                  : { title: "Enable", onClick: () => void act(`Portal ${portal.name} enabled`, enable(portal, true)) },
+                { title: "Delete", isDanger: true, onClick: () => setQuestion(removal(portal)) },
               ]
             : []
         }
-        empty="No initiator can connect: add one."
+        empty="Initiators cannot connect until you create a portal."
       />
       {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
       {draining && <Drain portal={draining} onClose={() => setDraining(undefined)} />}
@@ -157,9 +157,9 @@ function Portals({ portals }: { portals: Portal[] }) {
 }
 
 function stateOf(portal: Portal): string {
-  if (!portal.enabled) return "disabled";
-  if (!portal.listening) return "does not listen";
-  return portal.drain ? "drained" : "listening";
+  if (!portal.enabled) return "Disabled";
+  if (!portal.listening) return "Not listening";
+  return portal.drain ? "Drained" : "Listening";
 }
 
 function Add({
@@ -177,7 +177,8 @@ function Add({
   const [name, setName] = useState(free ?? "");
   const [address, setAddress] = useState("");
   const [port, setPort] = useState("3260");
-  const wrongPort = !(/^\d+$/.test(port) && Number(port) >= 1 && Number(port) <= 65535) && "1 to 65535";
+  const wrongPort =
+    !(/^\d+$/.test(port) && Number(port) >= 1 && Number(port) <= 65535) && "Enter a port from 1 to 65535.";
   const addresses = interfaces.flatMap((each) =>
     each.addresses
       .map((address) => address.split("/")[0] ?? "")
@@ -187,8 +188,8 @@ function Add({
   const save = () => answerOf(client.POST("/api/v1/portals", { body: { name, address, port: Number(port) } }));
   return (
     <FormDialog
-      title="Add a portal"
-      save="Add portal"
+      title="Create portal"
+      save="Create portal"
       wrong={!name || !address || Boolean(wrongPort)}
       onSave={save}
       onClose={onClose}
@@ -199,10 +200,10 @@ function Add({
         value={address}
         onChange={setAddress}
         options={[
-          ["", "Choose an address"],
+          ["", "Select an address"],
           ...addresses,
-          ["0.0.0.0", "Every address (IPv4)"],
-          ["::", "Every address (IPv6)"],
+          ["0.0.0.0", "All addresses (IPv4)"],
+          ["::", "All addresses (IPv6)"],
         ]}
       />
       <TextField label="Port" type="number" value={port} onChange={setPort} wrong={wrongPort} required />

@@ -1,21 +1,23 @@
 /** Who may come over the network, and with which token. */
 
-import { Alert, Button, Card, CardBody, CardTitle, ClipboardCopy, Stack, StackItem } from "@patternfly/react-core";
+import { Button, Card, CardBody, CardTitle, Stack, StackItem } from "@patternfly/react-core";
 import { useState } from "react";
 import { api, client, type Role, type Schemas } from "../api/client";
 import { answerOf } from "../parts/act";
 import { Ask, FormDialog, type Question } from "../parts/dialog";
 import { ChoiceField, TextField } from "../parts/fields";
+import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { PASSWORD_CHARS, wrongPassword } from "../parts/password";
+import { ShownOnce } from "../parts/secret";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
 import { moment } from "../parts/words";
 
 const ROLES: [Role, string, string][] = [
-  ["viewer", "Viewer", "Looks, and changes nothing."],
-  ["operator", "Operator", "Also changes what is served and attached, and moves what a cluster runs."],
-  ["administrator", "Administrator", "Everything."],
+  ["viewer", "Viewer", "Read-only access."],
+  ["operator", "Operator", "Can also manage targets, devices and attachments, and start, stop and move cluster roles."],
+  ["administrator", "Administrator", "Full access."],
 ];
 
 /** Something that is told once. */
@@ -32,16 +34,9 @@ export default function People() {
   const [question, setQuestion] = useState<Question>();
   const close = () => setOpen(undefined);
   return (
-    <View title="Users and tokens" about="People sign in with a password; programs send a token.">
+    <View title="Users and tokens" about="Users sign in with a password. Scripts and other programs use an API token.">
       <Stack hasGutter>
-        {told && (
-          <Alert isInline variant="success" title={told.title}>
-            It is shown this once:
-            <ClipboardCopy isReadOnly hoverTip="Copy" clickTip="Copied" textAriaLabel={told.title}>
-              {told.secret}
-            </ClipboardCopy>
-          </Alert>
-        )}
+        {told && <ShownOnce {...told} onClose={() => setTold(undefined)} />}
         <StackItem>
           <Card>
             <CardTitle component="h2">Users</CardTitle>
@@ -54,31 +49,31 @@ export default function People() {
                     keyOf={(user) => user.name}
                     columns={[
                       { title: "Name", by: (user) => user.name, cell: (user) => user.name },
-                      { title: "Role", by: (user) => user.role, cell: (user) => user.role },
-                      { title: "Signed in", by: (user) => user.sessions, cell: (user) => user.sessions || "no" },
-                      { title: "Tokens", cell: (user) => user.tokens.join(", ") || "none" },
+                      { title: "Role", by: (user) => user.role, cell: (user) => labelOf(user.role) },
+                      { title: "Sessions", by: (user) => user.sessions, cell: (user) => user.sessions },
+                      { title: "Tokens", cell: (user) => user.tokens.join(", ") || "None" },
                     ]}
                     actions={(user) => [
-                      { title: "Change", onClick: () => setOpen(user) },
+                      { title: "Edit", onClick: () => setOpen(user) },
                       {
-                        title: "Remove",
+                        title: "Delete",
                         isDanger: true,
                         onClick: () => setQuestion(userRemoval(user.name, tokens.data ?? [])),
                       },
                     ]}
-                    empty="Nobody can sign in."
+                    empty="Create a user to allow signing in."
                   />
                 )}
               </Answered>
               <Button variant="secondary" className="below" onClick={() => setOpen("user")}>
-                Add user
+                Create user
               </Button>
             </CardBody>
           </Card>
         </StackItem>
         <StackItem>
           <Card>
-            <CardTitle component="h2">Tokens</CardTitle>
+            <CardTitle component="h2">API tokens</CardTitle>
             <CardBody>
               <Answered of={tokens}>
                 {(tokens) => (
@@ -88,25 +83,24 @@ export default function People() {
                     keyOf={(token) => token.name}
                     columns={[
                       { title: "Name", by: (token) => token.name, cell: (token) => token.name },
-                      { title: "Role", by: (token) => token.role, cell: (token) => token.role },
-                      { title: "Of", by: (token) => token.user ?? "", cell: (token) => token.user ?? "a program" },
-                      { title: "Made by", cell: (token) => token.made_by || "unknown" },
+                      { title: "Role", by: (token) => token.role, cell: (token) => labelOf(token.role) },
+                      { title: "User", by: (token) => token.user ?? "", cell: (token) => token.user ?? "None" },
+                      { title: "Created by", cell: (token) => token.made_by || "Unknown" },
                       {
-                        title: "Ends",
+                        title: "Expires",
                         by: (token) => token.expires ?? "",
-                        cell: (token) =>
-                          token.expired ? "has ended" : token.expires ? moment(token.expires) : "never",
+                        cell: (token) => (token.expired ? "Expired" : token.expires ? moment(token.expires) : "Never"),
                       },
                     ]}
                     actions={(token) => [
-                      { title: "Remove", isDanger: true, onClick: () => setQuestion(tokenRemoval(token.name)) },
+                      { title: "Delete", isDanger: true, onClick: () => setQuestion(tokenRemoval(token.name)) },
                     ]}
-                    empty="No program may come."
+                    empty="Create a token to give a program access to the API."
                   />
                 )}
               </Answered>
               <Button variant="secondary" className="below" onClick={() => setOpen("token")}>
-                Make token
+                Create token
               </Button>
             </CardBody>
           </Card>
@@ -123,22 +117,22 @@ export default function People() {
 /** Programs go on when somebody leaves; whoever left may know their tokens. */
 function forPrograms(user: string, tokens: Schemas["TokenView"][]) {
   const made = tokens.filter((token) => token.made_by === user && token.user !== user).map(({ name }) => name);
-  return made.length ? ` Tokens that they made for programs still count: ${made.join(", ")}.` : "";
+  return made.length ? ` Tokens that this user created for programs remain valid: ${made.join(", ")}.` : "";
 }
 
 const userRemoval = (user: string, tokens: Schemas["TokenView"][]): Question => ({
-  title: `Remove ${user}?`,
-  lost: `They are signed out everywhere, and their tokens end.${forPrograms(user, tokens)}`,
-  act: "Remove",
-  done: `${user} was removed`,
+  title: `Delete user ${user}?`,
+  lost: `The user is signed out everywhere, and the user's tokens are revoked.${forPrograms(user, tokens)}`,
+  act: "Delete",
+  done: `User ${user} deleted`,
   work: () => answerOf(client.DELETE("/api/v1/users/{user}", { params: { path: { user } } })),
 });
 
 const tokenRemoval = (token: string): Question => ({
-  title: `Remove the token ${token}?`,
-  lost: "Programs that use it are refused at once.",
-  act: "Remove",
-  done: `The token ${token} was removed`,
+  title: `Delete token ${token}?`,
+  lost: "Programs that use this token lose access immediately.",
+  act: "Delete",
+  done: `Token ${token} deleted`,
   work: () => answerOf(client.DELETE("/api/v1/tokens/{token}", { params: { path: { token } } })),
 });
 
@@ -154,12 +148,12 @@ function AddUser({ onMade, onClose }: MakeProps) {
   const save = async () => {
     const body = { name, role, ...(password && { password }) };
     const made = await answerOf(client.POST("/api/v1/users", { body }));
-    if (made.password) onMade({ title: `The password of ${name}`, secret: made.password });
+    if (made.password) onMade({ title: `Password of ${name}`, secret: made.password });
   };
   return (
     <FormDialog
-      title="Add a user"
-      save="Add user"
+      title="Create user"
+      save="Create user"
       wrong={!name || Boolean(wrongPassword(password))}
       onSave={save}
       onClose={onClose}
@@ -172,7 +166,7 @@ function AddUser({ onMade, onClose }: MakeProps) {
         value={password}
         onChange={setPassword}
         wrong={wrongPassword(password)}
-        help={`At least ${PASSWORD_CHARS} characters. Left empty, one is made up and shown once.`}
+        help={`At least ${PASSWORD_CHARS} characters. Leave empty to generate a password, which is shown once.`}
         autoComplete="new-password"
       />
     </FormDialog>
@@ -188,7 +182,7 @@ function ChangeUser({ user, onClose }: { user: Schemas["UserView"]; onClose: () 
   };
   return (
     <FormDialog
-      title={`Change ${user.name}`}
+      title={`Edit user ${user.name}`}
       save="Save"
       wrong={Boolean(wrongPassword(password))}
       onSave={save}
@@ -201,7 +195,7 @@ function ChangeUser({ user, onClose }: { user: Schemas["UserView"]; onClose: () 
         value={password}
         onChange={setPassword}
         wrong={wrongPassword(password)}
-        help="Left empty, it stays. With a new one they are signed out everywhere, and their tokens end."
+        help="Leave empty to keep the password. A new password signs the user out everywhere and revokes the user's tokens."
         autoComplete="new-password"
       />
     </FormDialog>
@@ -212,29 +206,29 @@ function AddToken({ onMade, onClose }: MakeProps) {
   const [name, setName] = useState("");
   const [role, setRole] = useState<Role>("viewer");
   const [days, setDays] = useState("90");
-  const wrongDays = days !== "" && !/^[1-9]\d{0,4}$/.test(days) && "a whole number";
+  const wrongDays = days !== "" && !/^[1-9]\d{0,4}$/.test(days) && "Enter a whole number of days, 1 or more.";
   const save = async () => {
     const body = { name, role, ...(days && { days: Number(days) }) };
     const made = await answerOf(client.POST("/api/v1/tokens", { body }));
-    onMade({ title: `The token ${name}`, secret: made.token });
+    onMade({ title: `API token ${name}`, secret: made.token });
   };
   return (
     <FormDialog
-      title="Make a token"
-      save="Make token"
+      title="Create API token"
+      save="Create token"
       wrong={!name || Boolean(wrongDays)}
       onSave={save}
       onClose={onClose}
     >
-      <TextField label="Name" value={name} onChange={setName} help="What it is for, such as backup." required />
+      <TextField label="Name" value={name} onChange={setName} help="The token's purpose, such as backup." required />
       <ChoiceField label="Role" value={role} onChange={setRole} options={ROLES} />
       <TextField
-        label="Days"
+        label="Expires after (days)"
         type="number"
         value={days}
         onChange={setDays}
         wrong={wrongDays}
-        help="Left empty, it never ends."
+        help="Leave empty for a token that never expires."
       />
     </FormDialog>
   );

@@ -38,52 +38,56 @@ export default function Performance() {
   const choice = (
     <>
       <FormSelect aria-label="Device" value={device} onChange={(_, device) => setDevice(device)}>
-        <FormSelectOption value="" label="The whole host" />
+        <FormSelectOption value="" label="All devices" />
         {devices.data?.map(({ name }) => (
           <FormSelectOption key={name} value={name} label={name} />
         ))}
       </FormSelect>
-      <ToggleGroup aria-label="Time">
+      <ToggleGroup aria-label="Time range">
         <ToggleGroupItem text="Last hour" isSelected={!day} onChange={() => setDay(false)} />
-        <ToggleGroupItem text="Last day" isSelected={day} onChange={() => setDay(true)} />
+        <ToggleGroupItem text="Last 24 hours" isSelected={day} onChange={() => setDay(true)} />
       </ToggleGroup>
     </>
   );
   return (
     <View
       title="Performance"
-      about="What goes over the devices. Kept for a day, while the service runs."
+      about="Device I/O statistics. History is kept for 24 hours and is reset when the service restarts."
       actions={choice}
     >
       <Grid hasGutter>
         <Answered of={figures}>{(figures) => <Charts figures={figures} device={device} />}</Answered>
         <GridItem>
           <Card>
-            <CardTitle component="h2">Devices now</CardTitle>
+            <CardTitle component="h2">Current activity</CardTitle>
             <CardBody>
               <Answered of={now}>
                 {(now) => (
                   <Listing
-                    label="busy devices"
+                    label="active devices"
                     rows={Object.entries(now)}
                     keyOf={([name]) => name}
                     columns={[
                       { title: "Device", by: ([name]) => name, cell: ([name]) => name },
-                      { title: "Reads/s", by: ([, rates]) => rates.reads, cell: ([, rates]) => rates.reads.toFixed(0) },
                       {
-                        title: "Writes/s",
+                        title: "Read IOPS",
+                        by: ([, rates]) => rates.reads,
+                        cell: ([, rates]) => rates.reads.toFixed(0),
+                      },
+                      {
+                        title: "Write IOPS",
                         by: ([, rates]) => rates.writes,
                         cell: ([, rates]) => rates.writes.toFixed(0),
                       },
                       {
-                        title: "Read/s",
+                        title: "Read rate",
                         by: ([, rates]) => rates.bytes_read,
-                        cell: ([, rates]) => bytes(rates.bytes_read),
+                        cell: ([, rates]) => `${bytes(rates.bytes_read)}/s`,
                       },
                       {
-                        title: "Written/s",
+                        title: "Write rate",
                         by: ([, rates]) => rates.bytes_written,
-                        cell: ([, rates]) => bytes(rates.bytes_written),
+                        cell: ([, rates]) => `${bytes(rates.bytes_written)}/s`,
                       },
                       {
                         title: "Latency",
@@ -95,7 +99,7 @@ export default function Performance() {
                         cell: ([, rates]) => hitsOf(rates.cache_hits, rates.cache_misses),
                       },
                       {
-                        title: "Dirty",
+                        title: "Dirty data",
                         by: ([name]) => dirty.get(name) ?? 0,
                         cell: ([name]) => {
                           const waiting = dirty.get(name);
@@ -103,7 +107,7 @@ export default function Performance() {
                         },
                       },
                     ]}
-                    empty="Nothing has been read or written since the start."
+                    empty="There has been no I/O since the service started."
                   />
                 )}
               </Answered>
@@ -119,10 +123,10 @@ function Charts({ figures: { points, step, end }, device }: { figures: Schemas["
   if (!points.length) {
     return (
       <GridItem>
-        <Nothing title="No figures yet">
+        <Nothing title="No data yet">
           {device && step < 60
-            ? `Nothing has gone over ${device} since the start.`
-            : `The first ones come ${step < 60 ? "within half a minute" : "after ten minutes"}.`}
+            ? `There has been no I/O on ${device} since the service started.`
+            : `The first measurements appear ${step < 60 ? "within 30 seconds" : "after 10 minutes"}.`}
         </Nothing>
       </GridItem>
     );
@@ -140,22 +144,19 @@ function Charts({ figures: { points, step, end }, device }: { figures: Schemas["
       least: 1 << 20,
       binary: true,
       words: (value: number) => `${bytes(value)}/s`,
-      lines: [
-        line("Read", READ, (rates) => rates.bytes_read),
-        line("Written", WRITTEN, (rates) => rates.bytes_written),
-      ],
+      lines: [line("Read", READ, (rates) => rates.bytes_read), line("Write", WRITTEN, (rates) => rates.bytes_written)],
     },
     {
-      title: "Operations",
+      title: "IOPS",
       least: 10,
-      words: (value: number) => `${value.toFixed(0)}/s`,
-      lines: [line("Reads", READ, (rates) => rates.reads), line("Writes", WRITTEN, (rates) => rates.writes)],
+      words: (value: number) => value.toFixed(0),
+      lines: [line("Read", READ, (rates) => rates.reads), line("Write", WRITTEN, (rates) => rates.writes)],
     },
     {
       title: "Latency",
       least: 1,
       words: (value: number) => `${value.toFixed(2)} ms`,
-      lines: [line("Mean", READ, (rates) => rates.latency)],
+      lines: [line("Average", READ, (rates) => rates.latency)],
     },
   ];
   return charts.map((chart) => (

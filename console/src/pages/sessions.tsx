@@ -16,10 +16,10 @@ type Session = Schemas["SessionInfo"];
 const from = ({ peer }: Session) => peer.replace(/:\d+$/, "").replace(/^\[|\]$/g, "");
 
 const ending = (session: Session): Question => ({
-  title: `End the session of ${session.initiator}?`,
-  lost: "What it has not written yet may be lost on its side. It may connect again at once; an access rule keeps it out.",
-  act: "End session",
-  done: "The session was ended",
+  title: `Disconnect the session of ${session.initiator}?`,
+  lost: "Writes still pending on the initiator may be lost. The initiator can reconnect immediately unless an access rule denies it.",
+  act: "Disconnect",
+  done: "Session disconnected",
   work: () => answerOf(client.DELETE("/api/v1/sessions/{tsih}", { params: { path: { tsih: session.tsih } } })),
 });
 
@@ -36,7 +36,7 @@ export default function Sessions() {
       .map((device) => device.name)
       .join(", ");
   return (
-    <View title="Sessions" about="Initiators that are connected now.">
+    <View title="Sessions" about="Active iSCSI sessions.">
       <Answered of={sessions}>
         {(sessions) => (
           <Listing
@@ -50,12 +50,12 @@ export default function Sessions() {
                 cell: ({ initiator, user }) => (
                   <>
                     <span className="exact">{initiator}</span>
-                    <div>{user ? `has proven to be ${user}` : "no proof was asked"}</div>
+                    <div>{user ? `CHAP: ${user}` : "No authentication"}</div>
                   </>
                 ),
               },
               {
-                title: "From",
+                title: "Address",
                 by: from,
                 // None: the only one was lost, and is waited for.
                 cell: (session) => (
@@ -70,9 +70,13 @@ export default function Sessions() {
                 by: (session) => session.target,
                 cell: (session) => <span className="exact">{session.target}</span>,
               },
-              { title: "For", by: (session) => session.age_seconds, cell: (session) => duration(session.age_seconds) },
               {
-                title: "Data",
+                title: "Duration",
+                by: (session) => session.age_seconds,
+                cell: (session) => duration(session.age_seconds),
+              },
+              {
+                title: "Transferred",
                 by: (session) => session.bytes_read + session.bytes_written,
                 cell: (session) => (
                   <>
@@ -81,12 +85,12 @@ export default function Sessions() {
                   </>
                 ),
               },
-              { title: "Holds reserved", cell: reserved },
+              { title: "Reservations", cell: reserved },
             ]}
             actions={(session) =>
               operator ? [{ title: "Disconnect", isDanger: true, onClick: () => setQuestion(ending(session)) }] : []
             }
-            empty="No initiator is connected."
+            empty="No initiators are connected."
           />
         )}
       </Answered>

@@ -14,6 +14,9 @@ import { Answered, Trouble } from "../parts/trouble";
 import { View } from "../parts/view";
 import { moment } from "../parts/words";
 
+/** The settings with the standard key names. An older service sends only `text`. */
+const documentOf = (settings: Schemas["SettingsShown"]) => settings.standard_text || settings.text;
+
 export default function Settings() {
   const [tab, setTab] = useState<string | number>("now");
   const [exporting, setExporting] = useState(false);
@@ -22,7 +25,7 @@ export default function Settings() {
   return (
     <View
       title="Settings"
-      about="Everything that this host is told to do. Secrets are never in here."
+      about="The configuration of this host as a TOML document. Secrets are stored separately."
       actions={
         administrator && (
           <Button variant="secondary" onClick={() => setExporting(true)}>
@@ -33,10 +36,10 @@ export default function Settings() {
     >
       <Policy />
       <Tabs activeKey={tab} onSelect={(_, tab) => setTab(tab)} aria-label="Settings">
-        <Tab eventKey="now" title={<TabTitleText>In force</TabTitleText>}>
+        <Tab eventKey="now" title={<TabTitleText>Active settings</TabTitleText>}>
           <Answered of={settings}>
             {(settings) =>
-              administrator ? <Editor settings={settings} /> : <pre className="exact">{settings.text}</pre>
+              administrator ? <Editor settings={settings} /> : <pre className="exact">{documentOf(settings)}</pre>
             }
           </Answered>
         </Tab>
@@ -55,8 +58,8 @@ function Policy() {
   const policy = data?.policy;
   return (
     policy && (
-      <Alert isInline variant="info" title={`The policy ${policy.name} fixes some of them`}>
-        {policy.who} has put it in force ({moment(policy.time)}). It does not let these be changed here:{" "}
+      <Alert isInline variant="info" title={`Some settings are locked by policy ${policy.name}`}>
+        Applied by {policy.who} on {moment(policy.time)}. These settings cannot be changed on this host:{" "}
         {policy.fixes.join(", ")}.
       </Alert>
     )
@@ -65,15 +68,15 @@ function Policy() {
 
 function Editor({ settings }: { settings: Schemas["SettingsShown"] }) {
   // What was opened stays, whatever others do: the service compares its generation.
-  const [opened, setOpened] = useState(settings);
-  const [text, setText] = useState(settings.text);
+  const [opened, setOpened] = useState({ generation: settings.generation, text: documentOf(settings) });
+  const [text, setText] = useState(opened.text);
   const [difference, setDifference] = useState<Schemas["Difference"]>();
   const [error, setError] = useState<unknown>();
   const touched = text !== opened.text;
   const stale = settings.generation > opened.generation;
   const begin = () => {
-    setOpened(settings);
-    setText(settings.text);
+    setOpened({ generation: settings.generation, text: documentOf(settings) });
+    setText(documentOf(settings));
     setDifference(undefined);
     setError(undefined);
   };
@@ -99,10 +102,11 @@ function Editor({ settings }: { settings: Schemas["SettingsShown"] }) {
   return (
     <Stack hasGutter>
       {stale && touched && (
-        <Alert isInline variant="warning" title={`Generation ${settings.generation} is in force by now`}>
-          Somebody else has changed the settings. Yours rest on generation {opened.generation}: copy what you need, and{" "}
+        <Alert isInline variant="warning" title={`Revision ${settings.generation} is now active`}>
+          Another user changed the settings. Your edits are based on revision {opened.generation}. Copy what you need,
+          then{" "}
           <Button variant="link" isInline onClick={begin}>
-            begin again with theirs
+            reload the settings
           </Button>
           .
         </Alert>
@@ -121,18 +125,18 @@ function Editor({ settings }: { settings: Schemas["SettingsShown"] }) {
         />
       </StackItem>
       {error !== undefined && <Trouble error={error} />}
-      {difference && <Diff text={difference.text || "Nothing would change."} />}
+      {difference && <Diff text={difference.text || "No changes."} />}
       <StackItem>
         {difference?.changed ? (
-          <Button onClick={apply}>Put into force</Button>
+          <Button onClick={apply}>Apply</Button>
         ) : (
           <Button onClick={compare} isDisabled={!touched}>
-            Show what would change
+            Preview changes
           </Button>
         )}{" "}
         {touched && (
           <Button variant="link" onClick={begin}>
-            Forget my changes
+            Discard changes
           </Button>
         )}
       </StackItem>
@@ -152,15 +156,17 @@ function History() {
     );
     const difference = await answerOf(client.POST("/api/v1/settings/diff", { body: { text: shown.text } }));
     setQuestion({
-      title: `Return to generation ${generation}?`,
+      title: `Roll back to revision ${generation}?`,
       lost: (
         <>
-          {/^\+\s*size\b/m.test(difference.text) && <p>A device that has grown since then keeps its size.</p>}
-          <Diff text={difference.text || "Nothing would change."} />
+          {/^\+\s*size\b/m.test(difference.text) && (
+            <p>Devices that were expanded after this revision keep their current size.</p>
+          )}
+          <Diff text={difference.text || "No changes."} />
         </>
       ),
-      act: "Return to it",
-      done: `The settings of generation ${generation} are in force again`,
+      act: "Roll back",
+      done: `Settings rolled back to revision ${generation}`,
       work: () =>
         answerOf(
           client.POST("/api/v1/settings/rollback", {
@@ -177,25 +183,25 @@ function History() {
         <>
           {error !== undefined && <Trouble error={error} />}
           <Listing
-            label="generations"
+            label="revisions"
             rows={[...history].sort((a, b) => b.generation - a.generation)}
             keyOf={(entry) => entry.generation}
             columns={[
               {
-                title: "Generation",
+                title: "Revision",
                 by: (entry) => entry.generation,
-                cell: (entry) => `${entry.generation}${entry.active ? " (in force)" : ""}`,
+                cell: (entry) => `${entry.generation}${entry.active ? " (active)" : ""}`,
               },
               { title: "Time", by: (entry) => entry.time, cell: (entry) => moment(entry.time) },
-              { title: "Who", by: (entry) => entry.who, cell: (entry) => entry.who },
-              { title: "Why", cell: (entry) => entry.why },
+              { title: "User", by: (entry) => entry.who, cell: (entry) => entry.who },
+              { title: "Description", cell: (entry) => entry.why },
             ]}
             actions={(entry) =>
               administrator && !entry.active
-                ? [{ title: "Return to it", onClick: () => void rollBack(entry.generation).catch(setError) }]
+                ? [{ title: "Roll back", onClick: () => void rollBack(entry.generation).catch(setError) }]
                 : []
             }
-            empty="Nothing was changed yet."
+            empty="The settings have not been changed."
           />
           {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
         </>
@@ -212,14 +218,14 @@ function Export({ onClose }: { onClose: () => void }) {
     save(`sanctum-${generation}.toml`, text);
   };
   return (
-    <FormDialog title="Export the settings" save="Save as a file" onSave={take} onClose={onClose}>
+    <FormDialog title="Export settings" save="Download" onSave={take} onClose={onClose}>
       <TextField
-        label="Passphrase for the secrets"
+        label="Passphrase"
         type="password"
         value={passphrase}
         onChange={setPassphrase}
         autoComplete="new-password"
-        help="With one, the CHAP secrets go with the document, encrypted under it. Left empty, they stay here."
+        help="Enter a passphrase to include the secrets, encrypted. Leave empty to export without secrets."
       />
     </FormDialog>
   );

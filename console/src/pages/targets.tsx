@@ -40,15 +40,11 @@ function All() {
   const [question, setQuestion] = useState<Question>();
   const add = (
     <Link href="/new" asChild>
-      <Button component="a">Add target</Button>
+      <Button component="a">Create target</Button>
     </Link>
   );
   return (
-    <View
-      title="Targets"
-      about="What initiators connect to, with the disks that they see there."
-      actions={operator && add}
-    >
+    <View title="Targets" about="An iSCSI target presents one or more LUNs to initiators." actions={operator && add}>
       <Answered of={targets}>
         {(targets) => (
           <Listing
@@ -62,22 +58,26 @@ function All() {
                 cell: (target) => <Link href={placeOf(target.name)}>{called(target)}</Link>,
               },
               {
-                title: "iSCSI name",
+                title: "IQN",
                 by: (target) => target.name,
                 cell: ({ name }) => <span className="exact">{name}</span>,
               },
               { title: "LUNs", by: (target) => target.lun?.length ?? 0, cell: (target) => target.lun?.length ?? 0 },
               { title: "Sessions", by: (target) => target.sessions, cell: (target) => target.sessions },
               {
-                title: "Proof",
+                title: "Authentication",
                 cell: (target) =>
                   target.authentication.accounts?.length ? <Label color="green">CHAP</Label> : <Label>None</Label>,
               },
             ]}
             actions={(target) =>
-              operator ? [{ title: "Remove", isDanger: true, onClick: () => setQuestion(removal(target)) }] : []
+              operator ? [{ title: "Delete", isDanger: true, onClick: () => setQuestion(removal(target)) }] : []
             }
-            empty={operator ? "Add one: it takes a minute." : "An operator can add one."}
+            empty={
+              operator
+                ? "Create a target to present storage to initiators."
+                : "An operator or administrator can create a target."
+            }
           />
         )}
       </Answered>
@@ -89,18 +89,20 @@ function All() {
 export function removal(target: Schemas["TargetView"]): Question {
   const luns = target.lun?.map((lun) => lun.device).join(", ");
   return {
-    title: `Remove ${target.alias ?? target.name}?`,
+    title: `Delete target ${target.alias ?? target.name}?`,
     lost: (
       <>
         <ClusterUse devices={target.lun?.map((lun) => lun.device) ?? []} />
         {target.sessions > 0 && (
-          <p>{some(target.sessions, "session")} of initiators end: they lose these disks at once.</p>
+          <p>
+            This disconnects {some(target.sessions, "session")}. The initiators lose access to the disks immediately.
+          </p>
         )}
-        <p>{luns ? `The devices stay, with all that is on them: ${luns}.` : "It has no LUNs."}</p>
+        <p>{luns ? `These devices and their data are kept: ${luns}.` : "The target has no LUNs."}</p>
       </>
     ),
-    act: "Remove target",
-    done: "The target was removed",
+    act: "Delete",
+    done: `Target ${called(target)} deleted`,
     work: () => answerOf(client.DELETE("/api/v1/targets/{target}", { params: { path: { target: target.name } } })),
   };
 }

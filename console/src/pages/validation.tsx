@@ -5,8 +5,11 @@ import { useEffect, useState } from "react";
 import { Link, Route, Switch } from "wouter";
 import { api, client, type Schemas } from "../api/client";
 import { answerOf } from "../parts/act";
+import { withCode } from "../parts/code";
+import { Brief } from "../parts/details";
 import { CheckField, TextField } from "../parts/fields";
 import { Browse } from "../parts/hosts";
+import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { save } from "../parts/save";
 import { useMay } from "../parts/session";
@@ -62,12 +65,12 @@ function All() {
   const reports = api.useQuery("get", "/api/v1/validations");
   const administrator = useMay("administrator");
   return (
-    <View title="Validation" about="Whether hosts, networks and disks do what a failover cluster needs of them.">
+    <View title="Validation" about="Check that hosts, networks and disks meet the requirements of a failover cluster.">
       <Stack hasGutter>
         {administrator && (
           <StackItem>
             <Card>
-              <CardTitle component="h2">Test now</CardTitle>
+              <CardTitle component="h2">Validate configuration</CardTitle>
               <CardBody>
                 <Validate />
               </CardBody>
@@ -87,14 +90,14 @@ function All() {
                     by: (report) => report.id,
                     cell: (report) => <Link href={`/${report.id}`}>{moment(report.taken)}</Link>,
                   },
-                  { title: "About", cell: (report) => report.title },
+                  { title: "Report", cell: (report) => report.title },
                   {
-                    title: "Worst",
+                    title: "Result",
                     by: (report) => Object.keys(COLORS).indexOf(report.verdict.replace(" ", "-")),
                     cell: (report) => <Verdict verdict={report.verdict} />,
                   },
                 ]}
-                empty="Nothing was tested yet."
+                empty="No validation has been run."
               />
             )}
           </Answered>
@@ -105,15 +108,15 @@ function All() {
 }
 
 const Verdict = ({ verdict }: { verdict: string }) => (
-  <Label color={COLORS[verdict.replace(" ", "-")] ?? "grey"}>{verdict}</Label>
+  <Label color={COLORS[verdict.replace(" ", "-")] ?? "grey"}>{labelOf(verdict)}</Label>
 );
 
 function Kept({ id }: { id: number }) {
   const kept = api.useQuery("get", "/api/v1/validation/{id}", { params: { path: { id } } });
   return (
-    <View title="Report" about={<Link href="/">All reports</Link>}>
+    <View title="Validation report" about={<Link href="/">All reports</Link>}>
       <Answered of={kept}>
-        {({ report }) => (report ? <Findings report={report as Report} /> : "The tests go on.")}
+        {({ report }) => (report ? <Findings report={report as Report} /> : "Validation is still running.")}
       </Answered>
     </View>
   );
@@ -149,36 +152,36 @@ export function Validate({ tokens }: { tokens?: string[] }) {
       >
         {!tokens && (
           <Browse
-            label="Test a host that you manage"
+            label="Add a known host"
             purpose="validate"
             onToken={(token) => setTyped(`${typed} ${token}`.trim())}
           />
         )}
         {!tokens && (
           <TextField
-            label="Tokens of other hosts"
+            label="Host tokens"
             value={typed}
             onChange={setTyped}
-            help="Made there, on the page Cluster; with spaces between them. Left empty: the nodes of this host's cluster."
+            help="Create a validation token on each other host's Cluster page, and separate the tokens with spaces. Leave empty to validate this host's cluster."
             autoComplete="off"
           />
         )}
         <TextField
-          label="Portal with LUNs to test"
+          label="Storage portal"
           value={portal}
           onChange={setPortal}
           placeholder="10.0.0.10"
-          help="Those that could become cluster disks."
+          help="Optional: a portal whose LUNs are tested for use as cluster disks."
         />
         {portal && (
           <CheckField
-            label="They may be reserved and written to"
-            help="What was there is put back; disks that something uses are left alone."
+            label="Allow reservation and write tests"
+            help="The original data is restored afterward. Disks that are in use are skipped."
             value={consent}
             onChange={setConsent}
           />
         )}
-        <FormGroup role="group" label="What is tested" fieldId="chapters">
+        <FormGroup role="group" label="Test categories" fieldId="chapters">
           {CHAPTERS.map(([chapter, title]) => (
             <CheckField
               key={chapter}
@@ -190,7 +193,7 @@ export function Validate({ tokens }: { tokens?: string[] }) {
         </FormGroup>
         <div>
           <Button type="submit" variant="secondary" isDisabled={skip.length === CHAPTERS.length}>
-            Run the tests
+            Run validation
           </Button>
         </div>
       </Form>
@@ -225,16 +228,16 @@ function Running({ id }: { id: number }) {
   }, [id]);
   if (error !== undefined) return <Trouble error={error} />;
   if (report) return <Findings report={report} />;
-  if (ended) return <p>The tests were given up.</p>;
+  if (ended) return <p>Validation was canceled.</p>;
   const giveUp = () => answerOf(client.DELETE("/api/v1/validation/{id}", { params: { path: { id } } })).catch(setError);
   return (
     <>
       <pre className="exact" aria-live="polite">
-        {lines.slice(-12).join("\n") || "The tests begin."}
+        {lines.slice(-12).join("\n") || "Starting validation…"}
       </pre>
       <div>
         <Button variant="link" isInline onClick={giveUp}>
-          Give the tests up
+          Cancel validation
         </Button>
       </div>
     </>
@@ -256,26 +259,26 @@ function Findings({ report }: { report: Report }) {
             cell: (finding) => <Verdict verdict={finding.verdict} />,
           },
           { title: "Test", by: (finding) => finding.title, cell: (finding) => finding.title },
-          { title: "Host", by: (finding) => finding.host ?? "", cell: (finding) => finding.host ?? "all" },
+          { title: "Host", by: (finding) => finding.host ?? "", cell: (finding) => finding.host ?? "All" },
           {
-            title: "What was seen",
+            title: "Finding",
             cell: (finding) => (
               <>
-                {finding.saw}
+                <Brief text={finding.saw} />
                 {["warning", "failure"].includes(finding.verdict) && (
                   <>
                     <div>Why it matters: {finding.why}</div>
-                    <div>What to do: {finding.mend}</div>
+                    <div>What to do: {withCode(finding.mend)}</div>
                   </>
                 )}
               </>
             ),
           },
         ]}
-        empty="Nothing was tested."
+        empty="No tests were run."
       />
       <Button variant="secondary" onClick={() => save("validation.json", JSON.stringify(report, null, 2))}>
-        Save as JSON
+        Download JSON
       </Button>
     </>
   );

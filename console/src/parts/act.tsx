@@ -4,6 +4,7 @@ import { Alert, AlertActionCloseButton, AlertGroup } from "@patternfly/react-cor
 import { useQueryClient } from "@tanstack/react-query";
 import { createContext, type ReactNode, useCallback, useContext, useMemo, useState } from "react";
 import { type Problem, problemOf } from "../api/client";
+import { withCode } from "./code";
 import { ProblemText } from "./trouble";
 
 /** How long good news stay, in milliseconds. Bad news stay until somebody has read them. */
@@ -24,18 +25,19 @@ export function NotesAbove({ children }: { children: ReactNode }) {
   const [notes, setNotes] = useState<Note[]>([]);
   const tell = useCallback<Tell>((done, problem) => {
     last += 1;
-    setNotes((notes) => [...notes.slice(-4), { id: last, done, problem }]);
+    setNotes((notes) => [...notes.filter((note) => note.problem).slice(-2), { id: last, done, problem }]);
   }, []);
   const close = (id: number) => setNotes((notes) => notes.filter((note) => note.id !== id));
   return (
     <Notes.Provider value={tell}>
       {children}
-      <AlertGroup isToast isLiveRegion>
+      <AlertGroup isLiveRegion hasAnimations={false} className="messages" aria-label="Messages">
         {notes.map(({ id, done, problem }) => (
           <Alert
             key={id}
+            isInline
             variant={problem ? "danger" : "success"}
-            title={problem ? problem.what : done}
+            title={problem ? withCode(problem.what) : done}
             timeout={problem ? false : SHOWN}
             onTimeout={() => close(id)}
             actionClose={<AlertActionCloseButton onClose={() => close(id)} />}

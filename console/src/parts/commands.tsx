@@ -13,7 +13,7 @@ export function Commands({ about, children }: { about: string; children: string 
       hoverTip="Copy"
       clickTip="Copied"
       textAriaLabel={`Commands ${about}`}
-      toggleAriaLabel={`Show the commands ${about}`}
+      toggleAriaLabel={`Show commands ${about}`}
     >
       {children}
     </ClipboardCopy>

@@ -4,6 +4,7 @@ import { Button, Content, Form, Modal, ModalBody, ModalFooter, ModalHeader } fro
 import { useQueryClient } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useId, useRef, useState } from "react";
 import { useAct } from "./act";
+import { withCode } from "./code";
 import { TextField } from "./fields";
 import { Trouble } from "./trouble";
 
@@ -57,7 +58,7 @@ export function FormDialog({ title, about, save, wrong = false, done = false, on
   };
   return (
     <Modal isOpen variant="medium" aria-labelledby={label} onClose={onClose}>
-      <ModalHeader title={title} labelId={label} description={about} />
+      <ModalHeader title={title} labelId={label} description={withCode(about)} />
       <ModalBody tabIndex={0} aria-label={title}>
         <Form
           id={`${label}-form`}
@@ -114,10 +115,10 @@ export function Ask({ question, onClose }: { question: Question; onClose: () => 
     <Modal isOpen variant="small" aria-labelledby={label} onClose={onClose}>
       <ModalHeader title={question.title} titleIconVariant="warning" labelId={label} />
       <ModalBody>
-        <Content>{question.lost}</Content>
+        <Content>{withCode(question.lost)}</Content>
         {question.type !== undefined && (
           <Form onSubmit={(event) => event.preventDefault()}>
-            <TextField label={`Type ${question.type} to go on`} value={typed} onChange={setTyped} />
+            <TextField label={`Type ${question.type} to confirm`} value={typed} onChange={setTyped} />
           </Form>
         )}
       </ModalBody>

@@ -33,8 +33,8 @@ export function useEdit<T, V>({ was, of, read, save }: Edit<T, V>) {
       setTheirs(now);
       throw {
         code: "generation-conflict",
-        what: "somebody else has changed this meanwhile",
-        next_step: "compare; save once more to put yours in its place",
+        what: "Another user changed these settings while you were editing",
+        next_step: "Review the current values, then save again to overwrite them.",
       };
     }
     await save(headers, data);

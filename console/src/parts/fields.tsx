@@ -12,6 +12,7 @@ import {
   TextInput,
 } from "@patternfly/react-core";
 import { type ReactNode, useId } from "react";
+import { withCode } from "./code";
 
 interface Common {
   label: string;
@@ -25,7 +26,7 @@ function Below({ id, help, wrong }: { id: string; help?: ReactNode; wrong?: stri
   return (
     <FormHelperText>
       <HelperText id={id} aria-live="polite">
-        <HelperTextItem variant={wrong ? "error" : "default"}>{wrong || help}</HelperTextItem>
+        <HelperTextItem variant={wrong ? "error" : "default"}>{wrong || withCode(help)}</HelperTextItem>
       </HelperText>
     </FormHelperText>
   );

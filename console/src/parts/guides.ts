@@ -34,7 +34,7 @@ export const guides: Guide[] = [
       return [
         "apt install open-iscsi",
         `iscsiadm -m discovery -t sendtargets -p ${at}`,
-        ...(user ? [set("authmethod", "CHAP"), set("username", shell(user)), set("password", "'THE SECRET'")] : []),
+        ...(user ? [set("authmethod", "CHAP"), set("username", shell(user)), set("password", "'CHAP_SECRET'")] : []),
         `iscsiadm -m node -T ${target} -p ${at} --login`,
         "lsblk --scsi",
       ].join("\n");
@@ -45,7 +45,7 @@ export const guides: Guide[] = [
     text: ({ target, portal, user }) => {
       const { address, port } = split(portal);
       const proof = user
-        ? ` -AuthenticationType ONEWAYCHAP -ChapUsername ${powershell(user)} -ChapSecret 'THE SECRET'`
+        ? ` -AuthenticationType ONEWAYCHAP -ChapUsername ${powershell(user)} -ChapSecret 'CHAP_SECRET'`
         : "";
       return [
         "Start-Service msiscsi; Set-Service msiscsi -StartupType Automatic",
@@ -63,7 +63,7 @@ export const guides: Guide[] = [
         "A=$(esxcli iscsi adapter list | awk '/iscsi_vmk/ {print $1}')",
         ...(user
           ? [
-              `esxcli iscsi adapter auth chap set --adapter=$A --direction=uni --level=preferred --authname=${shell(user)} --secret='THE SECRET'`,
+              `esxcli iscsi adapter auth chap set --adapter=$A --direction=uni --level=preferred --authname=${shell(user)} --secret='CHAP_SECRET'`,
             ]
           : []),
         `esxcli iscsi adapter discovery statictarget add --adapter=$A --address=${shell(portal)} --name=${target}`,

@@ -2,13 +2,16 @@
 
 import { ExpandableSection, Label } from "@patternfly/react-core";
 import type { Schemas } from "../api/client";
+import { withCode } from "./code";
+import { Brief } from "./details";
 import { Diff } from "./diff";
+import { labelOf } from "./labels";
 import { moment } from "./words";
 
 const COLORS = { info: "blue", warning: "orange", error: "red", critical: "red" } as const;
 
 export function Weight({ severity }: { severity: Schemas["Severity"] }) {
-  return <Label color={COLORS[severity]}>{severity}</Label>;
+  return <Label color={COLORS[severity]}>{labelOf(severity)}</Label>;
 }
 
 type Told = Pick<Schemas["Event"], "message" | "cause" | "next_step" | "difference">;
@@ -16,11 +19,15 @@ type Told = Pick<Schemas["Event"], "message" | "cause" | "next_step" | "differen
 export function Happened({ event }: { event: Told }) {
   return (
     <>
-      {event.message}
-      {event.cause && <div>Why: {event.cause}</div>}
-      {event.next_step && <div>What to do: {event.next_step}</div>}
+      <Brief text={event.message} />
+      {event.cause && (
+        <div>
+          Cause: <Brief text={event.cause} />
+        </div>
+      )}
+      {event.next_step && <div>What to do: {withCode(event.next_step)}</div>}
       {event.difference && (
-        <ExpandableSection toggleText="What it has changed">
+        <ExpandableSection toggleText="Show changes">
           <Diff text={event.difference} />
         </ExpandableSection>
       )}
@@ -39,6 +46,6 @@ export const eventColumns = [
     by: (event: Schemas["Event"]) => Object.keys(COLORS).indexOf(event.severity),
     cell: (event: Schemas["Event"]) => <Weight severity={event.severity} />,
   },
-  { title: "About", by: (event: Schemas["Event"]) => event.subject, cell: (event: Schemas["Event"]) => event.subject },
-  { title: "What happened", cell: (event: Schemas["Event"]) => <Happened event={event} /> },
+  { title: "Object", by: (event: Schemas["Event"]) => event.subject, cell: (event: Schemas["Event"]) => event.subject },
+  { title: "Message", cell: (event: Schemas["Event"]) => <Happened event={event} /> },
 ];

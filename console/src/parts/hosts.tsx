@@ -66,7 +66,7 @@ export function Browse({
         label={label}
         value={chosen}
         onChange={(name) => void choose(name)}
-        options={[["", "Choose a host"], ...others.map(({ name, address }) => [name, `${name} (${address})`] as const)]}
+        options={[["", "Select a host"], ...others.map(({ name, address }) => [name, `${name} (${address})`] as const)]}
       />
       {error !== undefined && <Trouble error={error} />}
     </>
@@ -96,28 +96,28 @@ export function Connect({ onClose }: { onClose: () => void }) {
   };
   return (
     <FormDialog
-      title="Connect to a host"
-      about="It is kept for the command line on this machine, too."
-      save={met ? "They are the same: connect" : "Look who answers"}
+      title="Add host"
+      about="The host is also saved for the command line on this computer."
+      save={met ? "Trust and add" : "Get fingerprint"}
       wrong={!name || !address || !user || !password}
       onSave={save}
       onClose={onClose}
     >
-      <TextField label="Name" value={name} onChange={setName} required help="What it is to be called here." />
-      <TextField label="Address" value={address} onChange={move} required placeholder="10.0.0.1" />
-      <TextField label="Your name there" value={user} onChange={setUser} required autoComplete="off" />
       <TextField
-        label="Your password there"
-        type="password"
-        value={password}
-        onChange={setPassword}
+        label="Name"
+        value={name}
+        onChange={setName}
         required
-        autoComplete="off"
+        help="A local name for the host, such as san1."
       />
+      <TextField label="Address" value={address} onChange={move} required placeholder="10.0.0.1" />
+      <TextField label="User name" value={user} onChange={setUser} required autoComplete="off" />
+      <TextField label="Password" type="password" value={password} onChange={setPassword} required autoComplete="off" />
       {met && (
-        <Alert isInline variant="warning" title="Compare the fingerprint of its key">
+        <Alert isInline variant="warning" title="Verify the host's fingerprint">
           <p className="exact">{met}</p>
-          That host tells its own on its page General, and with <span className="exact">sanctum host show</span>.
+          Continue only if this fingerprint matches the one on the host's dashboard or in the output of{" "}
+          <span className="exact">sanctum host show</span>.
         </Alert>
       )}
     </FormDialog>

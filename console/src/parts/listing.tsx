@@ -85,8 +85,8 @@ export function Listing<T>({ label, rows, columns, keyOf, actions, empty, tools 
         </Toolbar>
       )}
       {found.length === 0 ? (
-        <Nothing title={rows.length ? "Nothing found" : `No ${label}`}>
-          {rows.length ? "Search for less." : empty}
+        <Nothing title={rows.length ? "No results" : `No ${label}`}>
+          {rows.length ? "No rows match the search." : empty}
         </Nothing>
       ) : (
         <Table aria-label={label} variant="compact">

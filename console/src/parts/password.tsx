@@ -8,7 +8,7 @@ import { TextField } from "./fields";
 export const PASSWORD_CHARS = 12;
 
 export function wrongPassword(password: string): string | false {
-  return password !== "" && password.length < PASSWORD_CHARS && `at least ${PASSWORD_CHARS} characters`;
+  return password !== "" && password.length < PASSWORD_CHARS && `Enter at least ${PASSWORD_CHARS} characters.`;
 }
 
 /** Gives oneself another password; one signs in anew then. */
@@ -21,15 +21,15 @@ export function OwnPassword({ onClose }: { onClose: () => void }) {
   };
   return (
     <FormDialog
-      title="Change your password"
-      about="You are signed out everywhere, and your tokens end."
+      title="Change password"
+      about="Changing your password signs you out everywhere and revokes your API tokens."
       save="Change password"
       wrong={!old || now.length < PASSWORD_CHARS}
       onSave={save}
       onClose={onClose}
     >
       <TextField
-        label="Password of now"
+        label="Current password"
         type="password"
         autoComplete="current-password"
         value={old}
@@ -43,7 +43,7 @@ export function OwnPassword({ onClose }: { onClose: () => void }) {
         value={now}
         onChange={setNow}
         wrong={wrongPassword(now)}
-        help={`At least ${PASSWORD_CHARS} characters; a sentence is easy to keep in mind.`}
+        help={`At least ${PASSWORD_CHARS} characters.`}
         required
       />
     </FormDialog>

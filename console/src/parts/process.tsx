@@ -1,11 +1,12 @@
 import { List, ListItem, ProgressStep, ProgressStepper } from "@patternfly/react-core";
 import type { Schemas } from "../api/client";
+import { withCode } from "./code";
 
 /** What a piece of work with several steps came to. */
 export function Process({ report }: { report: Schemas["ProcessReport"] }) {
   return (
     <>
-      <ProgressStepper isVertical aria-label="What was done">
+      <ProgressStepper isVertical aria-label="Steps performed">
         {report.steps.map((step, place) => (
           <ProgressStep
             key={step.what}
@@ -13,7 +14,7 @@ export function Process({ report }: { report: Schemas["ProcessReport"] }) {
             titleId={`step-${place}-title`}
             variant={step.failed ? "danger" : "success"}
             description={step.detail}
-            aria-label={step.failed ? "failed" : "done"}
+            aria-label={step.failed ? "Failed" : "Completed"}
           >
             {step.what}
           </ProgressStep>
@@ -22,7 +23,7 @@ export function Process({ report }: { report: Schemas["ProcessReport"] }) {
       {report.next_steps.length > 0 && (
         <List>
           {report.next_steps.map((next) => (
-            <ListItem key={next}>{next}</ListItem>
+            <ListItem key={next}>{withCode(next)}</ListItem>
           ))}
         </List>
       )}

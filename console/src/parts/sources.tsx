@@ -8,11 +8,11 @@ type Figures = Schemas["BranchFigures"];
 
 /** What was spared the link stands first. */
 const SOURCES = [
-  { of: "from_cache", title: "This host's cache", color: "#4394e5", near: true },
+  { of: "from_cache", title: "Local cache", color: "#4394e5", near: true },
   { of: "from_peers", title: "Peers", color: "#37a3a3", near: true },
   { of: "from_hosted_cache", title: "Hosted cache", color: "#876fd4", near: true },
-  { of: "from_server", title: "Server", color: "#f5921b", near: false },
-  { of: "not_shared", title: "Server, not shared", color: "#a3a3a3", near: false },
+  { of: "from_server", title: "Content server", color: "#f5921b", near: false },
+  { of: "not_shared", title: "Content server (not cacheable)", color: "#a3a3a3", near: false },
 ] as const;
 
 const sum = (figures: Figures, sources: readonly { of: keyof Figures }[]) =>
@@ -46,7 +46,7 @@ export function Sources({ figures, all = false }: { figures: Figures; all?: bool
             {`${title}: ${bytes(figures[of])}`}
           </ListItem>
         ))}
-        {named.length === 0 && <ListItem>nothing yet</ListItem>}
+        {named.length === 0 && <ListItem>No data</ListItem>}
       </List>
     </>
   );

@@ -23,6 +23,7 @@ export interface Storage {
   cacheLimit: string;
 }
 
+/** The same defaults as `sanctum device create image`. */
 export const storageAtFirst: Storage = {
   type: "disk",
   kind: "image",
@@ -37,24 +38,24 @@ export const storageAtFirst: Storage = {
   cacheLimit: "",
 };
 
-const WHOLE_PATH = "a whole path begins with /";
+const WHOLE_PATH = "Enter an absolute path, starting with /.";
 
 /** What is wrong with location and sizes; nothing where all is well. */
 export function wrongPlace(storage: Storage): { path?: string; size?: string; cacheLimit?: string } {
   const wrong: { path?: string; size?: string; cacheLimit?: string } = {};
   const needsPath =
     storage.type === "optical" || storage.kind === "block" || (storage.kind === "image" && storage.existing);
-  if (needsPath && !storage.path) wrong.path = "choose one";
+  if (needsPath && !storage.path) wrong.path = "Enter a path.";
   if (storage.path && !storage.path.startsWith("/")) wrong.path = WHOLE_PATH;
   const needsSize =
     storage.type === "disk" && (storage.kind === "ram" || (storage.kind === "image" && !storage.existing));
   if (needsSize) {
     const size = sizeOf(storage.size);
-    if (size === undefined) wrong.size = "a number and a unit, such as 20 GiB";
-    else if (size % Number(storage.blockSize)) wrong.size = `a multiple of ${storage.blockSize} bytes`;
+    if (size === undefined) wrong.size = "Enter a size, such as 20 GiB.";
+    else if (size % Number(storage.blockSize)) wrong.size = `Enter a multiple of ${storage.blockSize} bytes.`;
   }
   if (storage.cache === "write-back" && storage.cacheLimit && sizeOf(storage.cacheLimit) === undefined)
-    wrong.cacheLimit = "a number and a unit, such as 512 MiB";
+    wrong.cacheLimit = "Enter a size, such as 512 MiB.";
   return wrong;
 }
 
@@ -87,8 +88,8 @@ interface Props {
 export function TypeFields({ storage, change }: Props) {
   const administrator = useMay("administrator");
   const all = [
-    ["disk", "Hard disk", "Initiators see a disk that they can write to."],
-    ["optical", "Optical drive", "Initiators see a drive with an ISO image in it, to install or boot from."],
+    ["disk", "Hard disk", "A writable disk."],
+    ["optical", "Optical drive", "A read-only CD/DVD drive backed by an ISO image."],
   ] as const;
   return (
     <ChoiceField
@@ -103,9 +104,9 @@ export function TypeFields({ storage, change }: Props) {
 export function KindFields({ storage, change }: Props) {
   const administrator = useMay("administrator");
   const all = [
-    ["image", "Image file", "A file of this host. It can grow later."],
-    ["block", "Physical disk", "A whole disk, partition or volume of this host."],
-    ["ram", "RAM disk", "Memory: very fast, and empty after a restart of the service."],
+    ["image", "Image file", "A file on this host. It can be expanded later."],
+    ["block", "Physical disk", "A disk, partition or logical volume on this host."],
+    ["ram", "RAM disk", "Stored in memory. All data is lost when the service restarts."],
   ] as const;
   return (
     <ChoiceField
@@ -142,8 +143,8 @@ export function PlaceFields({ storage, change }: Props) {
           value={storage.existing ? "existing" : "new"}
           onChange={(which) => change({ existing: which === "existing", path: "" })}
           options={[
-            ["new", "Make a new one"],
-            ["existing", "Use one that is there", "It keeps what is in it."],
+            ["new", "Create a new file"],
+            ["existing", "Use an existing file", "The data in the file is preserved."],
           ]}
         />
       )}
@@ -154,10 +155,10 @@ export function PlaceFields({ storage, change }: Props) {
           {size}
           {administrator && (
             <TextField
-              label="Location"
+              label="Path"
               value={storage.path}
               onChange={(path) => change({ path })}
-              help="A whole path; left empty, the file is made among the service's own images."
+              help="Optional. By default, the file is created in the service's image directory."
               wrong={storage.path !== "" && wrong.path}
             />
           )}
@@ -172,23 +173,23 @@ export function OptionFields({ storage, change }: Props) {
   return (
     <>
       <CheckField
-        label="Asynchronous mode"
-        help="Several operations at once. Off, they are done one after the other."
+        label="Asynchronous I/O"
+        help="Run several I/O operations in parallel. If disabled, the queue depth is 1."
         value={storage.asynchronous}
         onChange={(asynchronous) => change({ asynchronous })}
       />
       {storage.type === "disk" && (
         <CheckField
-          label="Encrypt"
-          help="The key is made and kept by this service: without it, nobody reads what is stored. What is there already cannot be encrypted later."
+          label="Encrypt data at rest"
+          help="The service generates and stores the key. Without the key, the data is unreadable. Encryption cannot be enabled later."
           value={storage.encrypt}
           onChange={(encrypt) => change({ encrypt })}
         />
       )}
       {image && !storage.existing && (
         <CheckField
-          label="Reserve all space now"
-          help="Off, the file takes its space when something is written."
+          label="Thick provisioning"
+          help="Allocate all space now. By default, space is allocated as data is written (thin provisioning)."
           value={storage.preallocated}
           onChange={(preallocated) => change({ preallocated })}
         />
@@ -199,7 +200,7 @@ export function OptionFields({ storage, change }: Props) {
           value={storage.blockSize}
           onChange={(blockSize) => change({ blockSize: blockSize as Storage["blockSize"] })}
           options={[
-            ["512", "512 bytes (what most systems expect)"],
+            ["512", "512 bytes (most compatible)"],
             ["4096", "4096 bytes"],
           ]}
         />
@@ -209,21 +210,33 @@ export function OptionFields({ storage, change }: Props) {
 }
 
 export const caches: (readonly [Schemas["CacheMode"], string, string])[] = [
-  ["none", "None", "Past the page cache, to the disk itself. Initiators flush its own cache, as with every disk."],
-  ["write-through", "Write-through", "Reads come from memory; a write is answered when the disk has it."],
-  ["write-back", "Write-back", "Fast. What was not flushed is lost when the power fails, as with a disk's own cache."],
+  ["none", "None", "Direct I/O that bypasses the host's page cache. Initiators flush the disk's own cache as usual."],
+  ["write-through", "Write-through", "Reads are cached. A write is acknowledged once it is on stable storage."],
+  [
+    "write-back",
+    "Write-back",
+    "Reads and writes are cached. Writes that were not flushed are lost if the power fails.",
+  ],
 ];
 
 /** Whom persistent reservations belong to, with words for each. */
 export const owners: (readonly [Schemas["ReservationsBy"], string, string])[] = [
-  ["port", "Initiator and ISID", "As SCSI has it. A host that comes back with the same ISID has what it had."],
-  ["initiator", "Initiator alone", "For hosts that log in with another ISID each time, and lose their reservations."],
+  [
+    "port",
+    "Initiator name and ISID",
+    "The SCSI standard. A host keeps its reservations if it reconnects with the same ISID.",
+  ],
+  [
+    "initiator",
+    "Initiator name only",
+    "For hosts that use a new ISID at each login and would otherwise lose their reservations.",
+  ],
 ];
 
 export function CacheFields({ storage, change }: Props) {
   return (
     <>
-      <ChoiceField label="Cache" value={storage.cache} onChange={(cache) => change({ cache })} options={caches} />
+      <ChoiceField label="Cache mode" value={storage.cache} onChange={(cache) => change({ cache })} options={caches} />
       {storage.cache === "write-back" && storage.kind !== "ram" && (
         <LimitField
           value={storage.cacheLimit}
@@ -244,9 +257,9 @@ interface LimitProps {
 /** How much write-back may have in memory alone. */
 export const LimitField = (props: LimitProps) => (
   <TextField
-    label="May wait in memory"
+    label="Write-back cache limit"
     placeholder="256 MiB"
-    help="What a power cut can take. From half of it on, initiators are slowed to the speed of the disk."
+    help="The most data that a power failure can lose. Above half of this limit, writes are throttled to the disk's speed."
     {...props}
   />
 );
@@ -278,11 +291,11 @@ function DiskField({ value, onChange }: { value: string; onChange: (path: string
                 onChange(path === OTHER ? "" : path);
               }}
               options={[
-                ["", free.length ? "Choose a disk" : "No whole disk is free"],
+                ["", free.length ? "Select a disk" : "No unused disks"],
                 ...free.map((disk) => [disk.path, words(disk)] as const),
-                [OTHER, "A partition or volume, by its path"],
+                [OTHER, "Other (enter a path)"],
               ]}
-              help="Disks that are mounted or part of something else are not offered. What is on the disk stays."
+              help="Disks that are mounted or in use are not listed. Existing data is preserved."
             />
             {typed && <PathField label="Path" value={value} onChange={onChange} placeholder="/dev/disk/by-id/name" />}
           </>
@@ -331,7 +344,7 @@ function Folder({
       <>
         <Trouble error={listed.error} />
         <Button variant="link" isInline onClick={() => onFolder(above(at))}>
-          One level up
+          Parent directory
         </Button>
       </>
     );
@@ -347,7 +360,7 @@ function Folder({
               {path !== "/" && (
                 <ListItem>
                   <Button variant="link" isInline onClick={() => onFolder(above(path))}>
-                    One level up
+                    Parent directory
                   </Button>
                 </ListItem>
               )}
@@ -363,8 +376,8 @@ function Folder({
                   {typeof entry.size === "number" && bytes(entry.size)}
                 </ListItem>
               ))}
-              {entries.length === 0 && <ListItem>Nothing is here.</ListItem>}
-              {more && <ListItem>There is more: type the path.</ListItem>}
+              {entries.length === 0 && <ListItem>This directory is empty.</ListItem>}
+              {more && <ListItem>Not all files are listed. Enter the path above.</ListItem>}
             </List>
           </FormGroup>
         );

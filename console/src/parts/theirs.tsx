@@ -1,21 +1,13 @@
-import {
-  DescriptionList,
-  DescriptionListDescription,
-  DescriptionListGroup,
-  DescriptionListTerm,
-} from "@patternfly/react-core";
+import { Alert } from "@patternfly/react-core";
+import { Facts } from "./facts";
+import { fieldsOf } from "./labels";
 
 /** What somebody else has saved meanwhile. */
 export function Theirs({ values }: { values: object | undefined }) {
   if (!values) return null;
   return (
-    <DescriptionList isHorizontal isCompact aria-label="Saved by somebody else">
-      {Object.entries(values).map(([name, value]) => (
-        <DescriptionListGroup key={name}>
-          <DescriptionListTerm>{name.replaceAll("_", " ")} now</DescriptionListTerm>
-          <DescriptionListDescription className="exact">{JSON.stringify(value) ?? "none"}</DescriptionListDescription>
-        </DescriptionListGroup>
-      ))}
-    </DescriptionList>
+    <Alert isInline variant="info" title="Current values">
+      <Facts columns="2Col" facts={fieldsOf(values)} />
+    </Alert>
   );
 }

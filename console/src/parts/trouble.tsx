@@ -5,6 +5,8 @@ import type { UseQueryResult } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { type Problem, problemOf } from "../api/client";
 
+import { withCode } from "./code";
+
 /** What a problem says beside its title. */
 export function ProblemText({ problem }: { problem: Problem }) {
   return (
@@ -14,7 +16,7 @@ export function ProblemText({ problem }: { problem: Problem }) {
           {line}
         </Content>
       ))}
-      {problem.next_step && <Content component="p">What to do: {problem.next_step}</Content>}
+      {problem.next_step && <Content component="p">What to do: {withCode(problem.next_step)}</Content>}
     </>
   );
 }
@@ -22,7 +24,7 @@ export function ProblemText({ problem }: { problem: Problem }) {
 export function Trouble({ error }: { error: unknown }) {
   const problem = problemOf(error);
   return (
-    <Alert isInline variant="danger" title={problem.what}>
+    <Alert isInline variant="danger" title={withCode(problem.what)}>
       <ProblemText problem={problem} />
     </Alert>
   );

@@ -18,8 +18,8 @@ export function UploadField({ label, help, value, onChange }: Props) {
         value={value}
         filename={value?.name ?? ""}
         filenameAriaLabel={label}
-        filenamePlaceholder="Choose a file, or drop it here"
-        browseButtonText="Choose"
+        filenamePlaceholder="Drop a file here or browse"
+        browseButtonText="Browse"
         clearButtonText="Clear"
         hideDefaultPreview
         onFileInputChange={(_, file) => onChange(file)}

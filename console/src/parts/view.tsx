@@ -1,7 +1,11 @@
 /** A page: its title, what is done there, and what is shown. */
 
-import { Content, Flex, FlexItem, PageSection, Title } from "@patternfly/react-core";
-import type { ReactNode } from "react";
+import { Button, Content, Flex, FlexItem, PageSection, Title } from "@patternfly/react-core";
+import HelpIcon from "@patternfly/react-icons/dist/esm/icons/outlined-question-circle-icon";
+import { createContext, type ReactNode, useContext } from "react";
+
+/** The manual page for the current page. */
+export const Help = createContext<string | undefined>(undefined);
 
 interface Props {
   title: string;
@@ -12,6 +16,7 @@ interface Props {
 }
 
 export function View({ title, about, actions, children }: Props) {
+  const help = useContext(Help);
   return (
     <>
       <PageSection>
@@ -20,7 +25,15 @@ export function View({ title, about, actions, children }: Props) {
             <Title headingLevel="h1">{title}</Title>
             {about && <Content component="p">{about}</Content>}
           </FlexItem>
-          {actions && <FlexItem className="actions">{actions}</FlexItem>}
+          <FlexItem className="actions">
+            {actions}
+            {help && (
+              // A new tab keeps what was typed into a form.
+              <Button component="a" variant="link" icon={<HelpIcon />} href={`#/manual/${help}`} target="_blank">
+                Help
+              </Button>
+            )}
+          </FlexItem>
         </Flex>
       </PageSection>
       <PageSection isFilled>{children}</PageSection>

@@ -24,7 +24,7 @@ test("sizes are read as the service reads them", () => {
 test("times and counts", () => {
   expect([5, 65, 3661, 90000].map(duration)).toEqual(["5 s", "1 min", "1 h 1 min", "1 d 1 h"]);
   expect([some(1, "LUN"), some(0, "LUN"), some(2, "entry", "entries")]).toEqual(["1 LUN", "0 LUNs", "2 entries"]);
-  expect([hitsOf(1999, 1), hitsOf(0, 3), hitsOf(0, 0)]).toEqual(["99 %", "0 %", ""]);
+  expect([hitsOf(1999, 1), hitsOf(0, 3), hitsOf(0, 0)]).toEqual(["99%", "0%", ""]);
 });
 
 test("addresses", () => {

@@ -28,10 +28,10 @@ export function sizeOf(text: string): number | undefined {
   return Number.isSafeInteger(size) && size > 0 ? size : undefined;
 }
 
-/** (97, 3) → "97 %"; nothing where there was neither. */
+/** (97, 3) → "97%"; nothing where there was neither. */
 export function hitsOf(hits: number, misses: number): string {
   const all = hits + misses;
-  return all > 0 ? `${Math.floor((100 * hits) / all)} %` : "";
+  return all > 0 ? `${Math.floor((100 * hits) / all)}%` : "";
 }
 
 /** 3661 → "1 h 1 min". */

@@ -13,10 +13,13 @@ type Mode = Schemas["BranchMode"];
 
 /** Where content is looked for before its server is asked. */
 export const MODES: Record<Mode, [string, string]> = {
-  disabled: ["Disabled", "Programs of this host fetch everything from its server."],
-  local: ["Local", "This host's own cache is looked into."],
-  distributed: ["Distributed", "The other machines of its network are asked, too: for a branch without a server."],
-  hosted: ["Hosted", "A hosted cache is asked, too, which keeps what any machine of the branch has fetched."],
+  disabled: ["Disabled", "Applications download everything from the content server."],
+  local: ["Local", "Uses only this host's cache."],
+  distributed: ["Distributed", "Also retrieves content from peers on the local subnet. For branches without a server."],
+  hosted: [
+    "Hosted",
+    "Also retrieves content from a hosted cache, which stores what any client in the branch has downloaded.",
+  ],
 };
 
 interface Props {
@@ -36,9 +39,13 @@ const digits = (thumbprint: string) => thumbprint.replace(/[:\s]/g, "");
 function wrongServer({ address, thumbprint, port }: Server) {
   const isHost = /^(\[[0-9a-f:.]+\]|[\w.-]+)(:[1-9]\d{0,4})?$|^[0-9a-f:.]+$/i.test(address.trim());
   return {
-    address: address !== "" && !isHost && "a name or an address, with a port where it is not 80",
-    thumbprint: thumbprint !== "" && !/^[0-9a-f]{64}$/i.test(digits(thumbprint)) && "64 hexadecimal digits (SHA-256)",
-    port: port !== "" && !(/^\d+$/.test(port) && Number(port) >= 1 && Number(port) <= 65535) && "1 to 65535",
+    address: address !== "" && !isHost && "Enter a host name or an IP address, with an optional port.",
+    thumbprint:
+      thumbprint !== "" && !/^[0-9a-f]{64}$/i.test(digits(thumbprint)) && "Enter 64 hexadecimal digits (SHA-256).",
+    port:
+      port !== "" &&
+      !(/^\d+$/.test(port) && Number(port) >= 1 && Number(port) <= 65535) &&
+      "Enter a number from 1 to 65535.",
   };
 }
 
@@ -64,8 +71,8 @@ export function ChangeMode({ settings, onClose }: Props) {
   const wrong = servers.some((each) => !each.address.trim() || Object.values(wrongServer(each)).some(Boolean));
   return (
     <FormDialog
-      title="Change the mode"
-      about="Where content is looked for before its server is asked."
+      title="Change client mode"
+      about="The mode determines where this host looks for content before it downloads from the content server."
       save="Save"
       wrong={mode === "hosted" && wrong}
       onSave={edit.submit}
@@ -80,8 +87,8 @@ export function ChangeMode({ settings, onClose }: Props) {
       {mode === "hosted" && (
         <>
           {servers.length === 0
-            ? "The hosted cache is found by itself where it is in this host's network. Elsewhere, name it."
-            : "The first one that answers is used."}
+            ? "A hosted cache on the local subnet is discovered automatically. Add a server to use one on another subnet."
+            : "The first server that responds is used."}
           <Rows
             one="Server"
             rows={servers}
@@ -101,7 +108,7 @@ function ServerFields({ server, change }: { server: Server; change: (to: Partial
   return (
     <>
       <TextField
-        label="Name or address"
+        label="Host name or address"
         value={server.address}
         onChange={(address) => change({ address })}
         placeholder="cache.branch.example"
@@ -109,19 +116,19 @@ function ServerFields({ server, change }: { server: Server; change: (to: Partial
         required
       />
       <TextField
-        label="Thumbprint of its certificate"
+        label="Certificate thumbprint"
         value={server.thumbprint}
         onChange={(thumbprint) => change({ thumbprint })}
-        help="Its page Published tells it. Left empty, somebody whom this host trusts has to have signed it."
+        help="Shown on the server's Content server page. Leave empty if a trusted CA signed the certificate."
         wrong={wrong.thumbprint}
       />
       <TextField
-        label="Port for offers over TLS"
+        label="HTTPS port for offers"
         type="number"
         value={server.port}
         onChange={(port) => change({ port })}
         placeholder={server.thumbprint ? "443" : ""}
-        help="Left empty, offers go over HTTP, or to port 443 where there is a thumbprint."
+        help="The default is 443 if a thumbprint is set. Otherwise offers use HTTP."
         wrong={wrong.port}
       />
     </>
@@ -141,7 +148,7 @@ function shareOf(text: string): { percent: number } | { bytes: number } | undefi
 
 export function ChangeLimits({ settings, onClose }: Props) {
   const { cache, latency_ms, min_bytes } = settings.settings;
-  const before = { size: cache.bytes ? bytes(cache.bytes) : `${cache.percent} %`, least: bytes(min_bytes) };
+  const before = { size: cache.bytes ? bytes(cache.bytes) : `${cache.percent}%`, least: bytes(min_bytes) };
   const [size, setSize] = useState(before.size);
   const [days, setDays] = useState(String(cache.days));
   const [least, setLeast] = useState(before.least);
@@ -149,10 +156,10 @@ export function ChangeLimits({ settings, onClose }: Props) {
   const share = shareOf(size);
   const smallest = /^\s*0\s*b?\s*$/i.test(least) ? 0 : sizeOf(least);
   const wrong = {
-    size: !share && "a share such as 5 %, or a size such as 20 GiB",
-    days: !isWhole(days, 1, 65535) && "1 to 65535",
-    least: smallest === undefined && "a number and a unit, such as 64 KiB",
-    latency: !isWhole(latency, 0, 60000) && "0 to 60000",
+    size: !share && "Enter a percentage or a size, such as 5% or 20 GiB.",
+    days: !isWhole(days, 1, 65535) && "Enter a number from 1 to 65535.",
+    least: smallest === undefined && "Enter a size, such as 64 KiB.",
+    latency: !isWhole(latency, 0, 60000) && "Enter a number from 0 to 60000.",
   };
   const edit = useBranchEdit(
     settings,
@@ -166,42 +173,29 @@ export function ChangeLimits({ settings, onClose }: Props) {
   );
   return (
     <FormDialog
-      title="Change the limits"
+      title="Edit cache limits"
       save="Save"
       wrong={Object.values(wrong).some(Boolean)}
       onSave={edit.submit}
       onClose={onClose}
     >
       <TextField
-        label="Size of the cache"
+        label="Cache size"
         value={size}
         onChange={setSize}
         wrong={wrong.size}
-        help="A share of its disk, or a size. What was not used for longest makes room."
+        help="A percentage of the disk, or a size. The least recently used content is evicted first."
         required
       />
+      <TextField label="Retention (days)" type="number" value={days} onChange={setDays} wrong={wrong.days} required />
+      <TextField label="Minimum content size" value={least} onChange={setLeast} wrong={wrong.least} required />
       <TextField
-        label="Days that it keeps a block"
-        type="number"
-        value={days}
-        onChange={setDays}
-        wrong={wrong.days}
-        required
-      />
-      <TextField
-        label="Smallest content that is shared"
-        value={least}
-        onChange={setLeast}
-        wrong={wrong.least}
-        required
-      />
-      <TextField
-        label="Servers near by, in milliseconds"
+        label="Latency threshold (ms)"
         type="number"
         value={latency}
         onChange={setLatency}
         wrong={wrong.latency}
-        help="Servers that answer faster are asked without the branch. 0: none are."
+        help="Servers that respond faster than this bypass the branch cache. Enter 0 to always use the cache."
         required
       />
       <Theirs values={edit.theirs} />

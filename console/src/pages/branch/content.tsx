@@ -51,22 +51,26 @@ const patternsOf = (text: string) =>
 
 function wrongPath(path: string, taken: string[]): string | false {
   const isPath = path === "/" || (/^(\/[\w.~!$&'()*+,;=:@-]+)+$/.test(path) && !/\/\.\.?(\/|$)/.test(path));
-  if (!isPath) return "such as / or /images";
-  return taken.includes(path) && "something is published there already";
+  if (!isPath) return "Enter a URL path, such as / or /images.";
+  return taken.includes(path) && "This URL path is already in use.";
 }
 
 /** What is wrong with each field, of those that count. */
 function wrongOf(values: Values, taken: string[], known: string[]) {
   const directory = values.from === "directory";
   const { accounts } = values;
-  const listens = (text: string) => !listensOf(text, 80).every(isListen) && "such as 80 or 10.0.0.1:8080";
+  const listens = (text: string) =>
+    !listensOf(text, 80).every(isListen) && "Enter a port or an address with a port, such as 80 or 10.0.0.1:8080.";
   return {
     path: wrongPath(values.path, taken),
-    directory: directory && !values.directory.startsWith("/") && "a whole path begins with /",
+    directory: directory && !values.directory.startsWith("/") && "Enter an absolute path, starting with /.",
     origin:
-      !directory && !/^https?:\/\/[^\s/?#@]+[^\s?#]*$/i.test(values.origin) && "such as http://files.example:8080",
-    tagged: values.hashes === "tagged" && !patternsOf(values.tagged).length && "one pattern at least, such as *.iso",
-    networks: !listOf(values.networks).every(isNetwork) && "such as 10.0.0.0/8",
+      !directory &&
+      !/^https?:\/\/[^\s/?#@]+[^\s?#]*$/i.test(values.origin) &&
+      "Enter a URL, such as http://files.example:8080.",
+    tagged:
+      values.hashes === "tagged" && !patternsOf(values.tagged).length && "Enter at least one pattern, such as *.iso.",
+    networks: !listOf(values.networks).every(isNetwork) && "Enter networks, such as 10.0.0.0/8.",
     accounts:
       directory &&
       accounts.some(({ user, password }) => !user || wrongPassword(password) || (!password && !known.includes(user))),
@@ -109,23 +113,23 @@ export function AddContent({ contents, isFirst, onClose }: Props & { isFirst: bo
   const save = () => answerOf(client.POST("/api/v1/branch/contents", { body: requestOf(values) }));
   return (
     <FormDialog
-      title="Publish content"
-      about="Clients that take part in a branch cache get hashes in place of what their branch has."
-      save="Publish"
+      title="Add content"
+      about="BranchCache clients receive content information and download only the blocks that their branch does not have."
+      save="Add"
       wrong={Object.values(wrong).some(Boolean)}
       onSave={save}
       onClose={onClose}
     >
       <Fields values={values} onChange={setValues} wrong={wrong} known={[]} />
       <TextField
-        label="Address for HTTP"
+        label="HTTP listen address"
         value={values.listen}
         onChange={(listen) => setValues({ ...values, listen })}
         wrong={wrong.listen}
-        help={`A port, or an address with one. ${isFirst ? "" : "Left empty: where the others are."}`}
+        help={`A port, or an address with a port. ${isFirst ? "" : "Leave empty to use the existing listen addresses."}`}
       />
       <TextField
-        label="Address for HTTPS"
+        label="HTTPS listen address"
         value={values.listenTls}
         onChange={(listenTls) => setValues({ ...values, listenTls })}
         wrong={wrong.listenTls}
@@ -150,7 +154,7 @@ export function ChangeContent({ content, contents, onClose }: Props & { content:
   });
   return (
     <FormDialog
-      title={`Change ${content.path}`}
+      title={`Edit content ${content.path}`}
       save="Save"
       wrong={Object.values(wrong).some(Boolean)}
       onSave={edit.submit}
@@ -175,23 +179,23 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
   return (
     <>
       <TextField
-        label="Path"
+        label="URL path"
         value={values.path}
         onChange={(path) => change({ path })}
         wrong={values.path !== "" && wrong.path}
-        help="Where its addresses begin."
+        help="The content is served below this path."
         required
       />
       <ChoiceField
-        label="What is published"
+        label="Source"
         value={values.from}
         onChange={(from) => change({ from })}
         options={[
-          ["directory", "A directory of this host"],
+          ["directory", "Local directory"],
           [
             "server",
-            "What a web server has",
-            "This host stands before it. The server goes on to say who may have what.",
+            "Origin web server",
+            "This host acts as a reverse proxy. The origin server still controls access.",
           ],
         ]}
       />
@@ -206,7 +210,7 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
         />
       ) : (
         <TextField
-          label="Address of the server"
+          label="Origin URL"
           value={values.origin}
           onChange={(origin) => change({ origin })}
           placeholder="http://files.example:8080"
@@ -215,18 +219,18 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
         />
       )}
       <ChoiceField
-        label="Branches share"
+        label="Hash publication"
         value={values.hashes}
         onChange={(hashes) => change({ hashes })}
         options={[
-          ["all", "All of it"],
-          ["tagged", "Some files, by their names"],
-          ["none", "Nothing", "It is served as by any web server."],
+          ["all", "All files"],
+          ["tagged", "Files that match a pattern"],
+          ["none", "Disabled", "Files are served as plain HTTP, without content information."],
         ]}
       />
       {values.hashes === "tagged" && (
         <TextField
-          label="Names"
+          label="File patterns"
           value={values.tagged}
           onChange={(tagged) => change({ tagged })}
           placeholder="*.iso, updates/*"
@@ -235,12 +239,12 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
         />
       )}
       <TextField
-        label="Networks that may ask"
+        label="Allowed networks"
         value={values.networks}
         onChange={(networks) => change({ networks })}
         placeholder="10.0.0.0/8"
         wrong={wrong.networks}
-        help="Left empty: all."
+        help="Leave empty to allow any network."
       />
       {values.from === "directory" && (
         <CheckField
@@ -259,10 +263,10 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
           fields={({ user, password }, change) => (
             <>
               <TextField
-                label="User"
+                label="User name"
                 value={user}
                 onChange={(user) => change({ user })}
-                wrong={/:/.test(user) && "without a colon"}
+                wrong={/:/.test(user) && "The user name cannot contain a colon."}
                 autoComplete="off"
                 required
               />
@@ -272,7 +276,7 @@ function Fields({ values, onChange, wrong, known }: FieldsProps) {
                 value={password}
                 onChange={(password) => change({ password })}
                 wrong={wrongPassword(password)}
-                help={known.includes(user) ? "Left empty, it stays." : "12 characters or more."}
+                help={known.includes(user) ? "Leave empty to keep the password." : "At least 12 characters."}
                 autoComplete="new-password"
               />
             </>

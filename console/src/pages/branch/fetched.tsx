@@ -3,6 +3,7 @@
 import { Button, Modal, ModalBody, ModalHeader, Stack, StackItem } from "@patternfly/react-core";
 import { useId, useState } from "react";
 import { api, type Schemas } from "../../api/client";
+import { Brief } from "../../parts/details";
 import { Facts } from "../../parts/facts";
 import { Listing } from "../../parts/listing";
 import { Sources } from "../../parts/sources";
@@ -23,19 +24,19 @@ export default function Contents() {
   const open = fetched.data?.find(({ url }) => url === shown);
   return (
     <View
-      title="Contents fetched"
-      about="What programs of this host have asked for since the service began, the latest first."
+      title="Downloads"
+      about="Content that local applications have requested since the service started, newest first."
     >
       <Answered of={fetched}>
         {(fetched) => (
           <>
             <Listing
-              label="contents"
+              label="downloads"
               rows={fetched}
               keyOf={({ url }) => url}
               columns={[
                 {
-                  title: "Content",
+                  title: "URL",
                   by: ({ url }) => url,
                   cell: ({ url }) => (
                     <Button variant="link" isInline className="exact" onClick={() => setShown(url)}>
@@ -44,28 +45,28 @@ export default function Contents() {
                   ),
                 },
                 {
-                  title: "Last",
+                  title: "Last requested",
                   by: ({ at }) => at,
                   cell: ({ at, times }) => (
                     <>
                       {moment(at)}
-                      {times > 1 && <div>{times} times in all</div>}
+                      {times > 1 && <div>{times} requests</div>}
                     </>
                   ),
                 },
                 { title: "Size", by: (each) => each.bytes, cell: (each) => bytes(each.bytes) },
-                { title: "Came from", cell: ({ from }) => <Sources figures={from} /> },
+                { title: "Sources", cell: ({ from }) => <Sources figures={from} /> },
                 {
-                  title: "Shared",
+                  title: "Cacheable",
                   by: ({ not_shared }) => not_shared ?? "",
-                  cell: ({ not_shared }) => (not_shared ? `No: ${not_shared}` : "Yes"),
+                  cell: ({ not_shared }) => (not_shared ? <Brief text={`No: ${not_shared}`} /> : "Yes"),
                 },
               ]}
-              empty="Programs ask by the proxy that the overview names."
+              empty="Configure applications to use the HTTP proxy that is listed on the Overview page."
             />
             {fetched.length === limit && (
               <Button variant="secondary" className="below" onClick={() => setLimit(undefined)}>
-                Show older ones
+                Show all
               </Button>
             )}
           </>
@@ -91,10 +92,10 @@ function Details({ fetched, onClose }: { fetched: Fetched; onClose: () => void }
             <Facts
               facts={[
                 ["Size", bytes(fetched.bytes)],
-                ["Asked for", some(fetched.times, "time")],
-                ["Hashes that came in its place", bytes(fetched.from.hashes)],
-                ["Why it was not shared", fetched.not_shared],
-                ["Segments", all > segments.length ? `${all}, of which the first ${segments.length} are below` : all],
+                ["Requests", fetched.times],
+                ["Content information received", bytes(fetched.from.hashes)],
+                ["Not cacheable because", fetched.not_shared],
+                ["Segments", all > segments.length ? `${all} (first ${segments.length} shown)` : all],
               ]}
             />
           </StackItem>
@@ -105,9 +106,9 @@ function Details({ fetched, onClose }: { fetched: Fetched; onClose: () => void }
                 rows={segments}
                 keyOf={({ id }) => id}
                 columns={[
-                  { title: "Identifier", cell: ({ id }) => <span className="exact">{id}</span> },
+                  { title: "Segment ID", cell: ({ id }) => <span className="exact">{id}</span> },
                   {
-                    title: "Held here",
+                    title: "Cached locally",
                     by: ({ held, blocks }) => held / blocks,
                     cell: ({ held, blocks }) => <span className="whole">{`${held} of ${some(blocks, "block")}`}</span>,
                   },

@@ -20,10 +20,10 @@ const isOn = ({ listen, listen_tls }: Schemas["HostedCache"]) => Boolean(listen?
 
 /** Its addresses go; what else was set stays for the next time. */
 const ending = ({ generation, settings }: Schemas["BranchSettings"]): Question => ({
-  title: "Is this host to be no hosted cache any more?",
-  lost: "Clients of the branch fetch from each server what they find nowhere else. What is cached stays here.",
-  act: "End it",
-  done: "This host is no hosted cache any more",
+  title: "Disable the hosted cache?",
+  lost: "Clients download from the content servers instead. Cached data remains on this host.",
+  act: "Disable",
+  done: "Hosted cache disabled",
   work: () =>
     answerOf(
       client.PATCH("/api/v1/branch/settings", {
@@ -42,11 +42,11 @@ export default function Hosted() {
   const actions = administrator && settings.data && (
     <>
       <Button variant={on ? "secondary" : "primary"} onClick={() => setChanging(true)}>
-        {on ? "Change" : "Make it one"}
+        {on ? "Edit" : "Enable"}
       </Button>
       {on && (
         <Button variant="danger" onClick={() => settings.data && setQuestion(ending(settings.data))}>
-          End it
+          Disable
         </Button>
       )}
     </>
@@ -54,7 +54,7 @@ export default function Hosted() {
   return (
     <View
       title="Hosted cache"
-      about="A server of the branch that keeps for all what any machine has fetched, also across subnets."
+      about="A hosted cache stores downloaded content for all clients in a branch, across subnets."
       actions={actions}
     >
       <Answered of={settings}>
@@ -62,8 +62,8 @@ export default function Hosted() {
           isOn(settings.hosted) ? (
             <Shown hosted={settings.hosted} />
           ) : (
-            <Nothing title="This host is no hosted cache">
-              From about ten machines on, a branch is better off with one.
+            <Nothing title="The hosted cache is disabled">
+              A hosted cache is recommended for branches with about ten or more clients.
             </Nothing>
           )
         }
@@ -80,17 +80,17 @@ function Shown({ hosted }: { hosted: Schemas["HostedCache"] }) {
     <Grid hasGutter>
       <GridItem lg={6}>
         <Card isFullHeight>
-          <CardTitle component="h2">For whom</CardTitle>
+          <CardTitle component="h2">Configuration</CardTitle>
           <CardBody>
             <Facts
               columns="2Col"
               facts={[
-                ["Addresses", hosted.listen?.join(", ") || "none"],
-                ["For offers over TLS", hosted.listen_tls?.join(", ") || "none"],
-                ["Networks", hosted.networks?.join(", ") || "all that reach it"],
-                ["Clients at once", hosted.uploads],
-                ["Found by itself", hosted.announce ? "yes, in its own networks (DNS-SD)" : "no"],
-                ["Offers are checked", hosted.verify ? "where that is possible" : "no"],
+                ["HTTP listen addresses", hosted.listen?.join(", ") || "None"],
+                ["HTTPS listen addresses", hosted.listen_tls?.join(", ") || "None"],
+                ["Allowed networks", hosted.networks?.join(", ") || "Any"],
+                ["Maximum concurrent clients", hosted.uploads],
+                ["Automatic discovery (DNS-SD)", hosted.announce ? "Enabled" : "Disabled"],
+                ["Offer verification", hosted.verify ? "Enabled where possible" : "Disabled"],
               ]}
             />
           </CardBody>
@@ -98,18 +98,18 @@ function Shown({ hosted }: { hosted: Schemas["HostedCache"] }) {
       </GridItem>
       <GridItem lg={6}>
         <Card isFullHeight>
-          <CardTitle component="h2">What it holds</CardTitle>
+          <CardTitle component="h2">Cache usage</CardTitle>
           <CardBody>
             <Answered of={status}>
               {({ cache, figures }) => (
                 <>
-                  <Full title="Blocks" cache={cache} />
+                  <Full title="Cached data" cache={cache} />
                   <Facts
                     columns="2Col"
                     facts={[
                       ["Segments", cache.entries],
-                      ["Of one client at most", `${hosted.client_percent} % of the cache`],
-                      ["Given to the branch", bytes(figures.given)],
+                      ["Quota per client", `${hosted.client_percent}% of the cache`],
+                      ["Served to clients", bytes(figures.given)],
                     ]}
                   />
                 </>
@@ -120,7 +120,7 @@ function Shown({ hosted }: { hosted: Schemas["HostedCache"] }) {
       </GridItem>
       <GridItem>
         <Card>
-          <CardTitle component="h2">Who has filled it</CardTitle>
+          <CardTitle component="h2">Usage by client</CardTitle>
           <CardBody>
             <Answered of={status}>{({ brought, cache }) => <Brought brought={brought} all={cache.bytes} />}</Answered>
           </CardBody>
@@ -134,23 +134,23 @@ function Shown({ hosted }: { hosted: Schemas["HostedCache"] }) {
 function Brought({ brought, all }: { brought: Schemas["Brought"][]; all: number }) {
   return (
     <Listing
-      label="blocks"
+      label="clients"
       rows={brought}
       keyOf={({ client }) => client ?? ""}
       columns={[
         {
           title: "Client",
           by: ({ client }) => client ?? "",
-          cell: ({ client }) => client ?? "this host, with the packages that it has taken",
+          cell: ({ client }) => client ?? "This host, including imported packages",
         },
-        { title: "Brought", by: ({ bytes }) => bytes, cell: (row) => bytes(row.bytes) },
+        { title: "Cached data", by: ({ bytes }) => bytes, cell: (row) => bytes(row.bytes) },
         {
-          title: "Of all",
+          title: "Share",
           by: ({ bytes }) => bytes,
-          cell: (row) => `${Math.floor((100 * row.bytes) / Math.max(all, 1))} %`,
+          cell: (row) => `${Math.floor((100 * row.bytes) / Math.max(all, 1))}%`,
         },
       ]}
-      empty="Nobody has brought anything yet."
+      empty="No client has offered content yet."
     />
   );
 }
@@ -169,12 +169,13 @@ function Change({ settings, onClose }: { settings: Schemas["BranchSettings"]; on
   const listen = listensOf(values.listen, 80);
   const listen_tls = listensOf(values.tls, 443);
   const networks = listOf(values.networks);
-  const address = (addresses: string[]) => !addresses.every(isListen) && "such as 80 or 10.0.0.1:8080";
+  const address = (addresses: string[]) =>
+    !addresses.every(isListen) && "Enter a port or an address with a port, such as 80 or 10.0.0.1:8080.";
   const wrong = {
-    listen: listen.length === 0 ? "one address at least" : address(listen),
+    listen: listen.length === 0 ? "Enter at least one port or address." : address(listen),
     tls: address(listen_tls),
-    networks: !networks.every(isNetwork) && "such as 10.1.0.0/16",
-    percent: !/^[1-9]\d?$|^100$/.test(values.percent) && "1 to 100",
+    networks: !networks.every(isNetwork) && "Enter networks, such as 10.1.0.0/16.",
+    percent: !/^[1-9]\d?$|^100$/.test(values.percent) && "Enter a number from 1 to 100.",
   };
   const edit = useBranchEdit(
     settings,
@@ -186,47 +187,47 @@ function Change({ settings, onClose }: { settings: Schemas["BranchSettings"]; on
   );
   return (
     <FormDialog
-      title="This host as a hosted cache"
+      title="Configure hosted cache"
       save="Save"
       wrong={Object.values(wrong).some(Boolean)}
       onSave={edit.submit}
       onClose={onClose}
     >
       <TextField
-        label="Addresses"
+        label="HTTP listen addresses"
         value={values.listen}
         onChange={(listen) => change({ listen })}
         wrong={wrong.listen}
-        help="Ports, or addresses with ports. Clients look at port 80 unless told otherwise."
+        help="Ports, or addresses with ports. Clients use port 80 by default."
         required
       />
       <TextField
-        label="Addresses for offers over TLS"
+        label="HTTPS listen addresses"
         value={values.tls}
         onChange={(tls) => change({ tls })}
         wrong={wrong.tls}
-        help="For clients with Windows 7, which look at port 443."
+        help="Windows 7 clients send their offers to port 443."
       />
       <TextField
-        label="Networks of the branch"
+        label="Allowed networks"
         value={values.networks}
         onChange={(networks) => change({ networks })}
         placeholder="10.1.0.0/16"
         wrong={wrong.networks}
-        help="Left empty: all that reach this host."
+        help="Leave empty to allow any network."
       />
       <TextField
-        label="Share of one client, in percent"
+        label="Quota per client (%)"
         type="number"
         value={values.percent}
         onChange={(percent) => change({ percent })}
         wrong={wrong.percent}
-        help="Of a full cache, what one client has offered fills no more."
+        help="The largest share of a full cache that one client's content may use."
         required
       />
       <CheckField
-        label="Clients find it by themselves"
-        help="In its own networks, by DNS-SD."
+        label="Automatic discovery"
+        help="Advertise the hosted cache on the local subnets with DNS-SD."
         value={values.announce}
         onChange={(announce) => change({ announce })}
       />

@@ -8,7 +8,7 @@ import { FormDialog } from "../../parts/dialog";
 import { SelectField, TextField } from "../../parts/fields";
 import { followed, type Task, TaskProgress } from "../../parts/task";
 
-const wrongFile = (file: string) => file !== "" && !file.startsWith("/") && "a whole path begins with /";
+const wrongFile = (file: string) => file !== "" && !file.startsWith("/") && "Enter an absolute path, starting with /.";
 
 /** Writes one of what is published here. */
 export function WritePackage({ contents }: { contents: Schemas["PublishedContent"][] }) {
@@ -16,7 +16,7 @@ export function WritePackage({ contents }: { contents: Schemas["PublishedContent
   return (
     <>
       <Button variant="secondary" onClick={() => setOpen(true)}>
-        Write a package
+        Export package
       </Button>
       {open && <Write contents={contents} onClose={() => setOpen(false)} />}
     </>
@@ -33,23 +33,23 @@ function Write({ contents, onClose }: { contents: Schemas["PublishedContent"][];
   };
   return (
     <FormDialog
-      title="Write a package"
-      about="Blocks of what is published, in a file of this host. A branch that takes it needs them no more over the link."
-      save="Write it"
+      title="Export package"
+      about="Save content to a file on this host. Import the file in a branch to preload its cache."
+      save="Export"
       wrong={!file || Boolean(wrongFile(file))}
       onSave={write}
       onClose={onClose}
     >
       <SelectField
-        label="Of what"
+        label="Content"
         value={path}
         onChange={setPath}
-        options={[["", "all that is published"], ...contents.map(({ path }): [string, string] => [path, path])]}
+        options={[["", "All content"], ...contents.map(({ path }): [string, string] => [path, path])]}
       />
       <FileField
         value={file}
         onChange={setFile}
-        help="A new one, in a directory of this host that the service's user may write to."
+        help="A new file on this host, in a directory that the service account can write to."
       />
       {task && <TaskProgress task={task} />}
     </FormDialog>
@@ -62,7 +62,7 @@ export function TakePackage() {
   return (
     <>
       <Button variant="secondary" onClick={() => setOpen(true)}>
-        Take a package
+        Import package
       </Button>
       {open && <Take onClose={() => setOpen(false)} />}
     </>
@@ -76,14 +76,14 @@ function Take({ onClose }: { onClose: () => void }) {
     followed(await answerOf(client.POST("/api/v1/branch/package/import", { body: { file } })), setTask);
   return (
     <FormDialog
-      title="Take a package"
-      about="Puts the blocks into the cache that headquarters have written into a file."
-      save="Take it"
+      title="Import package"
+      about="Preload the cache from a package that was exported on a content server."
+      save="Import"
       wrong={!file || Boolean(wrongFile(file))}
       onSave={take}
       onClose={onClose}
     >
-      <FileField value={file} onChange={setFile} help="On this host, where the service's user may read it." />
+      <FileField value={file} onChange={setFile} help="A file on this host that the service account can read." />
       {task && <TaskProgress task={task} />}
     </FormDialog>
   );
@@ -95,7 +95,7 @@ function FileField({ value, onChange, help }: { value: string; onChange: (to: st
       label="File"
       value={value}
       onChange={onChange}
-      placeholder="/srv/first.package"
+      placeholder="/srv/preload.package"
       wrong={wrongFile(value)}
       help={help}
       required

@@ -15,7 +15,7 @@ import { textOf } from "../../parts/words";
 const PASSPHRASE_CHARS = 8;
 
 const wrongPassphrase = (text: string) =>
-  text !== "" && text.length < PASSPHRASE_CHARS && `at least ${PASSPHRASE_CHARS} characters`;
+  text !== "" && text.length < PASSPHRASE_CHARS && `Enter at least ${PASSPHRASE_CHARS} characters.`;
 
 export function Proof() {
   const certificate = api.useQuery("get", "/api/v1/branch/certificate");
@@ -25,16 +25,15 @@ export function Proof() {
     <Grid hasGutter>
       <GridItem lg={6}>
         <Card isFullHeight>
-          <CardTitle component="h2">Key of the hashes</CardTitle>
+          <CardTitle component="h2">Server key</CardTitle>
           <CardBody>
-            Servers with the same content and the same key give the same hashes: their branches share what comes from
-            any of them.
+            Content servers with the same key generate the same hashes, so a branch caches identical content only once.
             <div className="below actions">
               <Button variant="secondary" onClick={() => setOpen("export")}>
-                Export the key
+                Export key
               </Button>
               <Button variant="secondary" onClick={() => setOpen("key")}>
-                Set another key
+                Replace key
               </Button>
             </div>
           </CardBody>
@@ -44,20 +43,20 @@ export function Proof() {
         <Card isFullHeight>
           <CardTitle component="h2">Certificate</CardTitle>
           <CardBody>
-            For HTTPS, and for offers to the hosted cache. Clients know it by its thumbprint:
+            Used for HTTPS and for offers to the hosted cache. SHA-256 thumbprint:
             <Answered of={certificate}>
               {({ thumbprint, certificate }) => (
                 <>
                   <pre className="exact below">{thumbprint}</pre>
                   <div className="below actions">
                     <Button variant="secondary" onClick={() => save("certificate.pem", certificate)}>
-                      Save it
+                      Download
                     </Button>
                     <Button variant="secondary" onClick={() => setOpen("pair")}>
-                      Export with its key
+                      Export with key
                     </Button>
                     <Button variant="secondary" onClick={() => setOpen("certificate")}>
-                      Set another certificate
+                      Replace certificate
                     </Button>
                   </div>
                 </>
@@ -97,24 +96,28 @@ function SetKey({ onClose }: Props) {
   };
   return (
     <FormDialog
-      title="Set another key"
-      about="All hashes are made anew, and branches fetch everything once more."
-      save="Set key"
+      title="Replace key"
+      about="All hashes are regenerated, and branches download all content again."
+      save="Replace"
       wrong={from === "exported" ? !passphrase || !file : from === "passphrase" && passphrase.length < PASSPHRASE_CHARS}
       onSave={put}
       onClose={onClose}
     >
       <ChoiceField
-        label="Key"
+        label="New key"
         value={from}
         onChange={setFrom}
         options={[
-          ["random", "One of chance"],
-          ["passphrase", "Made of a passphrase", "The same on every server that is given it, also on Windows."],
-          ["exported", "That of another server", "From the file that it has exported."],
+          ["random", "Generate a random key"],
+          [
+            "passphrase",
+            "Derive from a passphrase",
+            "The same passphrase gives the same key on every server, including Windows.",
+          ],
+          ["exported", "Import from a file", "Use a key that was exported from another server."],
         ]}
       />
-      {from === "exported" && <UploadField label="Exported key" value={file} onChange={setFile} />}
+      {from === "exported" && <UploadField label="Key file" value={file} onChange={setFile} />}
       {from !== "random" && (
         <TextField
           label="Passphrase"
@@ -122,7 +125,9 @@ function SetKey({ onClose }: Props) {
           value={passphrase}
           onChange={setPassphrase}
           wrong={from === "passphrase" && wrongPassphrase(passphrase)}
-          help={from === "passphrase" ? "Who knows it can read what branches keep: make it long." : undefined}
+          help={
+            from === "passphrase" ? "Use a long passphrase. Anyone who knows it can read cached content." : undefined
+          }
           autoComplete="off"
           required
         />
@@ -142,9 +147,9 @@ function ExportKey({ onClose }: Props) {
   };
   return (
     <FormDialog
-      title="Export the key"
-      about="For other servers with the same content, also those of Windows."
-      save="Save as a file"
+      title="Export key"
+      about="Import the key on other servers that have the same content, including Windows servers."
+      save="Export"
       wrong={passphrase.length < PASSPHRASE_CHARS}
       onSave={take}
       onClose={onClose}
@@ -155,7 +160,7 @@ function ExportKey({ onClose }: Props) {
         value={passphrase}
         onChange={setPassphrase}
         wrong={wrongPassphrase(passphrase)}
-        help="The file is encrypted under it. One that can be guessed protects nothing."
+        help="The file is encrypted with this passphrase. Use one that is hard to guess."
         autoComplete="new-password"
         required
       />
@@ -171,14 +176,19 @@ function SetCertificate({ onClose }: Props) {
   };
   return (
     <FormDialog
-      title="Set another certificate"
-      about="Clients that know this one by its thumbprint refuse the new one until they are told."
-      save="Set certificate"
+      title="Replace certificate"
+      about="Clients that pin the current thumbprint reject the new certificate until you update them."
+      save="Replace"
       wrong={!file}
       onSave={put}
       onClose={onClose}
     >
-      <UploadField label="Certificate and key" value={file} onChange={setFile} help="Both in one file, as PEM." />
+      <UploadField
+        label="Certificate and key"
+        value={file}
+        onChange={setFile}
+        help="One PEM file with the certificate and its private key."
+      />
     </FormDialog>
   );
 }
@@ -190,9 +200,9 @@ function ExportPair({ onClose }: Props) {
   };
   return (
     <FormDialog
-      title="Export the certificate with its key"
-      about="The key is not encrypted: who has the file can pretend to be this server."
-      save="Save as a file"
+      title="Export certificate and private key"
+      about="The private key is not encrypted. Anyone who has the file can impersonate this server."
+      save="Export"
       onSave={take}
       onClose={onClose}
     />

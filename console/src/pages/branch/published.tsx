@@ -28,9 +28,9 @@ export default function Published() {
   const { content: contents = [], publish } = settings.data?.settings ?? {};
   return (
     <View
-      title="Published"
-      about="What this host serves over HTTP, with hashes in place of what a branch has already."
-      actions={administrator && settings.data && <Button onClick={() => setAdding(true)}>Publish content</Button>}
+      title="Content server"
+      about="Serve files over HTTP and HTTPS with content information for BranchCache clients."
+      actions={administrator && settings.data && <Button onClick={() => setAdding(true)}>Add content</Button>}
     >
       <Answered of={settings}>
         {(settings) => (
@@ -45,10 +45,10 @@ export default function Published() {
             {administrator && contents.length > 0 && (
               <StackItem>
                 <Card>
-                  <CardTitle component="h2">A new branch</CardTitle>
+                  <CardTitle component="h2">Preload a branch</CardTitle>
                   <CardBody>
-                    It can begin without the link: a package has blocks of what is published, and somebody carries it
-                    there.
+                    Export content to a package and import it in the branch to fill the cache without using the WAN
+                    link.
                     <div className="below">
                       <WritePackage contents={contents} />
                     </div>
@@ -75,14 +75,14 @@ export default function Published() {
   );
 }
 
-const SHARED: Record<Schemas["Hashed"], string> = { all: "all of it", tagged: "", none: "nothing" };
+const SHARED: Record<Schemas["Hashed"], string> = { all: "All files", tagged: "", none: "Disabled" };
 
 /** With the last content its addresses go, too. */
 const removal = ({ path, directory }: Content, isLast: boolean): Question => ({
-  title: `Publish ${path} no more?`,
-  lost: `Clients get nothing there any more. ${directory ? "The directory" : "The server"} stays as it is.`,
+  title: `Remove content ${path}?`,
+  lost: `This URL path is no longer served. ${directory ? "The directory" : "The origin server"} is not changed.`,
   act: "Remove",
-  done: `${path} is published no more`,
+  done: `Content ${path} removed`,
   work: async () => {
     const params = { path: { content: path } };
     const { generation } = await answerOf(client.DELETE("/api/v1/branch/contents/{content}", { params }));
@@ -98,33 +98,31 @@ function Contents({ contents }: { contents: Content[] }) {
   const [changing, setChanging] = useState<Content>();
   const [question, setQuestion] = useState<Question>();
   const hash = ({ path }: Content) =>
-    act(`The hashes of ${path} are being made`, () =>
-      answerOf(client.POST("/api/v1/branch/publish", { body: { path } })),
-    );
+    act(`Generating hashes for ${path}`, () => answerOf(client.POST("/api/v1/branch/publish", { body: { path } })));
   return (
     <>
       <Listing
-        label="contents"
+        label="content"
         rows={contents}
         keyOf={({ path }) => path}
         columns={[
-          { title: "Path", by: ({ path }) => path, cell: ({ path }) => <span className="exact">{path}</span> },
-          { title: "What", cell: ({ directory, origin }) => <span className="exact">{directory ?? origin}</span> },
-          { title: "Branches share", cell: ({ hashes, tagged }) => SHARED[hashes] || tagged?.join(", ") },
+          { title: "URL path", by: ({ path }) => path, cell: ({ path }) => <span className="exact">{path}</span> },
+          { title: "Source", cell: ({ directory, origin }) => <span className="exact">{directory ?? origin}</span> },
+          { title: "Hash publication", cell: ({ hashes, tagged }) => SHARED[hashes] || tagged?.join(", ") },
           {
-            title: "Who may ask",
+            title: "Allowed users",
             cell: ({ account, origin }) =>
-              origin ? "whom the server lets" : account?.map(({ user }) => user).join(", ") || "everybody",
+              origin ? "Set by the origin server" : account?.map(({ user }) => user).join(", ") || "Anyone",
           },
-          { title: "From", cell: ({ networks }) => networks?.join(", ") || "every network" },
+          { title: "Allowed networks", cell: ({ networks }) => networks?.join(", ") || "Any" },
         ]}
         actions={(content) => [
           ...(operator && content.hashes !== "none"
-            ? [{ title: "Make its hashes now", onClick: () => void hash(content) }]
+            ? [{ title: "Generate hashes", onClick: () => void hash(content) }]
             : []),
           ...(administrator
             ? [
-                { title: "Change", onClick: () => setChanging(content) },
+                { title: "Edit", onClick: () => setChanging(content) },
                 {
                   title: "Remove",
                   isDanger: true,
@@ -133,7 +131,7 @@ function Contents({ contents }: { contents: Content[] }) {
               ]
             : []),
         ]}
-        empty="This host publishes nothing."
+        empty="Add a directory or an origin web server to serve its content."
       />
       {changing && <ChangeContent content={changing} contents={contents} onClose={() => setChanging(undefined)} />}
       {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
@@ -147,7 +145,7 @@ function Work() {
   const operator = useMay("operator");
   const act = useAct();
   const cancel = ({ id, what }: Schemas["Task"]) =>
-    act(`Cancelled: ${what}`, () => answerOf(client.DELETE("/api/v1/tasks/{id}", { params: { path: { id } } })));
+    act(`Canceled: ${what}`, () => answerOf(client.DELETE("/api/v1/tasks/{id}", { params: { path: { id } } })));
   const shown = (tasks.data ?? []).filter(({ state }) => state === "running" || state === "failed");
   return shown.map((task) => (
     <StackItem key={task.id}>
@@ -173,18 +171,18 @@ function Addresses({ settings }: { settings: Schemas["BranchSettings"] }) {
   const { listen, listen_tls } = settings.settings.publish;
   return (
     <Card>
-      <CardTitle component="h2">Addresses</CardTitle>
+      <CardTitle component="h2">Listen addresses</CardTitle>
       <CardBody>
         <Facts
           columns="2Col"
           facts={[
-            ["HTTP", listen?.join(", ") || "none"],
-            ["HTTPS", listen_tls?.join(", ") || "none"],
+            ["HTTP", listen?.join(", ") || "None"],
+            ["HTTPS", listen_tls?.join(", ") || "None"],
           ]}
         />
         {administrator && (
           <Button variant="secondary" className="below" onClick={() => setChanging(true)}>
-            Change addresses
+            Edit addresses
           </Button>
         )}
         {changing && <ChangeAddresses settings={settings} onClose={() => setChanging(false)} />}
@@ -204,11 +202,12 @@ function ChangeAddresses({ settings, onClose }: { settings: Schemas["BranchSetti
     ({ publish }) => publish,
     () => ({ publish: { listen, listen_tls } }),
   );
-  const wrong = (addresses: string[]) => !addresses.every(isListen) && "such as 80 or 10.0.0.1:8080";
+  const wrong = (addresses: string[]) =>
+    !addresses.every(isListen) && "Enter a port or an address with a port, such as 80 or 10.0.0.1:8080.";
   return (
     <FormDialog
-      title="Where content is published"
-      about="Ports, or addresses with ports; with commas between them."
+      title="Edit listen addresses"
+      about="Ports, or addresses with ports, separated by commas."
       save="Save"
       wrong={Boolean(wrong(listen) || wrong(listen_tls))}
       onSave={edit.submit}

@@ -1,6 +1,6 @@
 /** Makes a cluster of this host and others. */
 
-import { Alert, Button, Form, Title, Wizard, WizardStep } from "@patternfly/react-core";
+import { Alert, Button, Form, Stack, Title, Wizard, WizardStep } from "@patternfly/react-core";
 import { type ReactNode, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { api, client, type Schemas } from "../../api/client";
@@ -8,7 +8,9 @@ import { answerOf } from "../../parts/act";
 import { Facts } from "../../parts/facts";
 import { SelectField, TextField } from "../../parts/fields";
 import { Browse } from "../../parts/hosts";
+import { labelOf } from "../../parts/labels";
 import { allDone, Process } from "../../parts/process";
+import { useReview } from "../../parts/review";
 import { Trouble } from "../../parts/trouble";
 import { View } from "../../parts/view";
 import { isNetwork } from "../../parts/words";
@@ -16,17 +18,19 @@ import { Validate } from "../validation";
 import { Reach } from "./reach";
 
 export const SENSITIVITIES = [
-  ["fast", "Fast: for one rack"],
-  ["normal", "Normal: a host may hang for a moment"],
-  ["wide", "Late: nodes at different sites"],
+  ["fast", "Fast (1 s): nodes in one rack"],
+  ["normal", "Normal (3 s): tolerates brief pauses"],
+  ["wide", "Relaxed (8 s): nodes at different sites"],
 ] as [Schemas["Sensitivity"], string][];
 
 /** A token as hosts make them. */
 const wrongToken = (token: string, purpose: string) =>
-  token !== "" && !token.trim().startsWith(`sanctum-${purpose}-`) && `a token that begins with sanctum-${purpose}-`;
+  token !== "" &&
+  !token.trim().startsWith(`sanctum-${purpose}-`) &&
+  `Enter a token that starts with sanctum-${purpose}-`;
 
 const wrongAddress = (address: string) =>
-  address !== "" && !isNetwork(address) && "with the length of its network, such as 10.0.0.100/24";
+  address !== "" && !isNetwork(address) && "Include the prefix length, such as 10.0.0.100/24.";
 
 export function Create() {
   const host = api.useQuery("get", "/api/v1/host");
@@ -53,21 +57,31 @@ export function Create() {
     addresses: address ? [address] : [],
     ...(witness && { witness: witness.trim() }),
   };
+  const [report, setReport] = useState<Schemas["ProcessReport"]>();
+  const create = async () => setReport(await answerOf(client.POST("/api/v1/cluster", { body })));
+  const review = useReview("Create cluster", create);
+  if (report) return <Created name={name} report={report} />;
   return (
-    <View title="Create a cluster" about={<Link href="/">Back</Link>}>
+    <View title="Create cluster" about={<Link href="/">Cluster</Link>}>
       {host.data?.listen.length === 0 && <Reach />}
-      <Wizard isVisitRequired className="steps" navAriaLabel="Steps" onClose={() => go("/")}>
+      <Wizard
+        isVisitRequired
+        onStepChange={review.reset}
+        className="steps"
+        navAriaLabel="Steps"
+        onClose={() => go("/")}
+      >
         {step(
           "hosts",
           "Hosts",
           form(
             <>
               <p>
-                This host is the first node. For each other one, paste a token that is made there: on its page Cluster,
-                or with <span className="exact">sanctum host token --for join</span>
+                This host is the first node. For each additional node, paste a join token. Create the token on that
+                host's Cluster page or with <span className="exact">sanctum host token --for join</span>
               </p>
               <Browse
-                label="Take in a host that you manage"
+                label="Add a known host as a node"
                 purpose="join"
                 onToken={(token) => setNodes([...nodes.filter(Boolean), token])}
               />
@@ -75,7 +89,7 @@ export function Create() {
                 <TextField
                   // biome-ignore lint/suspicious/noArrayIndexKey: fields have no identity but their place
                   key={place}
-                  label={`Node ${place + 2}`}
+                  label={`Join token of node ${place + 2}`}
                   value={token}
                   onChange={(token) => setNodes(nodes.map((each, at) => (at === place ? token : each)))}
                   wrong={wrongToken(token, "join")}
@@ -84,16 +98,16 @@ export function Create() {
               ))}
               <div>
                 <Button variant="link" isInline onClick={() => setNodes([...nodes, ""])}>
-                  One more
+                  Add another node
                 </Button>
               </div>
-              <Browse label="Let a host that you manage be the witness" purpose="witness" onToken={setWitness} />
+              <Browse label="Use a known host as the witness" purpose="witness" onToken={setWitness} />
               <TextField
-                label="Witness"
+                label="Witness token"
                 value={witness}
                 onChange={setWitness}
                 wrong={wrongToken(witness, "witness")}
-                help="A token of a host that is no node, normally the SAN: it decides where two nodes do not hear each other."
+                help="The witness is a host outside the cluster, usually the SAN. It breaks the tie when two nodes lose contact."
                 autoComplete="off"
               />
             </>,
@@ -108,15 +122,15 @@ export function Create() {
             <>
               <TextField label="Name" value={name} onChange={setName} required />
               <TextField
-                label="Address"
+                label="Cluster address"
                 value={address}
                 onChange={setAddress}
                 placeholder="10.0.0.100/24"
-                help="The cluster answers here, whichever node leads. It must be free."
+                help="Optional: an unused IP address for managing the cluster. It fails over between nodes."
                 wrong={wrongAddress(address)}
               />
               <SelectField
-                label="Give up a silent node"
+                label="Heartbeat timeout"
                 value={sensitivity}
                 onChange={(value) => setSensitivity(value as Schemas["Sensitivity"])}
                 options={SENSITIVITIES}
@@ -125,50 +139,40 @@ export function Create() {
           ),
           !name.trim() || Boolean(wrongAddress(address)),
         )}
-        <WizardStep id="review" name="Review" footer={<span />}>
-          <Review body={body} />
+        <WizardStep id="review" name="Review" footer={review.footer}>
+          <Stack hasGutter>
+            <Title headingLevel="h2">Review</Title>
+            <Facts
+              facts={[
+                ["Name", name],
+                ["Cluster address", address || "None"],
+                ["Nodes", `${tokens.length + 1}, including this host`],
+                ["Witness", witness ? "Yes" : "None: losing half of the nodes stops the cluster"],
+                ["Heartbeat timeout", labelOf(sensitivity)],
+              ]}
+            />
+            {review.error !== undefined && <Trouble error={review.error} />}
+          </Stack>
         </WizardStep>
       </Wizard>
     </View>
   );
 }
 
-function Review({ body }: { body: Schemas["NewCluster"] & { name: string; nodes: string[]; addresses: string[] } }) {
-  const [busy, setBusy] = useState(false);
-  const [report, setReport] = useState<Schemas["ProcessReport"]>();
-  const [error, setError] = useState<unknown>();
-  const create = async () => {
-    setBusy(true);
-    setError(undefined);
-    try {
-      setReport(await answerOf(client.POST("/api/v1/cluster", { body })));
-    } catch (error) {
-      setError(error);
-    }
-    setBusy(false);
-  };
+function Created({ name, report }: { name: string; report: Schemas["ProcessReport"] }) {
+  const done = allDone(report);
   return (
-    <>
-      <Title headingLevel="h2">Review</Title>
-      <Facts
-        facts={[
-          ["Name", body.name],
-          ["Address", body.addresses[0] ?? "none"],
-          ["Nodes", `this host and ${body.nodes.length} more`],
-          ["Witness", body.witness ? "yes" : "none: half of the nodes cannot be lost"],
-        ]}
-      />
-      {report && <Process report={report} />}
-      {error !== undefined && <Trouble error={error} />}
-      {report ? (
-        <Alert isInline variant={allDone(report) ? "success" : "warning"} title={`The cluster ${body.name} is there`}>
-          <Link href="/">Look at it, and add disks and roles</Link>
+    <View title="Create cluster">
+      <Stack hasGutter>
+        <Alert
+          isInline
+          variant={done ? "success" : "warning"}
+          title={`Cluster ${name} created${done ? "" : " with errors"}`}
+        >
+          <Link href="/">Open the cluster to add disks and roles</Link>
         </Alert>
-      ) : (
-        <Button onClick={create} isLoading={busy} isDisabled={busy}>
-          Create cluster
-        </Button>
-      )}
-    </>
+        <Process report={report} />
+      </Stack>
+    </View>
   );
 }

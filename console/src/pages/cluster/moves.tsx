@@ -8,6 +8,7 @@ import { FormDialog } from "../../parts/dialog";
 import { useEdit } from "../../parts/edit";
 import { Facts } from "../../parts/facts";
 import { CheckField, TextField } from "../../parts/fields";
+import { yesNo } from "../../parts/labels";
 import { Theirs } from "../../parts/theirs";
 import { bytes, sizeOf } from "../../parts/words";
 import { type Cluster, useMayAct } from "./acts";
@@ -20,17 +21,17 @@ export function MoveRules({ cluster }: { cluster: Cluster }) {
     <>
       <Facts
         facts={[
-          ["At a time", `${cluster.moves["at-once"]} for each node, ${cluster.moves["in-all"]} in all`],
-          ["Takes of the network", way.rate ? `${bytes(way.rate)} a second` : "as much as it can"],
-          ["Connections", way.connections],
-          ["Encrypted", way.encrypted ? "yes" : "no: who can listen between the nodes can read the memory of guests"],
-          ["Only differences go", way.differences ? "yes" : "no"],
-          ["Slows busy guests down", way["slows-down"] ? "yes" : "no"],
+          ["Simultaneous migrations", `${cluster.moves["at-once"]} per node, ${cluster.moves["in-all"]} per cluster`],
+          ["Bandwidth limit", way.rate ? `${bytes(way.rate)}/s` : "Unlimited"],
+          ["Connections per migration", way.connections],
+          ["Encrypted", way.encrypted ? "Yes" : "No: guest memory is sent in clear text"],
+          ["XBZRLE", yesNo(way.differences)],
+          ["Auto-converge", yesNo(way["slows-down"])],
         ]}
       />
       {administrator && (
         <Button variant="secondary" className="below" onClick={() => setChanging(true)}>
-          Change how they move
+          Edit migration settings
         </Button>
       )}
       {changing && <Change cluster={cluster} onClose={() => setChanging(false)} />}
@@ -39,7 +40,7 @@ export function MoveRules({ cluster }: { cluster: Cluster }) {
 }
 
 /** How many there may be is for the API to say. */
-const wrongCount = (text: string) => !/^[1-9]\d{0,2}$/.test(text) && "a number from 1 on";
+const wrongCount = (text: string) => !/^[1-9]\d{0,2}$/.test(text) && "Enter a whole number, 1 or more.";
 
 function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void }) {
   const { way } = cluster.moves;
@@ -70,8 +71,8 @@ function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void })
     all: wrongCount(texts.all),
     connections:
       wrongCount(texts.connections) ||
-      (switches.differences && texts.connections !== "1" && "1, as long as only differences go"),
-    rate: rate < 0 && "a number and a unit, such as 100 MiB, or nothing",
+      (switches.differences && texts.connections !== "1" && "XBZRLE requires exactly 1 connection."),
+    rate: rate < 0 && "Enter a size, such as 100 MiB, or leave empty.",
   };
   const edit = useEdit({
     was: cluster,
@@ -91,47 +92,57 @@ function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void })
   });
   return (
     <FormDialog
-      title="Change how virtual machines move"
-      about="Those that are under way go on as they began."
+      title="Edit live migration settings"
+      about="Migrations that are in progress keep their current settings."
       save="Save"
       wrong={Object.values(wrong).some(Boolean)}
       onSave={edit.submit}
       onClose={onClose}
     >
       <TextField
-        label="Moves of a node at a time"
+        label="Simultaneous migrations per node"
         type="number"
         {...text("node")}
         wrong={wrong.node}
-        help="Machines that it gives, and machines that it gets."
+        help="Counts incoming and outgoing migrations."
         required
       />
-      <TextField label="Moves in the cluster at a time" type="number" {...text("all")} wrong={wrong.all} required />
       <TextField
-        label="Most that each takes of the network in a second"
-        {...text("rate")}
-        wrong={wrong.rate}
-        placeholder="as much as it can"
+        label="Simultaneous migrations per cluster"
+        type="number"
+        {...text("all")}
+        wrong={wrong.all}
+        required
       />
       <TextField
-        label="Connections of each"
+        label="Bandwidth limit per migration (per second)"
+        {...text("rate")}
+        wrong={wrong.rate}
+        placeholder="Unlimited"
+      />
+      <TextField
+        label="Connections per migration"
         type="number"
         {...text("connections")}
         wrong={wrong.connections}
-        help="Several fill a fast network."
+        help="Use several connections to saturate a fast network."
         required
       />
       <CheckField
-        label="Only differences go of memory that changes meanwhile"
-        help="For slow networks; it takes processor time."
+        label="XBZRLE compression"
+        help="Send only the differences of changed memory pages. Helps on slow networks, but uses more CPU."
         {...toggle("differences")}
       />
-      <CheckField label="Guests that change too much memory are slowed down" {...toggle("slows-down")} />
-      <CheckField label="Memory travels encrypted" {...toggle("encrypted")} />
+      <CheckField
+        label="Auto-converge"
+        help="Throttle a guest that changes its memory faster than it can be copied."
+        {...toggle("slows-down")}
+      />
+      <CheckField label="Encrypt migration traffic" {...toggle("encrypted")} />
       {!switches.encrypted && (
-        <Alert isInline variant="warning" title="Others may read the memory of guests">
-          Whoever can listen between the nodes sees all that a guest has in its memory, passwords and keys included. Let
-          only nodes into that network.
+        <Alert isInline variant="warning" title="Guest memory is sent in clear text">
+          Anyone who can capture migration traffic can read guest memory, including passwords and keys. Use an isolated
+          network.
         </Alert>
       )}
       <Theirs values={edit.theirs} />

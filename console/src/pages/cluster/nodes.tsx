@@ -8,6 +8,7 @@ import { client, type Schemas } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
 import { Ask, type Question } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
+import { yesNo } from "../../parts/labels";
 import { Listing } from "../../parts/listing";
 import { Nothing } from "../../parts/trouble";
 import { View } from "../../parts/view";
@@ -30,29 +31,29 @@ function useActions(ask: Asked) {
     // One that does not answer is left behind as it is.
     const force = node.state === "down";
     const removal = {
-      title: `Put ${node.name} out of the cluster?`,
+      title: `Evict ${node.name} from the cluster?`,
       lost: force
-        ? "It does not answer: should it come back, it has to forget the cluster by itself (sanctum cluster forget)."
-        : "It runs no roles any more. It can be taken in again with a new token.",
-      act: "Put out",
-      done: `${node.name} is no node any more`,
+        ? "The node is down. If it comes back, run `sanctum cluster forget` on it."
+        : "The node leaves the cluster. You can add it again with a new join token.",
+      act: "Evict",
+      done: `Node ${node.name} evicted`,
       type: node.name,
       work: () => answerOf(client.DELETE("/api/v1/cluster/nodes/{node}", { params: { path, query: { force } } })),
     };
     const idle = ["paused", "draining", "drained"].includes(node.state);
     return [
       ...(idle
-        ? [{ title: "Let it take roles again", onClick: wish("active", `${node.name} takes roles again`) }]
+        ? [{ title: "Resume", onClick: wish("active", `Node ${node.name} resumed`) }]
         : [
             {
-              title: "Move its roles away, for maintenance",
-              onClick: wish("drained", `The roles of ${node.name} move away`),
+              title: "Drain",
+              onClick: wish("drained", `Draining node ${node.name}`),
             },
-            { title: "Give it no more roles", onClick: wish("paused", `${node.name} gets no more roles`) },
+            { title: "Pause", onClick: wish("paused", `Node ${node.name} paused`) },
           ]),
       // First its roles have to be somewhere else.
       {
-        title: "Put out of the cluster",
+        title: "Evict",
         isDanger: true,
         isDisabled: node.roles.length > 0 && !force,
         onClick: () => ask(removal),
@@ -73,13 +74,13 @@ export function Nodes({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
           by: (node) => node.name,
           cell: (node) => <Link href={`/node/${encodeURIComponent(node.name)}`}>{node.name}</Link>,
         },
-        { title: "State", by: (node) => node.state, cell: (node) => <State state={node.state} /> },
-        { title: "Roles", cell: (node) => node.roles.join(", ") || "none" },
+        { title: "Status", by: (node) => node.state, cell: (node) => <State state={node.state} /> },
+        { title: "Roles", cell: (node) => node.roles.join(", ") || "None" },
         { title: "Addresses", cell: (node) => node.addresses.join(", ") },
         { title: "Version", cell: (node) => node.version },
       ]}
       actions={useActions(ask)}
-      empty="There are none."
+      empty="The cluster reports no nodes."
     />
   );
 }
@@ -87,9 +88,9 @@ export function Nodes({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
 /** What it has for virtual machines, in a few words. */
 function roomOf({ machines }: Node) {
   if (!machines) return "";
-  if (!machines.qemu) return "nothing: QEMU is not installed";
+  if (!machines.qemu) return "None: QEMU is not installed";
   const gib = (mebibytes: number) => (mebibytes / 1024).toFixed(1);
-  const how = machines.accelerated ? "" : ", without the processor's virtualization";
+  const how = machines.accelerated ? "" : ", no hardware virtualization (KVM)";
   return `${gib(machines.free)} of ${gib(machines.memory)} GiB free, QEMU ${machines.qemu}${how}`;
 }
 
@@ -101,7 +102,7 @@ export function NodePage({ cluster, name }: { cluster: Cluster; name: string }) 
   if (!node) {
     return (
       <View title={name} about={back}>
-        <Nothing title="There is no such node">It may have been put out.</Nothing>
+        <Nothing title="Node not found">The node may have been evicted.</Nothing>
       </View>
     );
   }
@@ -111,23 +112,23 @@ export function NodePage({ cluster, name }: { cluster: Cluster; name: string }) 
   return (
     <View title={node.name} about={back} actions={<Actions items={actions(node)} />}>
       <Stack hasGutter>
-        <Part title="How it stands">
+        <Part title="Summary">
           <Facts
             facts={[
-              ["State", <State key="state" state={node.state} />],
-              ["Vote", vote ? (vote.silent ?? "counts") : "none"],
-              ["Leads", cluster.leader === node.name ? "yes" : "no"],
+              ["Status", <State key="state" state={node.state} />],
+              ["Quorum vote", vote ? (vote.silent ? `Not responding: ${vote.silent}` : "Active") : "None"],
+              ["Leader", yesNo(cluster.leader === node.name)],
               ["Addresses", node.addresses.join(", ")],
-              ["Not heard over", silent.map((network) => network.subnet).join(", ")],
+              ["Unreachable on", silent.map((network) => network.subnet).join(", ")],
               ["Version", node.version],
-              ["For virtual machines", roomOf(node)],
+              ["VM capacity", roomOf(node)],
             ]}
           />
         </Part>
-        <Part title="Roles here">
+        <Part title="Roles on this node">
           <Roles cluster={here} ask={setQuestion} />
         </Part>
-        <Part title="Lately">
+        <Part title="Recent events">
           <EventsOf subject={node.name} />
         </Part>
       </Stack>

@@ -15,7 +15,7 @@ export function AddDisk({ onClose }: { onClose: () => void }) {
     value: values[name],
     onChange: (value: string) => setValues({ ...values, [name]: value }),
   });
-  const wrongLun = !/^\d{1,3}$/.test(values.lun) && "a number";
+  const wrongLun = !/^\d{1,3}$/.test(values.lun) && "Enter a LUN number, such as 0.";
   const save = async () => {
     if (report && allDone(report)) return true;
     const { format, lun, ...texts } = values;
@@ -25,8 +25,8 @@ export function AddDisk({ onClose }: { onClose: () => void }) {
   };
   return (
     <FormDialog
-      title="Add a cluster disk"
-      about="A LUN that one node at a time may write to; the SAN keeps the others out."
+      title="Add cluster disk"
+      about="A cluster disk is a LUN that only its owner node can write to. The SAN fences the other nodes."
       save={report && allDone(report) ? "Done" : "Add disk"}
       done={report && allDone(report)}
       wrong={!values.name || !values.san || !values.target || Boolean(wrongLun)}
@@ -35,21 +35,21 @@ export function AddDisk({ onClose }: { onClose: () => void }) {
     >
       <TextField label="Name" {...field("name")} required />
       <TextField
-        label="Token of the SAN"
+        label="SAN token"
         {...field("san")}
-        help="Made there: on its page Cluster, or with sanctum host token --for disk"
+        help="Create the token on the SAN's Cluster page or with `sanctum host token --for disk`."
         autoComplete="off"
         required
       />
-      <TextField label="Target" {...field("target")} placeholder="iqn.2026-11.com.example:cluster" required />
+      <TextField label="Target IQN" {...field("target")} placeholder="iqn.2026-11.com.example:cluster" required />
       <TextField label="LUN" type="number" {...field("lun")} wrong={wrongLun} required />
       <SelectField
         label="File system"
         {...field("format")}
         options={[
-          ["", "Leave it as it is"],
-          ["ext4", "Make ext4, where it is blank"],
-          ["xfs", "Make XFS, where it is blank"],
+          ["", "Do not format"],
+          ["ext4", "Format as ext4 if the disk is empty"],
+          ["xfs", "Format as XFS if the disk is empty"],
         ]}
       />
       {report && <Process report={report} />}
@@ -65,42 +65,43 @@ export function AddRole({ cluster, onClose }: { cluster: Schemas["ClusterView"];
   });
   const free = cluster.disks.filter((disk) => !disk.role);
   const wrongAddress =
-    values.address !== "" && !isNetwork(values.address) && "with the length of its network, such as 10.0.0.50/24";
-  const wrongMount = values.disk !== "" && !values.mount.startsWith("/") && "a whole path, such as /srv/data";
+    values.address !== "" && !isNetwork(values.address) && "Include the prefix length, such as 10.0.0.50/24.";
+  const wrongMount =
+    values.disk !== "" && !values.mount.startsWith("/") && "Enter an absolute path, such as /srv/data.";
   const resources = resourcesOf(values);
   const save = () =>
     answerOf(client.POST("/api/v1/cluster/roles", { body: { name: values.name, role: { resources } } }));
   return (
     <FormDialog
-      title="Add a role"
-      about="What fails over together. Its parts start in this order; the command line knows more kinds."
-      save="Add role"
+      title="Create role"
+      about="A role is a group of resources that fail over together. For other resource types, use `sanctum cluster role create`."
+      save="Create role"
       wrong={!values.name || Boolean(wrongAddress || wrongMount) || Object.keys(resources).length === 0}
       onSave={save}
       onClose={onClose}
     >
       <TextField label="Name" {...field("name")} required />
       <TextField
-        label="Address"
+        label="IP address"
         {...field("address")}
         wrong={wrongAddress}
         placeholder="10.0.0.50/24"
-        help="Clients find it here, wherever it runs."
+        help="Clients connect to this address. It moves with the role."
       />
       <SelectField
-        label="Disk"
+        label="Cluster disk"
         {...field("disk")}
         options={[["", "None"], ...free.map(({ name }) => [name, name] as const)]}
-        help={free.length ? undefined : "Add a cluster disk first, where it needs one."}
+        help={free.length ? undefined : "No cluster disk is available. Add one first if the role stores data."}
       />
       {values.disk && (
-        <TextField label="Mounted at" {...field("mount")} wrong={values.mount !== "" && wrongMount} required />
+        <TextField label="Mount point" {...field("mount")} wrong={values.mount !== "" && wrongMount} required />
       )}
       <TextField
-        label="Service"
+        label="systemd unit"
         {...field("unit")}
         placeholder="postgresql@15-db.service"
-        help="A unit of systemd that all nodes have."
+        help="Must be installed on all nodes. It starts after the address and the disk."
       />
     </FormDialog>
   );

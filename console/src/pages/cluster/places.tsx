@@ -10,10 +10,10 @@ type RoleText = Schemas["RoleText"];
 /** For how many seconds a role waits at most for those that come first. */
 const DELAY_MAX = 3600;
 
-export const PRIORITIES = [
-  ["high", "before others"],
-  ["medium", "with most others"],
-  ["low", "after others"],
+const PRIORITIES = [
+  ["high", "High"],
+  ["medium", "Medium"],
+  ["low", "Low"],
 ] as const;
 
 /** What these fields have of a role, or of one to be made. */
@@ -41,8 +41,10 @@ export const textOf = ({ back, apart, after, delay, ...same }: Place, was?: Role
 const may = ({ possible }: Place, node: string) => !possible.length || possible.includes(node);
 
 const wrongOf = ({ after, delay }: Place, cluster: Cluster) => ({
-  after: listOf(after).some((name) => !cluster.roles.some((role) => role.name === name)) && "there is no such role",
-  delay: !(/^\d+$/.test(delay) && Number(delay) <= DELAY_MAX) && `0 to ${DELAY_MAX}`,
+  after:
+    listOf(after).some((name) => !cluster.roles.some((role) => role.name === name)) &&
+    "Enter the names of existing roles.",
+  delay: !(/^\d+$/.test(delay) && Number(delay) <= DELAY_MAX) && `Enter a number from 0 to ${DELAY_MAX}.`,
 });
 
 /** Whether a role can be like that. */
@@ -61,7 +63,7 @@ export function PlaceFields({ cluster, values, change }: Props) {
   return (
     <>
       <SelectField
-        label="Should be on"
+        label="Preferred owner"
         value={values.preferred[0] ?? ""}
         onChange={(node) =>
           change({ preferred: node ? [node, ...values.preferred.filter((each) => each !== node)] : [] })
@@ -69,19 +71,19 @@ export function PlaceFields({ cluster, values, change }: Props) {
         options={[["", "Any node"], ...nodes.filter((node) => may(values, node)).map((node) => [node, node] as const)]}
       />
       <SelectField
-        label="Goes back there"
+        label="Failback"
         value={values.back}
         onChange={(back) => change({ back: back as Place["back"] })}
         options={[
-          ["never", "When somebody moves it"],
-          ["at-once", "As soon as that node can have it"],
-          ...(values.back === "between" ? ([["between", "At night, as it is set"]] as const) : []),
+          ["never", "Never"],
+          ["at-once", "Immediate: when the preferred owner is available"],
+          ...(values.back === "between" ? ([["between", "Scheduled: during the configured hours"]] as const) : []),
         ]}
       />
       {nodes.map((node) => (
         <CheckField
           key={node}
-          label={`May be on ${node}`}
+          label={`Possible owner: ${node}`}
           value={may(values, node)}
           onChange={(is) => {
             const chosen = nodes.filter((each) => (each === node ? is : may(values, each)));
@@ -91,28 +93,27 @@ export function PlaceFields({ cluster, values, change }: Props) {
         />
       ))}
       <SelectField
-        label="Placed"
+        label="Priority"
         value={values.priority}
         onChange={(priority) => change({ priority: priority as Place["priority"] })}
-        options={PRIORITIES.map(
-          ([priority, words]) => [priority, `${words[0]?.toUpperCase()}${words.slice(1)}`] as const,
-        )}
+        options={[...PRIORITIES]}
+        help="Roles with a higher priority are placed first."
       />
       <TextField
-        label="Kept apart by"
+        label="Anti-affinity groups"
         value={values.apart}
         onChange={(apart) => change({ apart })}
-        help="Roles that share one of these words are on different nodes where that is possible."
+        help="Group names, separated by spaces. Roles in the same group run on different nodes when possible."
       />
       <TextField
-        label="Starts after"
+        label="Start after"
         value={values.after}
         onChange={(after) => change({ after })}
         wrong={wrong.after}
-        help="Roles that run before it is started, with spaces between. It does not wait for one that cannot run."
+        help="Roles to start first, separated by spaces. A role that cannot run is skipped."
       />
       <TextField
-        label="Seconds later"
+        label="Start delay (seconds)"
         type="number"
         value={values.delay}
         onChange={(delay) => change({ delay })}

@@ -15,13 +15,13 @@ export function Reach() {
   const act = useAct();
   const [chosen, setChosen] = useState<string[]>([]);
   const listen = () =>
-    act("Other machines reach this host", () => {
+    act("Cluster listen addresses saved", () => {
       const addresses = chosen.map((address) => `${address.includes(":") ? `[${address}]` : address}:${PORT}`);
       return answerOf(client.PUT("/api/v1/host/listen", { body: { addresses } }));
     });
   return (
-    <Alert isInline variant="info" title="Other machines do not reach this host yet">
-      Choose an address for each network that the cluster is to use; two networks are better than one.
+    <Alert isInline variant="info" title="This host is not listening for cluster traffic">
+      Select an address on each network that the cluster will use. Two networks are recommended for redundancy.
       <Answered of={interfaces}>
         {(interfaces) => (
           <Form
@@ -47,7 +47,7 @@ export function Reach() {
               ))}
             <div>
               <Button type="submit" isDisabled={!chosen.length}>
-                Listen there
+                Listen on these addresses
               </Button>
             </div>
           </Form>

@@ -6,15 +6,17 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { client, type Schemas } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
+import { Details } from "../../parts/details";
 import { Ask, FormDialog, type Question } from "../../parts/dialog";
 import { useEdit } from "../../parts/edit";
 import { Facts } from "../../parts/facts";
+import { labelOf } from "../../parts/labels";
 import { Listing } from "../../parts/listing";
 import { Theirs } from "../../parts/theirs";
 import { Nothing } from "../../parts/trouble";
 import { View } from "../../parts/view";
 import { type Asked, type Cluster, useMayAct } from "./acts";
-import { isPlace, PlaceFields, PRIORITIES, placeOf, textOf } from "./places";
+import { isPlace, PlaceFields, placeOf, textOf } from "./places";
 import { Actions, EventsOf, Part, State } from "./shown";
 
 type Role = Schemas["RoleView"];
@@ -26,14 +28,14 @@ const isMachine = (role: Role) => Object.values(role.role.resources).some(({ kin
 
 /** What it waits for, and for how long; nothing of most roles. */
 export const startsAfter = ({ after, delay }: Role["role"]) =>
-  after?.length ? `${after.join(", ")}${delay ? `, ${delay} s later` : ""}` : undefined;
+  after?.length ? `${after.join(", ")}${delay ? ` (delay ${delay} s)` : ""}` : undefined;
 
 /** What is left on the SAN when a role is removed. */
 function stays(role: Role, { disks }: Cluster): string {
   const own = disks.filter((disk) => disk.role === role.name);
   const all = own.map(({ name, unit, san }) => `${name} (${unit}${san ? ` of ${san}` : ""})`);
   if (!all.length) return "";
-  return ` What is on its disks stays: ${all.join(", ")}. What is to go, too, is removed from the cluster next, and then its LUN and device from the SAN.`;
+  return ` The data on these cluster disks is kept: ${all.join(", ")}. To delete the data, remove the disks from the cluster, then delete their LUNs and devices on the SAN.`;
 }
 
 /** Whether something of it may still run where nobody sees it. */
@@ -60,48 +62,46 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
       .map((node) => ({
         title: `Move to ${node.name}`,
         onClick: () =>
-          void act(`${role.name} moves to ${node.name}`, () =>
+          void act(`Moving ${role.name} to ${node.name}`, () =>
             answerOf(client.POST("/api/v1/cluster/roles/{role}/move", { ...at, body: { to: node.name } })),
           ),
       }));
     const stopping = {
       title: `Stop ${role.name}?`,
-      lost: "Its clients lose it until somebody starts it again. What is on its disks stays.",
+      lost: "Clients lose access until it is started again. The data on its disks is kept.",
       act: "Stop",
-      done: `${role.name} stops`,
+      done: `Stopping ${role.name}`,
       work: () => answerOf(client.POST("/api/v1/cluster/roles/{role}/stop", at)),
     };
     const removal = {
-      title: `Remove ${role.name}?`,
-      lost: `The cluster forgets what it was made of.${stays(role, cluster)}`,
-      act: "Remove",
-      done: `${role.name} was removed`,
+      title: `Delete ${role.name}?`,
+      lost: `The definition is deleted from the cluster.${stays(role, cluster)}`,
+      act: "Delete",
+      done: `${role.name} deleted`,
       type: role.name,
       work: () => answerOf(client.DELETE("/api/v1/cluster/roles/{role}", at)),
     };
     const vouching = {
-      title: `Does nothing of ${role.name} run any more?`,
-      lost: "Where something of it still runs on a node that was lost, it runs twice, and may destroy its data. Be sure that this node is off.",
-      act: "Nothing runs",
-      done: `${role.name} may go on elsewhere`,
+      title: `Confirm that ${role.name} is stopped on its failed node?`,
+      lost: "Make sure that the failed node is powered off. If the role is still running there, it will run twice and can corrupt its data.",
+      act: "Confirm fenced",
+      done: `${role.name} can now start on another node`,
       work: () => answerOf(client.POST("/api/v1/cluster/roles/{role}/absolve", at)),
     };
     const own = administrator && role.name !== CORE;
     return [
       ...(role.node && !move && !isMachine(role) ? moves : []),
-      ...(role.node && move ? [{ title: "Move", onClick: () => move(role) }] : []),
+      ...(role.node && move ? [{ title: "Migrate", onClick: () => move(role) }] : []),
       ...(role.state === "offline" && !role.why
-        ? [{ title: "Start", onClick: () => void act(`${role.name} starts`, start) }]
+        ? [{ title: "Start", onClick: () => void act(`Starting ${role.name}`, start) }]
         : [{ title: "Stop", onClick: () => ask(stopping) }]),
-      ...(role.state === "failed"
-        ? [{ title: "Try again", onClick: () => void act(`${role.name} is tried again`, start) }]
-        : []),
-      ...(inDoubt(role) ? [{ title: "Vouch that nothing of it runs", onClick: () => ask(vouching) }] : []),
-      ...(own && change ? [{ title: "Change", onClick: () => change(role) }] : []),
+      ...(role.state === "failed" ? [{ title: "Retry", onClick: () => void act(`Starting ${role.name}`, start) }] : []),
+      ...(inDoubt(role) ? [{ title: "Confirm fenced", onClick: () => ask(vouching) }] : []),
+      ...(own && change ? [{ title: "Edit", onClick: () => change(role) }] : []),
       ...(own
         ? [
             {
-              title: "Remove",
+              title: "Delete",
               isDanger: true,
               isDisabled: Boolean(role.node),
               onClick: () => ask(removal),
@@ -114,7 +114,8 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
 
 export const stateOf = (role: Pick<Role, "state" | "why">) => (
   <>
-    <State state={role.state} /> {role.why}
+    <State state={role.state} />
+    <Details lines={[role.why]} />
   </>
 );
 
@@ -130,12 +131,12 @@ export function Roles({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
           by: (role) => role.name,
           cell: (role) => <Link href={`/role/${encodeURIComponent(role.name)}`}>{role.name}</Link>,
         },
-        { title: "State", by: (role) => role.state, cell: stateOf },
-        { title: "Node", by: (role) => role.node ?? "", cell: (role) => role.node ?? "none" },
-        { title: "Made of", cell: (role) => role.resources.map((resource) => resource.what).join(", ") },
+        { title: "Status", by: (role) => role.state, cell: stateOf },
+        { title: "Owner", by: (role) => role.node ?? "", cell: (role) => role.node ?? "None" },
+        { title: "Resources", cell: (role) => role.resources.map((resource) => resource.what).join(", ") },
       ]}
       actions={useActions(cluster, ask)}
-      empty="What is to fail over is made here: an address, a disk, a service, together."
+      empty="A role is a group of resources that fail over together, such as an IP address, a disk and a service."
     />
   );
 }
@@ -149,70 +150,71 @@ export function RolePage({ cluster, name }: { cluster: Cluster; name: string }) 
   if (!role) {
     return (
       <View title={name} about={back}>
-        <Nothing title="There is no such role">It may have been removed.</Nothing>
+        <Nothing title="Role not found">The role may have been deleted.</Nothing>
       </View>
     );
   }
   return (
     <View title={role.name} about={back} actions={<Actions items={actions(role)} />}>
       <Stack hasGutter>
-        <Part title="How it stands">
+        <Part title="Summary">
           <Facts
             facts={[
-              ["State", stateOf(role)],
+              ["Status", stateOf(role)],
               [
-                "Node",
+                "Owner",
                 role.node ? (
                   <Link key="node" href={`/node/${encodeURIComponent(role.node)}`}>
                     {role.node}
                   </Link>
                 ) : (
-                  "none"
+                  "None"
                 ),
               ],
-              ["Should be on", role.role.preferred?.join(", ") || "any node"],
-              ["May be on", role.role.possible?.join(", ") || "every node"],
-              ["Goes back", FAILBACK[role.role.failback.when]],
-              ["Placed", PRIORITIES.find(([priority]) => priority === role.role.priority)?.[1]],
-              ["Kept apart by", role.role.apart?.join(", ")],
-              ["Starts after", startsAfter(role.role)],
+              ["Preferred owners", role.role.preferred?.join(", ") || "Any node"],
+              ["Possible owners", role.role.possible?.join(", ") || "All nodes"],
+              ["Failback", failbackOf(role.role.failback)],
+              ["Priority", labelOf(role.role.priority)],
+              ["Anti-affinity groups", role.role.apart?.join(", ")],
+              ["Start after", startsAfter(role.role)],
               [
                 "Virtual machine",
                 isMachine(role) && (
                   <a key="machine" href={`#/machines/${encodeURIComponent(role.name)}`}>
-                    its screen, and what it has
+                    Console and hardware
                   </a>
                 ),
               ],
             ]}
           />
         </Part>
-        <Part title="Made of">
+        <Part title="Resources">
           <Listing
             label="resources"
             rows={role.resources}
             keyOf={(resource) => resource.name}
             columns={[
               { title: "Name", by: ({ name }) => name, cell: ({ name }) => name },
-              { title: "What", cell: ({ what }) => what },
+              { title: "Description", cell: ({ what }) => what },
               {
-                title: "State",
+                title: "Status",
                 cell: ({ reached }) => (
                   <>
-                    <State state={reached?.state ?? "offline"} /> {reached && "why" in reached && reached.why}
+                    <State state={reached?.state ?? "offline"} />
+                    <Details lines={[reached && "why" in reached && reached.why]} />
                   </>
                 ),
               },
               {
-                title: "Starts after",
+                title: "Depends on",
                 cell: ({ name }) =>
-                  role.role.resources[name]?.needs?.map((any) => any.join(" or ")).join(", ") || "nothing",
+                  role.role.resources[name]?.needs?.map((any) => any.join(" or ")).join(", ") || "None",
               },
             ]}
-            empty="It does nothing."
+            empty="This role has no resources."
           />
         </Part>
-        <Part title="Lately">
+        <Part title="Recent events">
           <EventsOf subject={role.name} />
         </Part>
       </Stack>
@@ -222,11 +224,8 @@ export function RolePage({ cluster, name }: { cluster: Cluster; name: string }) 
   );
 }
 
-const FAILBACK = {
-  never: "when somebody moves it",
-  "at-once": "as soon as the node that should have it can",
-  between: "at night",
-} as const;
+const failbackOf = (failback: Schemas["Failback"]) =>
+  failback.when === "between" ? `Between ${failback.from}:00 and ${failback.to}:00` : labelOf(failback.when);
 
 function Change({ role, cluster, onClose }: { role: Role; cluster: Cluster; onClose: () => void }) {
   const textIn = ({ roles }: Cluster) => roles.find(({ name }) => name === role.name)?.role;
@@ -246,8 +245,8 @@ function Change({ role, cluster, onClose }: { role: Role; cluster: Cluster; onCl
   });
   return (
     <FormDialog
-      title={`Change ${role.name}`}
-      about="Where it runs. What it is made of is changed by the command line: sanctum cluster role edit"
+      title={`Edit role ${role.name}`}
+      about="To change the role's resources, use `sanctum cluster role edit`."
       save="Save"
       wrong={!isPlace(values, cluster)}
       onSave={edit.submit}

@@ -5,6 +5,7 @@ import type { IAction } from "@patternfly/react-table";
 import type { ReactNode } from "react";
 import { api, type Schemas } from "../../api/client";
 import { Happened, Weight } from "../../parts/happened";
+import { labelOf } from "../../parts/labels";
 import { type Column, Listing } from "../../parts/listing";
 import { Menu } from "../../parts/menu";
 import { Answered } from "../../parts/trouble";
@@ -24,7 +25,7 @@ const COLORS: Record<string, "green" | "red" | "orange" | "grey" | "blue"> = {
   stopped: "grey",
 };
 
-export const State = ({ state }: { state: string }) => <Label color={COLORS[state] ?? "blue"}>{state}</Label>;
+export const State = ({ state }: { state: string }) => <Label color={COLORS[state] ?? "blue"}>{labelOf(state)}</Label>;
 
 export const Part = ({ title, children }: { title: string; children: ReactNode }) => (
   <StackItem>
@@ -48,8 +49,8 @@ const columns: Column<Event>[] = [
     by: (event) => ["info", "warning", "error", "critical"].indexOf(event.severity),
     cell: (event) => <Weight severity={event.severity as Schemas["Severity"]} />,
   },
-  { title: "About", by: (event) => event.subject, cell: (event) => event.subject },
-  { title: "What happened", cell: (event) => <Happened event={event} /> },
+  { title: "Object", by: (event) => event.subject, cell: (event) => event.subject },
+  { title: "Message", cell: (event) => <Happened event={event} /> },
 ];
 
 export const Events = ({ events }: { events: Event[] }) => (
@@ -58,7 +59,7 @@ export const Events = ({ events }: { events: Event[] }) => (
     rows={[...events].reverse()}
     keyOf={(event) => event.id}
     columns={columns}
-    empty="Nothing has happened."
+    empty="No events have been logged."
   />
 );
 

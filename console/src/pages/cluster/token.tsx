@@ -18,29 +18,29 @@ export function MakeToken({ onClose }: { onClose: () => void }) {
   };
   return (
     <FormDialog
-      title="A token for another host"
-      about="It works once, and for ten minutes. Paste it where the other host asks for it."
-      save={token ? "Done" : "Make token"}
+      title="Create host token"
+      about="A host token authorizes another host to perform one operation on this host. It can be used once and expires after 10 minutes."
+      save={token ? "Done" : "Create token"}
       done={Boolean(token)}
       onSave={save}
       onClose={onClose}
     >
       <ChoiceField
-        label="What it is for"
+        label="Purpose"
         value={purpose}
         onChange={(purpose) => {
           setPurpose(purpose);
           setToken(undefined);
         }}
         options={[
-          ["join", "This host becomes a node"],
-          ["witness", "This host becomes the witness", "It votes, and runs no roles."],
-          ["disk", "A LUN of this host becomes a cluster disk"],
-          ["validate", "This host is tested with others"],
+          ["join", "Join this host to a cluster"],
+          ["witness", "Use this host as a witness", "A witness has a quorum vote but runs no roles."],
+          ["disk", "Use a LUN on this host as a cluster disk"],
+          ["validate", "Include this host in a validation"],
         ]}
       />
       {token && (
-        <Alert isInline variant="success" title="The token">
+        <Alert isInline variant="success" title="Token created">
           <ClipboardCopy isReadOnly hoverTip="Copy" clickTip="Copied" textAriaLabel="Token">
             {token}
           </ClipboardCopy>

@@ -53,26 +53,22 @@ export function Change({ cluster, name, onClose }: Props) {
     read: () => client.GET("/api/v1/cluster"),
     save: (headers, now) => {
       const was = roleIn(now);
-      if (!was) throw { code: "not-found", what: `${name} has been removed meanwhile`, next_step: "close this" };
+      if (!was) throw { code: "not-found", what: `VM ${name} no longer exists`, next_step: "Close this dialog." };
       const body = withMachine(was, { ...sizeText(values), screen: values.screen });
       return answerOf(client.PUT("/api/v1/cluster/roles/{role}", { params: { path: { role: name } }, body, headers }));
     },
   });
   return (
     <FormDialog
-      title={`Change ${name}`}
-      about="It stays as it is until it starts anew: restart it. Disks and network cards are changed by the command line: sanctum vm set"
+      title={`Edit VM ${name}`}
+      about="Changes take effect when the VM is restarted. To change disks and NICs, use `sanctum vm set`."
       save="Save"
       wrong={!isSize(values)}
       onSave={edit.submit}
       onClose={onClose}
     >
       <SizeFields size={values} change={change} />
-      <CheckField
-        label="It has a screen, a keyboard and a pointer"
-        value={values.screen}
-        onChange={(screen) => change({ screen })}
-      />
+      <CheckField label="Graphical console" value={values.screen} onChange={(screen) => change({ screen })} />
       <Theirs values={edit.theirs} />
     </FormDialog>
   );

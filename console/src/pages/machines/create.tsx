@@ -1,12 +1,14 @@
 /** Makes a virtual machine of cluster disks. */
 
-import { Alert, Button, Form, Title, Wizard, WizardStep } from "@patternfly/react-core";
+import { Alert, Form, Stack, Title, Wizard, WizardStep } from "@patternfly/react-core";
 import { type ReactNode, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { client, type Schemas } from "../../api/client";
 import { once } from "../../parts/act";
 import { Facts } from "../../parts/facts";
 import { CheckField, SelectField, TextField } from "../../parts/fields";
+import { yesNo } from "../../parts/labels";
+import { useReview } from "../../parts/review";
 import { Nothing, Trouble } from "../../parts/trouble";
 import { View } from "../../parts/view";
 import type { Cluster } from "../cluster/acts";
@@ -15,17 +17,19 @@ import { isSize, SizeFields, sizeText } from "./size";
 
 /** What is wrong with a name; a role has the same rules. */
 const wrongName = (name: string, cluster: Cluster) =>
-  (name !== "" && !/^[a-z0-9][\w.-]{0,63}$/i.test(name) && "letters, digits, dots and hyphens") ||
-  (cluster.roles.some((role) => role.name === name) && "a role of this name is there");
+  (name !== "" &&
+    !/^[a-z0-9][\w.-]{0,63}$/i.test(name) &&
+    "Use up to 64 letters, digits, dots, hyphens and underscores, starting with a letter or digit.") ||
+  (cluster.roles.some((role) => role.name === name) && "A VM or role with this name already exists.");
 
 /** What a machine can have a cluster disk for, beside the one that it starts from. */
 const USES: (readonly [string, string])[] = [
-  ["", "It does not have it"],
-  ["disk", "One more disk"],
-  ["optical", "In an optical drive: an image that a system is installed from"],
-  ["memory", "Keeps its memory while it is off, in place of shutting it down"],
+  ["", "Not used"],
+  ["disk", "Additional disk"],
+  ["optical", "CD-ROM (installation image)"],
+  ["memory", "State disk (saves the VM's memory when it stops)"],
 ];
-const NOTES: readonly [string, string] = ["variables", "Keeps what UEFI notes"];
+const NOTES: readonly [string, string] = ["variables", "EFI disk (stores UEFI variables)"];
 
 export function Create({ cluster }: { cluster: Cluster }) {
   const [, go] = useLocation();
@@ -48,7 +52,7 @@ export function Create({ cluster }: { cluster: Cluster }) {
   const usedAs = (use: string) => free.filter((disk) => disk !== values.first && uses[disk] === use);
   /** Of these one is enough. */
   const twice = (use: string | undefined) =>
-    (use === "memory" || use === "variables") && usedAs(use).length > 1 && "one disk is enough for that";
+    (use === "memory" || use === "variables") && usedAs(use).length > 1 && "Select only one disk for this purpose.";
   const wrong = wrongName(values.name, cluster);
   const body = {
     name: values.name,
@@ -64,6 +68,10 @@ export function Create({ cluster }: { cluster: Cluster }) {
     cards: bridges.map((bridge) => ({ bridge })),
     role: textOf(place),
   };
+  const review = useReview("Create VM", async () => {
+    await once((headers) => client.POST("/api/v1/cluster/machines", { body, headers }));
+    go(`/${encodeURIComponent(body.name)}`);
+  });
   const step = (id: string, title: string, stop: boolean, fields: ReactNode) => (
     <WizardStep key={id} id={id} name={title} footer={{ isNextDisabled: stop }}>
       <Title headingLevel="h2">{title}</Title>
@@ -71,33 +79,39 @@ export function Create({ cluster }: { cluster: Cluster }) {
     </WizardStep>
   );
   return (
-    <View title="Create a virtual machine" about={<Link href="/">Virtual machines</Link>}>
-      <Wizard isVisitRequired className="steps" navAriaLabel="Steps" onClose={() => go("/")}>
+    <View title="Create virtual machine" about={<Link href="/">Virtual machines</Link>}>
+      <Wizard
+        isVisitRequired
+        onStepChange={review.reset}
+        className="steps"
+        navAriaLabel="Steps"
+        onClose={() => go("/")}
+      >
         {step(
           "size",
-          "Name and size",
+          "General",
           !values.name || Boolean(wrong) || !isSize(values),
           <>
             <TextField label="Name" value={values.name} onChange={(name) => change({ name })} wrong={wrong} required />
             <SizeFields size={values} change={change} />
             <SelectField
-              label="Starts with"
+              label="Firmware"
               value={values.firmware}
               onChange={(firmware) => change({ firmware: firmware as typeof values.firmware })}
               options={[
                 ["bios", "BIOS"],
-                ["uefi", "UEFI: each node needs Debian's package ovmf"],
+                ["uefi", "UEFI (requires the ovmf package on every node)"],
               ]}
             />
             <CheckField
-              label="It has a screen, a keyboard and a pointer"
-              help="They are used here, in the browser."
+              label="Graphical console"
+              help="Adds a display, keyboard and mouse that you can use in the browser."
               value={values.screen}
               onChange={(screen) => change({ screen })}
             />
             <CheckField
-              label="Its clock has local time"
-              help="As Windows wants it."
+              label="Use local time for the RTC"
+              help="Recommended for Windows guests."
               value={values.localTime}
               onChange={(localTime) => change({ localTime })}
             />
@@ -110,19 +124,19 @@ export function Create({ cluster }: { cluster: Cluster }) {
           free.length ? (
             <>
               <SelectField
-                label="Starts from"
+                label="Boot disk"
                 value={values.first}
                 onChange={(first) => change({ first })}
-                options={[["", "Choose a cluster disk"], ...free.map((disk) => [disk, disk] as const)]}
-                help="An installed system is on it (the SAN can make a LUN of an image file that is there), or nothing yet: then it starts from an optical drive."
+                options={[["", "Select a cluster disk"], ...free.map((disk) => [disk, disk] as const)]}
+                help="A disk with an installed operating system, or an empty disk. With an empty disk, the VM boots from CD-ROM."
               />
               <SelectField
-                label="Reached by"
+                label="Disk bus"
                 value={values.bus}
                 onChange={(bus) => change({ bus: bus as typeof values.bus })}
                 options={[
-                  ["virtio", "virtio: fast; Windows needs drivers for it"],
-                  ["sata", "SATA: what every system knows"],
+                  ["virtio", "VirtIO (fastest; Windows needs drivers)"],
+                  ["sata", "SATA (most compatible)"],
                 ]}
               />
               {free
@@ -139,27 +153,29 @@ export function Create({ cluster }: { cluster: Cluster }) {
                 ))}
             </>
           ) : (
-            <Nothing title="No cluster disk is free">
-              <a href="#/cluster">Add one to the cluster</a> that no role has yet.
+            <Nothing title="No cluster disk is available">
+              <a href="#/cluster">Add a cluster disk</a> for this VM first.
             </Nothing>
           ),
         )}
         {step("network", "Network", false, <Bridges cluster={cluster} chosen={bridges} onChange={setBridges} />)}
         {step(
           "place",
-          "Where it runs",
+          "Placement",
           !isPlace(place, cluster),
           <PlaceFields cluster={cluster} values={place} change={(to) => setPlace({ ...place, ...to })} />,
         )}
-        <WizardStep id="review" name="Review" footer={<span />}>
-          <Review body={body} onDone={() => go(`/${encodeURIComponent(body.name)}`)} />
+        <WizardStep id="review" name="Review" footer={review.footer}>
+          <Review body={body} error={review.error} />
         </WizardStep>
       </Wizard>
     </View>
   );
 }
 
-const WITHOUT = <Alert isInline variant="warning" title="It gets no network: nobody reaches it but by its screen" />;
+const WITHOUT = (
+  <Alert isInline variant="warning" title="This VM has no NIC. It is accessible only through its consoles." />
+);
 
 interface BridgesProps {
   cluster: Cluster;
@@ -177,59 +193,42 @@ function Bridges({ cluster, chosen, onChange }: BridgesProps) {
       {all.map((bridge) => (
         <CheckField
           key={bridge}
-          label={`Plugged into ${bridge}`}
-          help={without(bridge).length ? `Not there on ${without(bridge).join(", ")}: it cannot run there.` : undefined}
+          label={`Add a NIC on bridge ${bridge}`}
+          help={
+            without(bridge).length
+              ? `The VM cannot run on nodes that lack this bridge: ${without(bridge).join(", ")}.`
+              : undefined
+          }
           value={chosen.includes(bridge)}
           onChange={(is) => onChange(is ? [...chosen, bridge] : chosen.filter((each) => each !== bridge))}
         />
       ))}
-      {!all.length && <p>No node has a bridge: make one of the same name on each, then it is offered here.</p>}
+      {!all.length && <p>No bridges were found. Create a bridge with the same name on every node.</p>}
       {!chosen.length && WITHOUT}
     </>
   );
 }
 
-interface ReviewProps {
-  body: Schemas["NewMachine"];
-  onDone: () => void;
-}
-
-function Review({ body, onDone }: ReviewProps) {
-  const [busy, setBusy] = useState(false);
-  const [error, setError] = useState<unknown>();
-  const create = async () => {
-    setBusy(true);
-    setError(undefined);
-    try {
-      await once((headers) => client.POST("/api/v1/cluster/machines", { body, headers }));
-      onDone();
-    } catch (error) {
-      setError(error);
-      setBusy(false);
-    }
-  };
+function Review({ body, error }: { body: Schemas["NewMachine"]; error: unknown }) {
   return (
-    <>
+    <Stack hasGutter>
       <Title headingLevel="h2">Review</Title>
       <Facts
         facts={[
           ["Name", body.name],
-          ["Processors", body.processors],
+          ["vCPUs", body.processors],
           ["Memory", `${body.memory} MiB`],
           ["Firmware", body.firmware === "uefi" ? "UEFI" : "BIOS"],
           ["Disks", body.disks?.join(", ")],
-          ["Optical drives", body.optical?.join(", ")],
-          ["Memory kept on", body.memory_on],
-          ["Networks", body.cards?.map(({ bridge }) => bridge).join(", ") || "none"],
-          ["Screen", body.screen ? "yes" : "none"],
-          ["Starts after", body.role?.after?.join(", ")],
+          ["CD-ROM drives", body.optical?.join(", ")],
+          ["State disk", body.memory_on],
+          ["NICs", body.cards?.map(({ bridge }) => bridge).join(", ") || "None"],
+          ["Graphical console", yesNo(body.screen)],
+          ["Start after", body.role?.after?.join(", ")],
         ]}
       />
       {!body.cards?.length && WITHOUT}
       {error !== undefined && <Trouble error={error} />}
-      <Button className="below" onClick={create} isLoading={busy} isDisabled={busy}>
-        Create virtual machine
-      </Button>
-    </>
+    </Stack>
   );
 }

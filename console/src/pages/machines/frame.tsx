@@ -15,7 +15,9 @@ export const addressOf = (name: string, what: "screen" | "serial") => {
   return new URL(place, window.location.href.replace(/^http/, "ws")).href;
 };
 
-export type Reached = "connecting" | "connected" | "lost";
+const STATES = { connecting: "Connecting", connected: "Connected", lost: "Reconnecting" };
+
+export type Reached = keyof typeof STATES;
 
 /**
  * Has `connect` make a connection, and another one whenever that has ended; what it returns ends it. `epoch`: another number is
@@ -87,16 +89,16 @@ export function Frame({ reached, why, focus, release, more, children }: FramePro
   return (
     <>
       <div className="actions">
-        <Label color={reached === "connected" ? "green" : "orange"}>{reached}</Label>
+        <Label color={reached === "connected" ? "green" : "orange"}>{STATES[reached]}</Label>
         <Button ref={leave} variant="secondary" onClick={focus}>
-          Type there
+          Capture keyboard
         </Button>
         {more}
         <Button variant="secondary" onClick={() => void frame.current?.requestFullscreen()}>
           Full screen
         </Button>
       </div>
-      <Content component="p">{why || "Keys go to the machine until Ctrl+Alt+G is pressed."}</Content>
+      <Content component="p">{why || "Press Ctrl+Alt+G to release the keyboard."}</Content>
       <div ref={frame} className="screen" onKeyDownCapture={free}>
         {children}
       </div>

@@ -8,9 +8,10 @@ import { api, client, type Schemas } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
 import { Ask, type Question } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
+import { labelOf } from "../../parts/labels";
 import { Answered, Nothing } from "../../parts/trouble";
 import { View } from "../../parts/view";
-import { bytes } from "../../parts/words";
+import { bytes, some } from "../../parts/words";
 import { type Asked, type Cluster, useMayAct } from "../cluster/acts";
 import { startsAfter, stateOf, useActions } from "../cluster/roles";
 import { Actions, EventsOf, Part } from "../cluster/shown";
@@ -24,10 +25,10 @@ type RoleText = Schemas["RoleText"];
 type Wish = Exclude<Schemas["GuestAsk"]["ask"], "eject" | "insert">;
 
 const GUEST = {
-  running: "runs",
-  paused: "stands still: somebody has paused it",
-  waits: "stands still for a moment",
-  failed: "cannot go on: see its screen",
+  running: "Running",
+  paused: "Paused by a user",
+  waits: "Temporarily paused",
+  failed: "Failed: check the console",
 } as const;
 
 /** The cluster disk that a resource of a role is. */
@@ -48,23 +49,23 @@ function useWishes(name: string, ask: Asked) {
     );
   const restart = {
     title: `Restart ${name}?`,
-    lost: "Its guest is shut down, and starts again. A changed definition holds from then on.",
+    lost: "The guest shuts down and starts again. Pending hardware changes take effect.",
     act: "Restart",
-    done: `${name} starts again when it has shut down`,
+    done: `Restarting ${name}`,
     work: end("shut-down", "again"),
   };
   const off = {
-    title: `Switch ${name} off?`,
-    lost: "It ends at once, as if its plug was pulled. What its guest has not written to its disks is lost.",
-    act: "Switch off",
-    done: `${name} is switched off`,
+    title: `Power off ${name}?`,
+    lost: "The VM stops immediately, without a guest shutdown. Unsaved data in the guest is lost.",
+    act: "Power off",
+    done: `Powering off ${name}`,
     work: end("switch-off", "off"),
   };
   const reset = {
     title: `Reset ${name}?`,
-    lost: "It starts anew at once. What its guest has not written to its disks is lost.",
+    lost: "The VM reboots immediately, without a guest shutdown. Unsaved data in the guest is lost.",
     act: "Reset",
-    done: `${name} starts anew`,
+    done: `${name} reset`,
     work: wish("reset"),
   };
   const tray = (ask: "eject" | "insert", number: number) => () =>
@@ -79,7 +80,7 @@ function useWishes(name: string, ask: Asked) {
     // One that does not answer can be ended all the same.
     const ends = [
       { title: "Restart", onClick: () => ask(restart) },
-      { title: "Switch off", onClick: () => ask(off) },
+      { title: "Power off", onClick: () => ask(off) },
     ];
     if (!machine.guest) return ends;
     const drives = machine.machine.drives.map((drive, place) => ({ ...drive, disk: machine.disks[place] ?? drive.on }));
@@ -87,20 +88,20 @@ function useWishes(name: string, ask: Asked) {
     const paused = machine.guest.state === "paused";
     return [
       paused
-        ? { title: "Resume", onClick: () => void act(`${name} goes on`, wish("resume")) }
-        : { title: "Pause", onClick: () => void act(`${name} stands still`, wish("pause")) },
+        ? { title: "Resume", onClick: () => void act(`${name} resumed`, wish("resume")) }
+        : { title: "Pause", onClick: () => void act(`${name} paused`, wish("pause")) },
       {
-        title: "Press its power button",
-        onClick: () => void act(`${name} was told that its power button was pressed`, wish("power-button")),
+        title: "Press power button",
+        onClick: () => void act(`ACPI power button event sent to ${name}`, wish("power-button")),
       },
       { title: "Reset", onClick: () => ask(reset) },
       ...optical.flatMap(({ number, disk }) => {
         return [
           {
             title: `Eject ${disk}`,
-            onClick: () => void act(`${disk} is out of its drive`, tray("eject", number)),
+            onClick: () => void act(`${disk} ejected`, tray("eject", number)),
           },
-          { title: `Insert ${disk}`, onClick: () => void act(`${disk} is in its drive`, tray("insert", number)) },
+          { title: `Insert ${disk}`, onClick: () => void act(`${disk} inserted`, tray("insert", number)) },
         ];
       }),
       ...ends,
@@ -125,7 +126,7 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
   if (!role) {
     return (
       <View title={name} about={back}>
-        <Nothing title="There is no such virtual machine">It may have been removed.</Nothing>
+        <Nothing title="VM not found">The VM may have been deleted.</Nothing>
       </View>
     );
   }
@@ -137,8 +138,8 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
       about={back}
       actions={
         <>
-          {runs && machine.data?.machine.screen && <To page={`${encoded}/screen`} title="Screen" />}
-          {runs && <To page={`${encoded}/serial`} title="Serial line" />}
+          {runs && machine.data?.machine.screen && <To page={`${encoded}/screen`} title="Console" />}
+          {runs && <To page={`${encoded}/serial`} title="Serial console" />}
           <Actions items={[...wishes(machine.data), ...roleActions(role)]} />
         </>
       }
@@ -146,16 +147,16 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
       <Answered of={machine}>
         {(machine) => (
           <Stack hasGutter>
-            <Part title="How it stands">
+            <Part title="Summary">
               <Stand machine={machine} />
             </Part>
-            <Part title="What it has">
+            <Part title="Hardware">
               <Has machine={machine} role={role.role} />
             </Part>
-            <Part title="Moves">
+            <Part title="Migration history">
               <Moves machine={name} />
             </Part>
-            <Part title="Lately">
+            <Part title="Recent events">
               <EventsOf subject={name} />
             </Part>
           </Stack>
@@ -183,20 +184,16 @@ function Stand({ machine }: { machine: Machine }) {
     <>
       <Facts
         facts={[
-          ["State", stateOf(machine)],
-          ["Node", machine.node ?? "none"],
-          ["Guest", guest ? GUEST[guest.state] : untold && `not known: ${untold}`],
-          ["Its name", guest?.inside?.name],
-          ["Its system", guest?.inside?.system],
-          ["Its addresses", guest?.inside?.addresses.join(", ")],
-          [
-            "Run by",
-            guest &&
-              `QEMU ${guest.qemu}, ${guest.accelerated ? "on the processor itself (KVM)" : "without KVM: slowly"}`,
-          ],
-          ["Moves to", !guest?.progress && machine.moves_to],
-          ["Still follows", machine.follows_from && `the rest of its memory, from ${machine.follows_from}`],
-          ["Waits to move", waits && `${waits.to ? `to ${waits.to}: ` : ""}${waits.why}`],
+          ["Status", stateOf(machine)],
+          ["Node", machine.node ?? "None"],
+          ["Guest", guest ? GUEST[guest.state] : untold && `Unknown: ${untold}`],
+          ["Guest host name", guest?.inside?.name],
+          ["Guest OS", guest?.inside?.system],
+          ["IP addresses", guest?.inside?.addresses.join(", ")],
+          ["Hypervisor", guest && `QEMU ${guest.qemu}, ${guest.accelerated ? "KVM" : "software emulation (no KVM)"}`],
+          ["Migrating to", !guest?.progress && machine.moves_to],
+          ["Post-copy", machine.follows_from && `Receiving the remaining memory from ${machine.follows_from}`],
+          ["Migration queued", waits && `${waits.to ? `To ${waits.to}: ` : ""}${waits.why}`],
         ]}
       />
       {guest?.progress && (
@@ -212,30 +209,33 @@ function Stand({ machine }: { machine: Machine }) {
 function Has({ machine: { machine, disks, next, role: name }, role }: { machine: Machine; role: RoleText }) {
   const { firmware, variables, cards } = machine;
   const memoryOn = machine["memory-on"];
-  const drives = machine.drives.map(({ number, on, bus }, place) => `${number}: ${disks[place] ?? on} (${bus})`);
+  const drives = machine.drives.map(
+    ({ number, on, bus }, place) => `${number}: ${disks[place] ?? on} (${labelOf(bus)})`,
+  );
   return (
     <Facts
       facts={[
-        ["Processors", `${machine.processors} (${machine.model})`],
+        ["vCPUs", machine.processors],
+        ["CPU model", machine.model],
         ["Memory", bytes(machine.memory * 2 ** 20)],
-        ["Memory kept on", memoryOn && diskOf(role, memoryOn)],
-        ["Disks", drives.join(", ") || "none"],
-        ["Networks", cards?.map(({ bridge, address }) => `${bridge} (${address})`).join(", ") || "none"],
-        ["Firmware", firmware === "uefi" ? `UEFI${variables ? `, notes on ${diskOf(role, variables)}` : ""}` : "BIOS"],
-        ["Clock", machine["local-time"] && "local time"],
-        ["Kind", machine.kind],
-        ["From its next start on", next && `${next.processors} processors, ${bytes(next.memory * 2 ** 20)}`],
+        ["State disk", memoryOn && diskOf(role, memoryOn)],
+        ["Disks", drives.join(", ") || "None"],
+        ["NICs", cards?.map(({ bridge, address }) => `${bridge} (${address})`).join(", ") || "None"],
+        ["Firmware", firmware === "uefi" ? `UEFI${variables ? `, EFI disk ${diskOf(role, variables)}` : ""}` : "BIOS"],
+        ["RTC", machine["local-time"] && "Local time"],
+        ["Machine type", machine.kind],
+        ["Pending (after restart)", next && `${some(next.processors, "vCPU")}, ${bytes(next.memory * 2 ** 20)}`],
         [
-          "Identity",
+          "UUID",
           <span key="identity" className="exact">
             {machine.identity}
           </span>,
         ],
-        ["Starts after", startsAfter(role)],
+        ["Start after", startsAfter(role)],
         [
-          "Where it may run",
+          "Placement and failover",
           <a key="role" href={`#/cluster/role/${encodeURIComponent(name)}`}>
-            {`the role ${name}`}
+            {`Role ${name}`}
           </a>,
         ],
       ]}

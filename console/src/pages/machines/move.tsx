@@ -39,13 +39,13 @@ export function Move({ role, onClose }: Props) {
     setTo("");
   };
   return (
-    <FormDialog title={`Move ${role.name}`} save="Move" onSave={move} onClose={onClose}>
+    <FormDialog title={`Migrate ${role.name}`} save="Migrate" onSave={move} onClose={onClose}>
       <Answered of={machine}>
         {({ places }) => <Where places={places ?? []} all={saved} to={to} onChange={setTo} />}
       </Answered>
       <CheckField
-        label="It may change over before all its memory has"
-        help="Post-copy: for a guest that changes its memory faster than it can be copied."
+        label="Allow post-copy"
+        help="Switch to the destination before all memory is copied. For guests that change memory faster than it can be copied."
         value={postCopy}
         onChange={(is) => {
           setPostCopy(is);
@@ -54,8 +54,8 @@ export function Move({ role, onClose }: Props) {
       />
       {machine.data?.machine["memory-on"] && (
         <CheckField
-          label="It stands still while its memory goes over its disk"
-          help="For one that cannot move while it runs: it is too busy, or no other node takes it like that."
+          label="Save and restore instead of live migration"
+          help="The VM is paused while its memory is transferred through its state disk. Use this if live migration is not possible."
           value={saved}
           onChange={(is) => {
             save(is);
@@ -64,9 +64,9 @@ export function Move({ role, onClose }: Props) {
         />
       )}
       {postCopy && (
-        <Alert isInline variant="warning" title="A failure in between ends its guest">
-          If the connection or the old node fails before all memory has gone, the guest is started anew from its disks.
-          What was in its memory alone is lost.
+        <Alert isInline variant="warning" title="A failure during post-copy crashes the guest">
+          If the network or the source node fails before all memory is copied, the VM restarts from its disks and
+          unsaved data is lost.
         </Alert>
       )}
     </FormDialog>
@@ -88,14 +88,14 @@ function Where({ places, all, to, onChange }: WhereProps) {
   return (
     <>
       <SelectField
-        label="To"
+        label="Destination node"
         value={to}
         onChange={onChange}
-        options={[["", "The best other node"], ...open.map(({ node }) => [node, node] as const)]}
-        wrong={open.length === 0 && "No other node can have it now"}
+        options={[["", "Best available node"], ...open.map(({ node }) => [node, node] as const)]}
+        wrong={open.length === 0 && "No other node can run this VM now."}
       />
       {closed.length > 0 && (
-        <Alert isInline isPlain variant="info" title="Not offered">
+        <Alert isInline isPlain variant="info" title="Unavailable nodes">
           <ul>
             {closed.map(({ node, why }) => (
               <li key={node}>

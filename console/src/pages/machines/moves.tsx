@@ -3,6 +3,7 @@
 import { Button, Content, Progress } from "@patternfly/react-core";
 import { api, client, type Schemas } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
+import { Details } from "../../parts/details";
 import { Listing } from "../../parts/listing";
 import { Answered } from "../../parts/trouble";
 import { bytes, moment } from "../../parts/words";
@@ -10,9 +11,9 @@ import { bytes, moment } from "../../parts/words";
 type Move = Schemas["GuestMove"];
 
 const PHASES = {
-  preparing: "the other node gets ready",
-  copying: "its memory is copied while it runs",
-  switching: "it changes over",
+  preparing: "preparing the destination",
+  copying: "copying memory",
+  switching: "switching over",
 } as const;
 
 /** 38 → "38 ms"; 4230 → "4.2 s". */
@@ -24,10 +25,10 @@ export function far(move: Move): string {
   if (move.phase !== "copying") return "";
   const ends = move["ends-in"];
   return [
-    `${bytes(move.left)} of ${bytes(move.total)} are left, ${bytes(move.rate)} go each second.`,
-    move.changes > 0 && `Its guest changes ${bytes(move.changes)} a second.`,
-    move.slowed > 0 && `It is slowed down by ${move.slowed} % so that the copy catches up.`,
-    typeof ends === "number" && `About ${pause(ends)} more.`,
+    `${bytes(move.left)} of ${bytes(move.total)} remaining at ${bytes(move.rate)}/s.`,
+    move.changes > 0 && `Dirty rate: ${bytes(move.changes)}/s.`,
+    move.slowed > 0 && `Auto-converge is throttling the guest by ${move.slowed}%.`,
+    typeof ends === "number" && `About ${pause(ends)} left.`,
   ]
     .filter(Boolean)
     .join(" ");
@@ -37,7 +38,7 @@ export function MoveProgress({ move }: { move: Move }) {
   const share = move.total > 0 ? Math.floor((100 * (move.total - move.left)) / move.total) : 0;
   return (
     <Progress
-      title={`It moves to ${move.to}: ${PHASES[move.phase]}`}
+      title={`Migrating to ${move.to}: ${PHASES[move.phase]}`}
       value={move.phase === "switching" ? 100 : share}
       helperText={far(move)}
     />
@@ -50,14 +51,14 @@ export function CallOff({ machine }: { machine: string }) {
   const at = { params: { path: { role: machine } } };
   const stay = () => answerOf(client.POST("/api/v1/cluster/machines/{role}/stay", at));
   return (
-    <Button variant="secondary" className="below" onClick={() => void act(`${machine} runs on where it is`, stay)}>
-      Call off the move
+    <Button variant="secondary" className="below" onClick={() => void act(`Migration of ${machine} canceled`, stay)}>
+      Cancel migration
     </Button>
   );
 }
 
 const number = (milliseconds?: number | null) => (
-  <span className="whole">{typeof milliseconds === "number" ? pause(milliseconds) : "none"}</span>
+  <span className="whole">{typeof milliseconds === "number" ? pause(milliseconds) : "n/a"}</span>
 );
 
 /** Those of one machine, or of all. */
@@ -68,27 +69,36 @@ export function Moves({ machine }: { machine?: string }) {
       {(journeys) => (
         <>
           <Content component="p">
-            What a move costs are three times: for how long the guest stood still between the two nodes, for how long
-            nobody could reach it, and its longest pause in the whole move, while its memory was copied, too.
+            Downtime is how long the guest was paused for the switchover. Network blackout is how long it was
+            unreachable. Longest pause also covers the memory copy.
           </Content>
           <Listing
-            label="moves"
+            label="migrations"
             rows={journeys.filter(({ role }) => !machine || role === machine).reverse()}
             keyOf={({ role, ended }) => `${role} ${ended}`}
             columns={[
               {
-                title: "Ended",
+                title: "Finished",
                 by: ({ ended }) => ended,
                 cell: ({ ended }) => <span className="whole">{moment(ended)}</span>,
               },
-              ...(machine ? [] : [{ title: "Machine", by: byRole, cell: byRole }]),
-              { title: "Way", cell: wayOf },
-              { title: "Took", cell: ({ took }) => number(took) },
-              { title: "Stood still", cell: ({ stood }) => number(stood) },
-              { title: "Not reached", cell: ({ silent }) => number(silent) },
+              ...(machine ? [] : [{ title: "VM", by: byRole, cell: byRole }]),
+              { title: "Nodes", cell: wayOf },
+              {
+                title: "Result",
+                cell: ({ failed }) => (
+                  <>
+                    {failed ? "Failed" : "Completed"}
+                    <Details lines={[failed]} />
+                  </>
+                ),
+              },
+              { title: "Duration", cell: ({ took }) => number(took) },
+              { title: "Downtime", cell: ({ stood }) => number(stood) },
+              { title: "Network blackout", cell: ({ silent }) => number(silent) },
               { title: "Longest pause", cell: ({ stalled }) => number(stalled) },
             ]}
-            empty="None has moved while it ran."
+            empty="No live migrations have been recorded."
           />
         </>
       )}
@@ -96,11 +106,10 @@ export function Moves({ machine }: { machine?: string }) {
   );
 }
 
-const wayOf = ({ from, to, network, failed }: Schemas["Journey"]) => (
+const wayOf = ({ from, to, network }: Schemas["Journey"]) => (
   <>
     {from} to {to}
     {network && <div>over {network}</div>}
-    {failed && <div>It did not go as it should: {failed}</div>}
   </>
 );
 

@@ -12,15 +12,15 @@ const Vnc = lazy(() => import("./vnc"));
 const Serial = lazy(() => import("./terminal"));
 
 export const ScreenPage = ({ name }: { name: string }) => (
-  <Connected name={name} title={`Screen of ${name}`}>
+  <Connected name={name} title={`Console of ${name}`}>
     {({ epoch, machine }) =>
-      machine.screen ? <Vnc name={name} epoch={epoch ?? 0} /> : <Nothing title="It was made without a screen" />
+      machine.screen ? <Vnc name={name} epoch={epoch ?? 0} /> : <Nothing title="This VM has no graphical console" />
     }
   </Connected>
 );
 
 export const SerialPage = ({ name }: { name: string }) => (
-  <Connected name={name} title={`Serial line of ${name}`}>
+  <Connected name={name} title={`Serial console of ${name}`}>
     {({ epoch, guest }) => <Serial name={name} epoch={epoch ?? 0} attended={guest?.attended ?? false} />}
   </Connected>
 );
@@ -41,12 +41,12 @@ function Connected({ name, title, children }: ConnectedProps) {
       {operator ? (
         <Answered of={machine}>
           {(machine) => {
-            if (!machine.node) return <Nothing title="It does not run" />;
+            if (!machine.node) return <Nothing title="The VM is not running" />;
             return <Suspense>{children(machine)}</Suspense>;
           }}
         </Answered>
       ) : (
-        <Nothing title="Operators and administrators see it" />
+        <Nothing title="Console access requires the operator or administrator role" />
       )}
     </View>
   );

@@ -29,8 +29,8 @@ export const sizeText = ({ processors, memory }: Size) => ({
 });
 
 const wrongOf = ({ processors, memory }: Size) => ({
-  processors: !/^([1-9]|[1-5]\d|6[0-4])$/.test(processors) && "1 to 64",
-  memory: mebibytes(memory) === undefined && "a number and a unit, such as 2 GiB",
+  processors: !/^([1-9]|[1-5]\d|6[0-4])$/.test(processors) && "Enter a number from 1 to 64.",
+  memory: mebibytes(memory) === undefined && "Enter a size, such as 2 GiB.",
 });
 
 export const isSize = (size: Size) => !Object.values(wrongOf(size)).some(Boolean);
@@ -40,7 +40,7 @@ export function SizeFields({ size, change }: { size: Size; change: (to: Partial<
   return (
     <>
       <TextField
-        label="Processors"
+        label="vCPUs"
         type="number"
         value={size.processors}
         onChange={(processors) => change({ processors })}

@@ -66,7 +66,11 @@ export default function Serial({ name, epoch, attended }: SerialProps) {
   return (
     <Frame
       reached={reached}
-      why={reached === "lost" && attended && "Somebody else uses it. You have it as soon as they leave."}
+      why={
+        reached === "lost" &&
+        attended &&
+        "Another user has the serial console open. You will be connected when that user disconnects."
+      }
       focus={() => terminal.current?.focus()}
     >
       <div ref={place} className="terminal-place" />

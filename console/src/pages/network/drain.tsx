@@ -16,7 +16,8 @@ export const resume = (portal: Portal) => () =>
 export function Drain({ portal, onClose }: { portal: Portal; onClose: () => void }) {
   const [to, setTo] = useState("");
   const [seconds, setSeconds] = useState("10");
-  const wrong = !(/^\d+$/.test(seconds) && Number(seconds) >= 1 && Number(seconds) <= 3600) && "1 to 3600";
+  const wrong =
+    !(/^\d+$/.test(seconds) && Number(seconds) >= 1 && Number(seconds) <= 3600) && "Enter a number from 1 to 3600.";
   const save = () =>
     answerOf(
       client.PUT("/api/v1/portals/{portal}/drain", {
@@ -26,26 +27,26 @@ export function Drain({ portal, onClose }: { portal: Portal; onClose: () => void
     );
   return (
     <FormDialog
-      title={`Drain ${portal.name}`}
-      about="It takes no new sessions. Initiators that are there are asked to log out."
+      title={`Drain portal ${portal.name}`}
+      about="The portal refuses new sessions and asks connected initiators to log out."
       save="Drain"
       wrong={Boolean(wrong)}
       onSave={save}
       onClose={onClose}
     >
       <TextField
-        label="Send them to"
+        label="Redirect to"
         value={to}
         onChange={setTo}
         placeholder="10.0.0.2:3260"
-        help="Another address of the same targets. Without one they go on over their other paths; who has none waits."
+        help="Optional: another address of the same targets. Without it, initiators use their other paths, or wait if they have none."
       />
       <TextField
-        label="Seconds to log out"
+        label="Logout timeout (seconds)"
         type="number"
         value={seconds}
         onChange={setSeconds}
-        help="Who is still there after that is dropped."
+        help="Sessions that remain after this time are disconnected."
         wrong={wrong}
       />
     </FormDialog>

@@ -4,6 +4,7 @@ import { Button, Card, CardBody, CardTitle, Label } from "@patternfly/react-core
 import { useState } from "react";
 import { api, client, type Schemas } from "../../api/client";
 import { answerOf } from "../../parts/act";
+import { Details } from "../../parts/details";
 import { FormDialog } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
 import { TextField } from "../../parts/fields";
@@ -20,14 +21,14 @@ export function Isns() {
   const [open, setOpen] = useState(false);
   return (
     <Card>
-      <CardTitle component="h2">Name server (iSNS)</CardTitle>
+      <CardTitle component="h2">iSNS</CardTitle>
       <CardBody>
         <Answered of={isns}>
-          {({ isns }) => (isns ? <State isns={isns} /> : <>None is told of the targets here.</>)}
+          {({ isns }) => (isns ? <State isns={isns} /> : <p>No iSNS server is configured.</p>)}
         </Answered>
         {operator && (
           <Button variant="secondary" className="below" onClick={() => setOpen(true)}>
-            Change name server
+            Configure iSNS
           </Button>
         )}
       </CardBody>
@@ -37,17 +38,18 @@ export function Isns() {
 }
 
 function State({ isns }: { isns: Schemas["IsnsInfo"] }) {
-  const state = isns.registered ? "registered" : (isns.reason ?? "about to be told");
+  const state = isns.registered ? "Registered" : isns.reason ? "Registration failed" : "Registering";
   return (
     <Facts
       facts={[
         ["Server", isns.server],
-        ["This host is called", isns.entity],
+        ["Entity name", isns.entity],
         [
-          "State",
-          <Label key="state" color={isns.registered ? "green" : isns.reason ? "red" : "grey"}>
-            {state}
-          </Label>,
+          "Status",
+          <div key="state">
+            <Label color={isns.registered ? "green" : isns.reason ? "red" : "grey"}>{state}</Label>
+            <Details lines={[isns.reason]} />
+          </div>,
         ],
       ]}
     />
@@ -61,19 +63,19 @@ function Change({ isns, onClose }: { isns?: Schemas["IsnsInfo"] | null; onClose:
   const save = () =>
     address.trim() ? answerOf(client.PUT("/api/v1/isns", { body: body() })) : answerOf(client.DELETE("/api/v1/isns"));
   return (
-    <FormDialog title="Name server" save="Save" onSave={save} onClose={onClose}>
+    <FormDialog title="Configure iSNS" save="Save" onSave={save} onClose={onClose}>
       <TextField
-        label="Address"
+        label="Server address"
         value={address}
         onChange={setAddress}
         placeholder="10.0.0.9"
-        help="It is told of all portals and targets, and of their changes. Empty: none is."
+        help="All portals and targets are registered with this server. Leave empty to disable iSNS."
       />
       <TextField
-        label="This host is called"
+        label="Entity name"
         value={entity}
         onChange={setEntity}
-        help="No other host may have the same there. Empty: the host's own name."
+        help="Must be unique on the iSNS server. The default is the host name."
       />
     </FormDialog>
   );

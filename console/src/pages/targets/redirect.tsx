@@ -7,7 +7,7 @@ type Redirect = Schemas["Redirect"];
 
 /** For people. */
 export const waysOf = (redirects: Redirect[] = []) =>
-  redirects.map(({ portal, to }) => (portal ? `${to} from ${portal}` : to)).join(", ") || "Nowhere";
+  redirects.map(({ portal, to }) => (portal ? `${to} from ${portal}` : to)).join(", ") || "None";
 
 /** One address for all of them; what says more is made with the command line, and stays. */
 export function RedirectField({ value, onChange }: { value: Redirect[]; onChange: (value: Redirect[]) => void }) {
@@ -16,15 +16,15 @@ export function RedirectField({ value, onChange }: { value: Redirect[]; onChange
   return (
     <>
       <TextField
-        label="Send initiators to"
+        label="Redirect initiators to"
         value={one?.to ?? ""}
         onChange={(to) => onChange(to ? [{ permanent: false, ...one, to }] : [])}
         placeholder="10.0.0.2:3260"
-        help="Another address of the target, here or on another host. Who is logged in elsewhere is asked to go there, too."
+        help="Optional: another address of this target, on this host or another. Connected initiators are also asked to move."
       />
       {one && (
         <CheckField
-          label="They are to remember it"
+          label="Permanent redirect"
           value={one.permanent ?? false}
           onChange={(permanent) => onChange([{ ...one, permanent }])}
         />

@@ -10,6 +10,7 @@ import { useEdit } from "../../parts/edit";
 import { Facts as Table } from "../../parts/facts";
 import { CheckField, SelectField, TextField } from "../../parts/fields";
 import { InitiatorGuide } from "../../parts/guide";
+import { labelOf } from "../../parts/labels";
 import { Listing } from "../../parts/listing";
 import { useMay } from "../../parts/session";
 import { Theirs } from "../../parts/theirs";
@@ -39,10 +40,10 @@ function One({ target }: { target: Target }) {
   const actions = operator && (
     <>
       <Button variant="secondary" onClick={() => setOpen("edit")}>
-        Change
+        Edit
       </Button>
       <Button variant="danger" onClick={remove}>
-        Remove
+        Delete
       </Button>
     </>
   );
@@ -61,7 +62,7 @@ function One({ target }: { target: Target }) {
         </StackItem>
         <StackItem>
           <Card>
-            <CardTitle component="h2">Use it on an initiator</CardTitle>
+            <CardTitle component="h2">How to connect</CardTitle>
             <CardBody>
               <Guide target={target} />
             </CardBody>
@@ -78,19 +79,22 @@ function One({ target }: { target: Target }) {
 function Facts({ target }: { target: Target }) {
   const facts: [string, React.ReactNode][] = [
     [
-      "iSCSI name",
+      "IQN",
       <span key="name" className="exact">
         {target.name}
       </span>,
     ],
-    ["Initiators at once", target.allow_multiple ? "Several" : "One"],
-    ["Proof", target.authentication.accounts?.length ? `CHAP: ${target.authentication.accounts.join(", ")}` : "None"],
+    ["Multiple initiators", target.allow_multiple ? "Allowed" : "Not allowed"],
+    [
+      "Authentication",
+      target.authentication.accounts?.length ? `CHAP: ${target.authentication.accounts.join(", ")}` : "None",
+    ],
     ["Portals", target.portals?.length ? target.portals.join(", ") : "All"],
     [
-      "One session",
+      "Session limits",
       `${some(target.max_connections ?? 1, "connection")}, error recovery level ${target.error_recovery_level ?? 0}`,
     ],
-    ["Sends initiators", waysOf(target.redirect)],
+    ["Redirect", waysOf(target.redirect)],
     ["Sessions", target.sessions],
     [
       "Access rules",
@@ -105,15 +109,15 @@ function Facts({ target }: { target: Target }) {
 function Luns({ target, onAdd, onAsk }: { target: Target; onAdd: () => void; onAsk: (question: Question) => void }) {
   const operator = useMay("operator");
   const removal = (lun: Schemas["Lun"]): Question => ({
-    title: `Take LUN ${lun.number} away?`,
+    title: `Remove LUN ${lun.number}?`,
     lost: (
       <>
         <ClusterUse devices={[lun.device]} />
-        <p>Initiators lose it at once. Device {lun.device} stays, with all that is on it.</p>
+        <p>Initiators lose access to the LUN immediately. Device {lun.device} and its data are kept.</p>
       </>
     ),
-    act: "Take away",
-    done: `LUN ${lun.number} was taken away`,
+    act: "Remove",
+    done: `LUN ${lun.number} removed`,
     work: () =>
       answerOf(
         client.DELETE("/api/v1/targets/{target}/luns/{number}", {
@@ -130,14 +134,16 @@ function Luns({ target, onAdd, onAsk }: { target: Target; onAdd: () => void; onA
           rows={target.lun ?? []}
           keyOf={(lun) => lun.number}
           columns={[
-            { title: "Number", by: (lun) => lun.number, cell: (lun) => lun.number },
-            { title: "Device", by: (lun) => lun.device, cell: (lun) => <Link href="~/devices">{lun.device}</Link> },
-            { title: "Writes", cell: (lun) => (lun.read_only ? "Refused" : "Allowed") },
+            { title: "LUN", by: (lun) => lun.number, cell: (lun) => lun.number },
+            {
+              title: "Device",
+              by: (lun) => lun.device,
+              cell: (lun) => <Link href={`~/devices/${encodeURIComponent(lun.device)}`}>{lun.device}</Link>,
+            },
+            { title: "Access", cell: (lun) => (lun.read_only ? "Read-only" : "Read/write") },
           ]}
-          actions={(lun) =>
-            operator ? [{ title: "Take away", isDanger: true, onClick: () => onAsk(removal(lun)) }] : []
-          }
-          empty="Initiators see nothing here yet."
+          actions={(lun) => (operator ? [{ title: "Remove", isDanger: true, onClick: () => onAsk(removal(lun)) }] : [])}
+          empty="Add a LUN to present a device to initiators."
         />
         {operator && (
           <Button variant="secondary" className="below" onClick={onAdd}>
@@ -152,12 +158,12 @@ function Luns({ target, onAdd, onAsk }: { target: Target; onAdd: () => void; onA
 type Group = Schemas["PortalGroup"];
 
 const STATES: (readonly [Schemas["AccessState"], string])[] = [
-  ["active-optimized", "The way to go"],
-  ["active-non-optimized", "Works, and is taken when there is no better one"],
-  ["standby", "Standby: no reads and writes until it becomes active"],
-  ["unavailable", "Unavailable: initiators go elsewhere"],
-  ["offline", "Out of service"],
-  ["transitioning", "About to change: initiators wait"],
+  ["active-optimized", "Active/optimized: the primary path"],
+  ["active-non-optimized", "Active/non-optimized: used if no optimized path is available"],
+  ["standby", "Standby: no I/O until the path becomes active"],
+  ["unavailable", "Unavailable: initiators use other paths"],
+  ["offline", "Offline: out of service"],
+  ["transitioning", "Transitioning: initiators wait"],
 ];
 
 /** How initiators use the target through each portal group, where there are several. */
@@ -174,7 +180,7 @@ function Paths({ target }: { target: Target }) {
   });
   return (
     <Card>
-      <CardTitle component="h2">Paths</CardTitle>
+      <CardTitle component="h2">Paths (ALUA)</CardTitle>
       <CardBody>
         <Listing
           label="portal groups"
@@ -191,13 +197,13 @@ function Paths({ target }: { target: Target }) {
                   .join(", "),
             },
             {
-              title: "For initiators",
+              title: "Access state",
               cell: ({ state, preferred }) =>
-                `${STATES.find(([each]) => each === state)?.[1] ?? state}${preferred ? ", preferred" : ""}`,
+                `${labelOf(state ?? "active-optimized")}${preferred ? ", preferred" : ""}`,
             },
           ]}
-          actions={(group) => (operator ? [{ title: "Change", onClick: () => setChanging(group) }] : [])}
-          empty="No portal answers for this target."
+          actions={(group) => (operator ? [{ title: "Edit", onClick: () => setChanging(group) }] : [])}
+          empty="The target is not available on any portal."
         />
         {changing && <ChangeGroup target={target} group={changing} onClose={() => setChanging(undefined)} />}
       </CardBody>
@@ -210,16 +216,16 @@ function ChangeGroup({ target, group: before, onClose }: { target: Target; group
   const params = { path: { target: target.name } };
   const save = () => answerOf(client.PATCH("/api/v1/targets/{target}", { params, body: { group } }));
   return (
-    <FormDialog title={`Change portal group ${group.tag}`} save="Save" onSave={save} onClose={onClose}>
+    <FormDialog title={`Edit portal group ${group.tag}`} save="Save" onSave={save} onClose={onClose}>
       <SelectField
-        label="For initiators"
+        label="Access state"
         value={group.state ?? "active-optimized"}
         onChange={(state) => setGroup({ ...group, state: state as Group["state"] })}
         options={STATES}
-        help="Initiators with several paths follow at once. One that has only this path loses its disks while it takes no reads and writes."
+        help="Multipath initiators switch immediately. An initiator with only this path has no disk access unless the state is active."
       />
       <CheckField
-        label="Preferred to other groups of the same kind"
+        label="Prefer over other groups in the same state"
         value={group.preferred ?? false}
         onChange={(preferred) => setGroup({ ...group, preferred })}
       />
@@ -242,14 +248,17 @@ function Guide({ target }: { target: Target }) {
 /** The commands for an initiator, and what stands against them. */
 export function Guided({ target, portal, user }: { target: string; portal?: string; user?: string }) {
   const network = <Link href="~/network">Network</Link>;
-  if (!portal) return <>No portal listens: enable one under {network}.</>;
+  if (!portal) return <>No portal is listening. Create or enable a portal on the {network} page.</>;
   return (
     <>
       {/^(127\.|\[::1\])/.test(portal) && (
-        <Alert isInline variant="warning" title="Only this host itself reaches the target">
-          Add a portal with an address that others reach, under {network}.
+        <Alert isInline variant="warning" title="The target is reachable only from this host">
+          Create a portal with a network address on the {network} page.
         </Alert>
       )}
+      <p className="below">
+        Run these commands on the initiator{user && ", with the account's secret in place of CHAP_SECRET"}.
+      </p>
       <InitiatorGuide target={target} portal={portal} user={user} />
     </>
   );
@@ -296,11 +305,11 @@ function Change({ target, onClose }: { target: Target; onClose: () => void }) {
     },
   });
   return (
-    <FormDialog title="Change the target" save="Save" onSave={edit.submit} onClose={onClose}>
+    <FormDialog title="Edit target" save="Save" onSave={edit.submit} onClose={onClose}>
       <TextField label="Alias" value={values.alias} onChange={(alias) => setValues({ ...values, alias })} />
       <CheckField
-        label="Allow multiple concurrent connections (clustering)"
-        help="Only initiators that know of each other may write to one disk."
+        label="Allow multiple initiators"
+        help="Required for clusters. Hosts that write to one LUN without coordination corrupt its data."
         value={values.allow_multiple}
         onChange={(allow_multiple) => setValues({ ...values, allow_multiple })}
       />
@@ -308,45 +317,46 @@ function Change({ target, onClose }: { target: Target; onClose: () => void }) {
         label="CHAP account"
         value={values.accounts[0] ?? ""}
         onChange={(user) => setValues({ ...values, accounts: user ? [user] : [], mutual: user ? values.mutual : "" })}
-        options={[["", "No proof is asked"], ...(accounts.data ?? []).map(({ user }) => [user, user] as const)]}
+        options={[["", "None"], ...(accounts.data ?? []).map(({ user }) => [user, user] as const)]}
       />
       {target.sessions > 0 && proof(values) !== proof(settable(target)) && (
-        <Alert isInline variant="warning" title={`${some(target.sessions, "session")} may end when this is saved`}>
-          Who has not proven what is asked for then is put out, and loses these disks until it logs in anew.
+        <Alert isInline variant="warning" title={`Saving may disconnect ${some(target.sessions, "session")}`}>
+          Initiators that do not meet the new authentication settings lose access until they log in with the new
+          credentials.
         </Alert>
       )}
       {values.accounts.length > 0 && (
         <SelectField
-          label="The target's own proof"
+          label="Mutual CHAP account"
           value={values.mutual}
           onChange={(mutual) => setValues({ ...values, mutual })}
           options={[["", "None"], ...(accounts.data ?? []).map(({ user }) => [user, user] as const)]}
-          help="For initiators that want to know that it is the right one (mutual CHAP)."
+          help="The account with which the target authenticates to initiators."
         />
       )}
       <SelectField
-        label="Connections in one session"
+        label="Maximum connections per session"
         value={String(values.max_connections)}
         onChange={(count) => setValues({ ...values, max_connections: Number(count) })}
         options={[...new Set([1, 2, 4, 8, 16, values.max_connections])].map((count) => [String(count), String(count)])}
-        help="For initiators that open several (MC/S). Multipath needs one."
+        help="For initiators that use MC/S. Multipath (MPIO) needs only 1."
       />
       <SelectField
-        label="Error recovery"
+        label="Maximum error recovery level"
         value={String(values.error_recovery_level)}
         onChange={(level) => setValues({ ...values, error_recovery_level: Number(level) })}
         options={[
-          ["0", "Log in again (level 0)"],
-          ["1", "Send again what is damaged (level 1)"],
-          ["2", "Go on after a lost connection (level 2)"],
+          ["0", "0: session recovery"],
+          ["1", "1: digest failure recovery"],
+          ["2", "2: connection recovery"],
         ]}
-        help="At most, for initiators that ask for it."
+        help="Applies only to initiators that request it."
       />
       {portals.length > 1 &&
         portals.map((portal) => (
           <CheckField
             key={portal}
-            label={`It answers at ${portal}`}
+            label={`Available on portal ${portal}`}
             value={answers(portal)}
             onChange={(is) => {
               const chosen = portals.filter((each) => (each === portal ? is : answers(each)));
@@ -358,7 +368,7 @@ function Change({ target, onClose }: { target: Target; onClose: () => void }) {
       <RedirectField value={values.redirects} onChange={(redirects) => setValues({ ...values, redirects })} />
       {portals.length > 1 && (
         <CheckField
-          label="Initiators may choose their paths themselves (explicit ALUA)"
+          label="Allow initiators to change path states (explicit ALUA)"
           value={values.explicit_alua}
           onChange={(explicit_alua) => setValues({ ...values, explicit_alua })}
         />
@@ -381,18 +391,18 @@ function AddLun({ target, onClose }: { target: Target; onClose: () => void }) {
       }),
     );
   return (
-    <FormDialog title="Add a LUN" save="Add LUN" wrong={!device} onSave={save} onClose={onClose}>
+    <FormDialog title="Add LUN" save="Add LUN" wrong={!device} onSave={save} onClose={onClose}>
       <SelectField
         label="Device"
         value={device}
         onChange={setDevice}
         options={[
-          ["", free.length ? "Choose a device" : "Every device has a LUN"],
+          ["", free.length ? "Select a device" : "No unmapped devices"],
           ...free.map(({ name }) => [name, name] as const),
         ]}
-        help="New devices are made under Devices."
+        help="To create a device, go to the Devices page."
       />
-      <CheckField label="Read only" value={readOnly} onChange={setReadOnly} />
+      <CheckField label="Read-only" value={readOnly} onChange={setReadOnly} />
     </FormDialog>
   );
 }

@@ -1,15 +1,17 @@
 /** Adds a target with its disk, from the name to the initiator's next commands. */
 
-import { Alert, Button, Form, Wizard as Steps, Title, WizardStep } from "@patternfly/react-core";
+import { Alert, Form, Stack, Wizard as Steps, Title, WizardStep } from "@patternfly/react-core";
 import { type ReactNode, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { api, client, type Schemas } from "../../api/client";
 import { once } from "../../parts/act";
 import { Facts } from "../../parts/facts";
 import { CheckField, SelectField, TextField } from "../../parts/fields";
+import { labelOf, yesNo } from "../../parts/labels";
+import { useReview } from "../../parts/review";
+import { generateSecret, SecretFields, ShownOnce, wrongSecret } from "../../parts/secret";
 import {
   CacheFields,
-  caches,
   deviceOf,
   KindFields,
   OptionFields,
@@ -22,7 +24,7 @@ import {
 import { followed, type Task, TaskProgress } from "../../parts/task";
 import { Answered, Trouble } from "../../parts/trouble";
 import { View } from "../../parts/view";
-import { isNetworkOrHost } from "../../parts/words";
+import { isNetworkOrHost, listOf } from "../../parts/words";
 import { Guided, portalFor } from "./target";
 
 interface Wish extends Storage {
@@ -35,19 +37,20 @@ interface Wish extends Storage {
   /** An account that is there, "new", or none. */
   account: string;
   user: string;
-  secret: string;
+  /** Absent: generate a secret. */
+  secret?: string;
 }
 
+/** The same defaults as `sanctum target create`: multiple initiators, no CHAP, and no access until it is granted. */
 const atFirst: Wish = {
   ...storageAtFirst,
   alias: "",
   name: "",
-  multiple: false,
+  multiple: true,
   initiator: "",
   network: "",
   account: "",
   user: "",
-  secret: "",
 };
 
 const NAME = /^(iqn\.\d{4}-\d\d\.[a-z0-9.-]+(:[a-z0-9.:-]+)?|eui\.[0-9a-f]{16}|naa\.[0-9a-f]{16,32})$/i;
@@ -74,7 +77,7 @@ export function Wizard() {
   const targets = api.useQuery("get", "/api/v1/targets");
   const devices = api.useQuery("get", "/api/v1/devices");
   return (
-    <View title="Add a target" about={<Link href="/">All targets</Link>}>
+    <View title="Create target" about={<Link href="/">All targets</Link>}>
       <Answered of={targets}>
         {(targets) => <Answered of={devices}>{(devices) => <Fields targets={targets} devices={devices} />}</Answered>}
       </Answered>
@@ -92,14 +95,15 @@ function faults(wish: Wish, { targets }: Known) {
   const name = nameOf(wish, targets);
   const proof = wish.account === "new";
   return {
-    alias: !(wish.alias.trim() && short(wish)) && "a word with Latin letters or digits, or an iSCSI name of your own",
+    alias: !(wish.alias.trim() && short(wish)) && "Include a letter (a to z) or a digit, or enter an IQN below.",
     name: !NAME.test(name)
-      ? "such as iqn.2026-11.com.example:disks"
-      : targets.some((target) => target.name === name) && "a target of this name is there",
-    network: wish.network !== "" && !isNetworkOrHost(wish.network) && "such as 10.0.0.0/24",
-    user: proof && !wish.user.trim() && "a name",
-    secret:
-      proof && (wish.secret.length < 12 || wish.secret.length > 16) && "12 to 16 characters: Windows takes no others",
+      ? "Enter a valid iSCSI name, such as iqn.2026-11.com.example:disks."
+      : targets.some((target) => target.name === name) && "A target with this IQN already exists.",
+    initiator: listOf(wish.initiator).length === 0 && !wish.network && "Enter an initiator name or a network.",
+    network:
+      wish.network !== "" && !isNetworkOrHost(wish.network) && "Enter an address or a network, such as 10.0.0.0/24.",
+    user: proof && !wish.user.trim() && "Enter a user name.",
+    secret: proof && wrongSecret(wish.secret),
   };
 }
 
@@ -112,6 +116,15 @@ function Fields(known: Known) {
   const [checked, setChecked] = useState<Known>();
   const wrong = faults(wish, checked ?? known);
   const touched = (value: string, wrong: string | false) => value !== "" && wrong;
+  const place = wrongPlace(wish);
+  const ready = !Object.values({ ...wrong, ...place }).some(Boolean);
+  const [task, setTask] = useState<Task>();
+  const name = nameOf(wish, known.targets);
+  const create = async () => {
+    setChecked(known);
+    setMade(await make(wish, name, known.devices, setTask).finally(() => setTask(undefined)));
+  };
+  const review = useReview("Create target", create, ready);
   if (made) return <Done made={made} />;
   const step = (id: string, name: string, fields: ReactNode, stop: boolean, hidden = false) => (
     <WizardStep key={id} id={id} name={name} isHidden={hidden} footer={{ isNextDisabled: stop }}>
@@ -121,10 +134,9 @@ function Fields(known: Known) {
       </Form>
     </WizardStep>
   );
-  const place = wrongPlace(wish);
   const fields = { storage: wish, change };
   return (
-    <Steps isVisitRequired onClose={() => go("/")} navAriaLabel="Steps" className="steps">
+    <Steps isVisitRequired onStepChange={review.reset} onClose={() => go("/")} navAriaLabel="Steps" className="steps">
       {step(
         "name",
         "Name",
@@ -133,16 +145,16 @@ function Fields(known: Known) {
             label="Alias"
             value={wish.alias}
             onChange={(alias) => change({ alias })}
-            help="What people call it, such as Mail store."
+            help="A descriptive name, such as Mail store."
             wrong={touched(wish.alias, wrong.alias)}
             required
           />
           <TextField
-            label="iSCSI name"
+            label="IQN"
             value={wish.name}
             onChange={(name) => change({ name })}
             placeholder={wish.alias && nameOf(wish, known.targets)}
-            help="What initiators call it; made of the alias where it is left empty."
+            help="The target's iSCSI name. Leave empty to derive it from the alias."
             wrong={wish.alias !== "" && wrong.name}
           />
         </>,
@@ -157,8 +169,8 @@ function Fields(known: Known) {
         <>
           <OptionFields {...fields} />
           <CheckField
-            label="Allow multiple concurrent connections (clustering)"
-            help="Only initiators that know of each other may write to one disk: a cluster does, two ordinary servers destroy it."
+            label="Allow multiple initiators"
+            help="Required for clusters. Hosts that write to one LUN without coordination corrupt its data."
             value={wish.multiple}
             onChange={(multiple) => change({ multiple })}
           />
@@ -168,18 +180,20 @@ function Fields(known: Known) {
       {step("cache", "Cache", <CacheFields {...fields} />, Boolean(place.cacheLimit), wish.type === "optical")}
       {step(
         "access",
-        "CHAP and access",
+        "Access",
         <Access wish={wish} change={change} wrong={wrong} touched={touched} />,
-        Boolean(wrong.network || wrong.user || wrong.secret),
+        Boolean(wrong.initiator || wrong.network || wrong.user || wrong.secret),
       )}
-      <WizardStep id="review" name="Review" footer={<span />}>
-        <Review
-          wish={wish}
-          ready={!Object.values({ ...wrong, ...place }).some(Boolean)}
-          known={known}
-          onBegin={() => setChecked(known)}
-          onMade={setMade}
-        />
+      <WizardStep id="review" name="Review" footer={review.footer}>
+        <Stack hasGutter>
+          <Title headingLevel="h2">Review</Title>
+          <Facts columns="2Col" facts={summary(wish, name)} />
+          {task && <TaskProgress task={task} />}
+          {review.error !== undefined && <Trouble error={review.error} />}
+          {!ready && (
+            <Alert isInline variant="warning" title="An earlier step is incomplete. Go back and complete it." />
+          )}
+        </Stack>
       </WizardStep>
     </Steps>
   );
@@ -194,22 +208,22 @@ interface AccessProps {
 
 function Access({ wish, change, wrong, touched }: AccessProps) {
   const accounts = api.useQuery("get", "/api/v1/chap");
-  const open = !wish.initiator && !wish.network && !wish.account;
+  const open = listOf(wish.initiator).includes("*") && !wish.network && !wish.account;
   return (
     <>
       <TextField
-        label="Only these initiators"
+        label="Allowed initiators"
         value={wish.initiator}
         onChange={(initiator) => change({ initiator })}
         placeholder="iqn.1991-05.com.microsoft:server1"
-        help="One name, or several with commas between them; * is a wildcard. Empty: every initiator."
+        help="Initiator names (IQNs), separated by commas or spaces. * is a wildcard. Required unless you enter a network."
       />
       <TextField
-        label="Only from this network"
+        label="Allowed network"
         value={wish.network}
         onChange={(network) => change({ network })}
         placeholder="10.0.0.0/24"
-        help="Left empty: from everywhere."
+        help="Leave empty to allow the initiators from any network."
         wrong={touched(wish.network, wrong.network)}
       />
       <SelectField
@@ -217,36 +231,27 @@ function Access({ wish, change, wrong, touched }: AccessProps) {
         value={wish.account}
         onChange={(account) => change({ account })}
         options={[
-          ["", "No proof is asked"],
+          ["", "None"],
           ...(accounts.data ?? []).map(({ user }) => [`=${user}`, user] as const),
-          ["new", "A new account"],
+          ["new", "Create an account"],
         ]}
-        help="Initiators prove with it who they are."
+        help="Initiators must authenticate with this account."
       />
       {wish.account === "new" && (
         <>
           <TextField
-            label="User"
+            label="CHAP user name"
             value={wish.user}
             onChange={(user) => change({ user })}
             wrong={touched(wish.user, wrong.user)}
             required
           />
-          <TextField
-            label="Secret"
-            type="password"
-            value={wish.secret}
-            onChange={(secret) => change({ secret })}
-            wrong={touched(wish.secret, wrong.secret)}
-            help="12 to 16 characters. It is typed on the initiator, too."
-            autoComplete="new-password"
-            required
-          />
+          <SecretFields secret={wish.secret} onChange={(secret) => change({ secret })} />
         </>
       )}
       {open && (
-        <Alert isInline variant="warning" title="Whoever reaches a portal may read and write this disk">
-          Name an initiator or a network, or ask for a proof.
+        <Alert isInline variant="warning" title="Any host that can reach a portal can read and write this LUN">
+          Restrict access to named initiators or a network, or require CHAP.
         </Alert>
       )}
     </>
@@ -256,60 +261,26 @@ function Access({ wish, change, wrong, touched }: AccessProps) {
 interface Made {
   target: string;
   user?: string;
-}
-
-interface ReviewProps {
-  wish: Wish;
-  /** Nothing is wrong on the steps before. */
-  ready: boolean;
-  known: Known;
-  onBegin: () => void;
-  onMade: (made: Made) => void;
-}
-
-function Review({ wish, ready, known, onBegin, onMade }: ReviewProps) {
-  const [task, setTask] = useState<Task>();
-  const [busy, setBusy] = useState(false);
-  const [error, setError] = useState<unknown>();
-  const name = nameOf(wish, known.targets);
-  const create = async () => {
-    onBegin();
-    setBusy(true);
-    setError(undefined);
-    try {
-      onMade(await make(wish, name, known.devices, setTask));
-    } catch (error) {
-      setError(error);
-      setBusy(false);
-    }
-  };
-  return (
-    <>
-      <Title headingLevel="h2">Review</Title>
-      <Facts columns="1Col" facts={summary(wish, name)} />
-      {task && <TaskProgress task={task} />}
-      {error !== undefined && <Trouble error={error} />}
-      {!ready && <Alert isInline variant="warning" title="Something is missing on an earlier step" />}
-      <Button onClick={create} isDisabled={busy || !ready} isLoading={busy}>
-        Create target
-      </Button>
-    </>
-  );
+  /** The CHAP secret, if it was generated. */
+  generated?: string;
 }
 
 function summary(wish: Wish, name: string): [string, string][] {
-  const kinds = { image: "Image file", block: "Physical disk", ram: "RAM disk" };
+  const created = wish.type === "disk" && wish.kind === "image" && !wish.existing;
   const proof = wish.account === "new" ? wish.user : wish.account.slice(1);
   const lines: [string, string | false][] = [
-    ["Target", name],
-    ["Device", wish.type === "optical" ? "Optical drive" : kinds[wish.kind]],
-    ["Location", wish.path || (wish.kind === "image" && "Among the service's images")],
+    ["Alias", wish.alias],
+    ["IQN", name],
+    ["Device type", labelOf(wish.type === "optical" ? "iso" : wish.kind)],
+    ["Path", wish.path || (created && "Default image directory")],
     ["Size", wish.type === "disk" && wish.kind !== "block" && !wish.existing && wish.size],
-    ["Cache", wish.type === "disk" && (caches.find(([mode]) => mode === wish.cache)?.[1] ?? "")],
-    ["Initiators", wish.initiator || "Every one"],
-    ["From", wish.network || "Every network"],
-    ["At once", wish.multiple ? "Several initiators" : "One initiator"],
-    ["CHAP", proof || "No proof is asked"],
+    ["Provisioning", created && (wish.preallocated ? "Thick" : "Thin")],
+    ["Cache mode", wish.type === "disk" && labelOf(wish.cache)],
+    ["Encrypted", wish.type === "disk" && yesNo(wish.encrypt)],
+    ["Allowed initiators", listOf(wish.initiator).join(", ") || "Any"],
+    ["Allowed network", wish.network || "Any"],
+    ["Multiple initiators", wish.multiple ? "Allowed" : "Not allowed"],
+    ["CHAP account", proof || "None"],
   ];
   return lines.filter((line): line is [string, string] => Boolean(line[1]));
 }
@@ -323,9 +294,11 @@ async function make(
 ): Promise<Made> {
   const undo: (() => Promise<unknown>)[] = [];
   const user = wish.account === "new" ? wish.user : wish.account.slice(1) || undefined;
+  const generated = wish.account === "new" && wish.secret === undefined ? generateSecret() : undefined;
+  const initiators = [...new Set(listOf(wish.initiator))];
   try {
     if (wish.account === "new") {
-      const body = { user: wish.user, secret: wish.secret };
+      const body = { user: wish.user, secret: generated ?? wish.secret };
       await once((headers) => client.POST("/api/v1/chap", { body, headers }));
       undo.push(() => client.DELETE("/api/v1/chap/{user}", { params: { path: { user: wish.user } } }));
     }
@@ -342,16 +315,14 @@ async function make(
       allow_multiple: wish.multiple,
       authentication: { accounts: user ? [user] : [] },
       lun: [{ number: 0, device }],
-      access: [
-        {
-          initiator: wish.initiator.trim() || "*",
-          action: "allow" as const,
-          ...(wish.network && { network: wish.network }),
-        },
-      ],
+      access: (initiators.length ? initiators : ["*"]).map((initiator) => ({
+        initiator,
+        action: "allow" as const,
+        ...(wish.network && { network: wish.network }),
+      })),
     };
     await once((headers) => client.POST("/api/v1/targets", { body: target, headers }));
-    return { target: name, user };
+    return { target: name, user, generated };
   } catch (error) {
     // What cannot be taken back does not hide what went wrong.
     for (const each of undo.reverse()) await each().catch(() => undefined);
@@ -367,19 +338,20 @@ function free(wanted: string, devices: Schemas["DeviceView"][]): string {
   return name;
 }
 
-function Done({ made }: { made: Made }) {
+function Done({ made: { target, user, generated } }: { made: Made }) {
   const portals = api.useQuery("get", "/api/v1/portals");
   return (
-    <>
-      <Alert isInline variant="success" title="The target is ready">
-        Connect an initiator with these commands, or <Link href="/">go to the list of targets</Link>.
+    <Stack hasGutter>
+      <Alert isInline variant="success" title="Target created">
+        LUN 0 of <Link href={`/at/${encodeURIComponent(target)}`}>{target}</Link> is ready.
       </Alert>
-      <Answered of={portals}>
-        {(portals) => {
-          const portal = portalFor(portals);
-          return <Guided {...made} portal={portal} />;
-        }}
-      </Answered>
-    </>
+      {generated && <ShownOnce title={`CHAP secret of ${user}`} secret={generated} />}
+      <div>
+        <Title headingLevel="h2">How to connect</Title>
+        <Answered of={portals}>
+          {(portals) => <Guided target={target} user={user} portal={portalFor(portals)} />}
+        </Answered>
+      </div>
+    </Stack>
   );
 }

@@ -17,7 +17,8 @@ pub(crate) const SOURCES: [&str; 8] = [
     "console/package-lock.json",
     "console/tsconfig.json",
     "console/vite.config.ts",
-    "docs/openapi.json",
+    // The API description, and the manual that the console bundles.
+    "docs",
 ];
 
 /// Why the installed Node.js cannot build the console, or `None` if it can.

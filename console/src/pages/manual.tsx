@@ -1,0 +1,64 @@
+/** The manual: its table of contents at `/manual`, and a page at `/manual/PAGE` or `/manual/PAGE#ANCHOR`. */
+
+import { Content, PageSection } from "@patternfly/react-core";
+import { Link, useLocation } from "wouter";
+import { View } from "../parts/view";
+import Document from "./manual/document";
+
+/** The name, title and summary of each page, by section. */
+const CONTENTS = {
+  Guides: [
+    ["install", "Installation", "packages, ports, upgrades and sizing"],
+    ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
+    ["initiators", "Initiators", "connecting Windows, Linux and hypervisors"],
+    ["cluster", "Failover cluster", "nodes, quorum, cluster disks and roles"],
+    ["vms", "Virtual machines", "creating VMs, consoles and live migration"],
+    ["branch-cache", "Branch cache", "content servers, peers and hosted caches"],
+    ["administration", "Administration", "users, alerts, certificates, backup and security"],
+    ["troubleshooting", "Troubleshooting", "diagnostic tools and common errors"],
+    ["performance", "Performance", "measurements and how to repeat them"],
+  ],
+  Reference: [
+    ["reference/cli", "Command line", "every command and option"],
+    ["reference/settings", "Settings", "every key of the settings file"],
+    ["reference/role-files", "Role files", "definitions of roles and VMs"],
+    ["reference/iscsi", "iSCSI and SCSI details", "protocol features and behavior"],
+    ["reference/branch-cache", "Branch cache details", "protocol features and behavior"],
+    ["reference/security", "Security", "authentication, secrets and privileges"],
+    ["reference/api", "Management API", "authentication and conventions"],
+    ["reference/api-errors", "API errors", "error codes"],
+    ["reference/limits", "Limits", "maximum sizes and counts"],
+    ["reference/conformance", "Conformance", "supported standards"],
+  ],
+};
+
+export default function Manual() {
+  const [location] = useLocation();
+  const [page, anchor] = location.slice(1).split("#");
+  if (!page) return <Contents />;
+  return (
+    <PageSection isFilled>
+      <Link href="/">Table of contents</Link>
+      <Document page={page} anchor={anchor} />
+    </PageSection>
+  );
+}
+
+const Contents = () => (
+  <View title="Manual">
+    <Content>
+      {Object.entries(CONTENTS).map(([section, pages]) => (
+        <section key={section} className="full">
+          <h2>{section}</h2>
+          <ul>
+            {pages.map(([page, title, summary]) => (
+              <li key={page}>
+                <Link href={`/${page}`}>{title}</Link>: {summary}
+              </li>
+            ))}
+          </ul>
+        </section>
+      ))}
+    </Content>
+  </View>
+);
