@@ -3,18 +3,20 @@
 mod create;
 mod disk;
 mod events;
+mod file;
 mod key;
 mod log;
 mod network;
 mod node;
 mod process;
 mod role;
+mod settings;
 mod status;
 mod troubles;
 mod validate;
 pub(crate) mod vm;
 
-use api::cluster::{Admit, ClusterChange, ForceQuorum, Forget, Removal, Sensitivity};
+use api::cluster::{Admit, ForceQuorum, Forget, Removal, Sensitivity};
 use api::{Code, Problem, Secret};
 use clap::{Subcommand, ValueEnum};
 use ipnet::IpNet;
@@ -31,81 +33,115 @@ use crate::prompt::Consent;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Tests hosts together, before they become a cluster or any time later, and writes a report
+    /// Test whether hosts can form a cluster, or test the running cluster, and write a report
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster validate\n  \
+        sanctum cluster validate --node - --disk 10.0.2.10 --report report.html\n  \
+        sanctum cluster validate --only network")]
     Validate(Box<validate::Validate>),
-    /// Reports of earlier tests
+    /// List and show validation reports
     #[command(subcommand)]
     Report(validate::Report),
-    /// Makes a cluster of this host and others
+    /// Create a cluster from this host and other hosts
+    #[command(
+        after_help = "Examples:\n  sanctum cluster create --name web --address 10.0.1.100/24 --node - --witness -"
+    )]
     Create(Box<create::Create>),
-    /// The cluster on one screen; what is wrong stands first
+    /// Show problems, nodes, roles, disks, networks and recent events
+    #[command(
+        after_help = "Examples:\n  sanctum cluster status\n  sanctum cluster status --at 10.0.1.100"
+    )]
     Status {
-        /// Asks at an address of the cluster, from any of its hosts, a SAN as well
+        /// Query the node that holds this cluster address; works on any node, witness or SAN of the cluster
         #[arg(long, value_name = "ADDRESS", value_parser = user_text::address::ip)]
         at: Option<std::net::IpAddr>,
     },
-    /// Hosts that roles run on
+    /// Show the cluster settings
+    #[command(after_help = "Examples:\n  sanctum cluster show")]
+    Show,
+    /// Change cluster settings; either all changes apply or none
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster set --heartbeat-timeout relaxed --disk-timeout 1800\n  \
+        sanctum cluster set --name web --address 10.0.1.100/24")]
+    Set(settings::Set),
+    /// Manage the nodes: the hosts that run roles
     #[command(subcommand)]
     Node(node::Command),
-    /// The voter that is no node
+    /// Manage the witness: a host that votes for quorum but runs no roles
     #[command(subcommand)]
     Witness(Witness),
-    /// LUNs that one node at a time may write to
+    /// Manage cluster disks: LUNs that one node at a time can write to
     #[command(subcommand)]
     Disk(disk::Command),
-    /// What fails over: addresses, disks, services
+    /// Manage roles: groups of addresses, disks and services that fail over together
     #[command(subcommand)]
     Role(role::Command),
-    /// Networks that nodes share
+    /// Manage the networks that the nodes share
     #[command(subcommand)]
     Network(network::Command),
-    /// Keys that DNS servers know roles by
+    /// Manage TSIG keys for dynamic DNS updates
     #[command(subcommand)]
     Key(key::Command),
-    /// Lists what happened in the cluster, newest last
+    /// List cluster events, newest last
+    #[command(
+        after_help = "Examples:\n  sanctum cluster events --limit 100\n  sanctum cluster events --follow"
+    )]
     Events(events::Events),
-    /// Shows what all members wrote into their logs, in the order of time
+    /// Show the logs of all nodes and the witness, merged by time
+    #[command(after_help = "Examples:\n  sanctum cluster log --since 1h")]
     Log(log::Log),
-    /// Gives the cluster another name
+    /// Rename the cluster; same as `sanctum cluster set --name`
+    #[command(hide = true)]
     Rename {
-        /// The new name
+        /// New cluster name
         name: String,
     },
-    /// Sets the addresses that the cluster answers at; those of before go
+    /// Replace the cluster addresses; same as `sanctum cluster set --address`
+    #[command(hide = true)]
     Address {
-        /// Such as 10.0.0.100/24; an empty one alone means none
+        /// Addresses such as 10.0.0.100/24, or "" for none
         #[arg(required = true, value_name = "ADDRESS/PREFIX", value_parser = address_or_empty)]
         addresses: Vec<Given>,
     },
-    /// Sets how soon a silent node is given up; every other time follows
+    /// Set the heartbeat timeout; same as `sanctum cluster set --heartbeat-timeout`
+    #[command(hide = true)]
     Sensitivity {
-        /// The new one
+        /// New heartbeat timeout
         #[arg(value_enum)]
         sensitivity: Pace,
     },
-    /// Sets how long I/O on cluster disks waits for a SAN that no node reaches (default: 900 seconds)
+    /// Set the disk timeout; same as `sanctum cluster set --disk-timeout`
+    #[command(hide = true)]
     DiskTimeout {
-        /// From 10 to 86400, for example 1800
+        /// Timeout in seconds, from 10 to 86400
         seconds: u32,
     },
-    /// Lets the cluster use what all its members can do, once all of them were upgraded
+    /// Raise the cluster's feature level after all nodes and the witness have been upgraded
+    #[command(after_help = "Examples:\n  sanctum cluster upgrade")]
     Upgrade,
-    /// Makes this node go on alone, after most voters were lost for good
+    /// Force quorum on this node after a majority of voters is permanently lost
+    #[command(after_help = "Examples:\n  sanctum cluster force-quorum")]
     ForceQuorum {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Ends the cluster on all its members; what is on its disks stays
+    /// Destroy the cluster on all members; the data on its disks is kept
+    #[command(
+        after_help = "Examples:\n  sanctum cluster destroy\n  sanctum cluster destroy --force --yes"
+    )]
     Destroy {
-        /// Also while roles are online (they are stopped), and where members do not answer
+        /// Stop online roles, and continue if a member is unreachable
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Makes this host forget its cluster, after it was evicted while it was off
+    /// Clear this host's cluster membership, for example after it was evicted while offline
+    #[command(
+        after_help = "Examples:\n  sanctum cluster forget\n  sanctum cluster forget --witness-of web"
+    )]
     Forget {
-        /// Forgets this cluster, which it was the witness of
+        /// Stop being the witness of this cluster instead
         #[arg(long, value_name = "CLUSTER")]
         witness_of: Option<String>,
         #[command(flatten)]
@@ -115,14 +151,15 @@ pub(crate) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Witness {
-    /// Makes a host the witness, in the place of the one there was
+    /// Set or replace the witness
+    #[command(after_help = "Examples:\n  sanctum cluster witness set -")]
     Set {
-        /// Its witness token (made there: sanctum host token --for witness); `-` reads a line of
-        /// standard input
+        /// Token from `sanctum host token --for witness` on the new witness; `-` reads it from standard input
         #[arg(value_parser = host::token)]
         token: Secret,
     },
-    /// Goes on without a witness
+    /// Remove the witness
+    #[command(after_help = "Examples:\n  sanctum cluster witness remove")]
     Remove,
 }
 
@@ -132,12 +169,13 @@ type Given = Option<IpNet>;
 /// How soon a silent node is given up.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Pace {
-    /// After 1 s: for hosts in one rack
+    /// 1 s, for hosts in one rack
     Fast,
-    /// After 3 s: a host may hang for a moment and keep its roles
+    /// 3 s, which tolerates brief stalls
     #[default]
     Normal,
-    /// After 8 s: for hosts at different sites
+    /// 8 s, for hosts at different sites
+    #[value(name = "relaxed", alias = "wide")]
     Wide,
 }
 
@@ -159,7 +197,6 @@ fn address_or_empty(text: &str) -> Result<Given, String> {
     address(text).map(Some)
 }
 
-/// Somebody was asked and said no.
 /// One of `things`, as the API names it in JSON and on the command line.
 fn word<T: serde::Serialize>(thing: &T) -> String {
     match serde_json::to_value(thing) {
@@ -170,6 +207,7 @@ fn word<T: serde::Serialize>(thing: &T) -> String {
 
 impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let mut set = settings::Set::default();
         match self {
             Self::Validate(command) => command.run(context).await,
             Self::Report(command) => command.run(context).await,
@@ -183,49 +221,27 @@ impl Command {
             Self::Key(command) => command.run(context).await,
             Self::Events(command) => command.run(context).await,
             Self::Log(command) => command.run(context).await,
+            Self::Show => settings::show(context).await,
+            Self::Set(set) => set.run(context).await,
             Self::Rename { name } => {
-                let sentence = format!("the cluster is called {name}");
-                let to = ClusterChange {
-                    name: Some(name),
-                    ..ClusterChange::default()
-                };
-                change(context, &to, &sentence).await
+                set.name = Some(name);
+                set.run(context).await
             }
             Self::Address { addresses } => {
-                let addresses = addresses.iter().flatten().map(ToString::to_string);
-                let addresses: Vec<String> = addresses.collect();
-                let sentence = match addresses.as_slice() {
-                    [] => "the cluster has no address of its own".to_owned(),
-                    all => format!("the cluster answers at {}", all.join(", ")),
-                };
-                let to = ClusterChange {
-                    addresses: Some(addresses),
-                    ..ClusterChange::default()
-                };
-                change(context, &to, &sentence).await
+                set.addresses = addresses;
+                set.run(context).await
             }
             Self::Sensitivity { sensitivity } => {
-                let sensitivity = sensitivity.into();
-                let to = ClusterChange {
-                    sensitivity: Some(sensitivity),
-                    ..ClusterChange::default()
-                };
-                let sentence = format!("the cluster's sensitivity is {}", word(&sensitivity));
-                change(context, &to, &sentence).await
+                set.heartbeat_timeout = Some(sensitivity);
+                set.run(context).await
             }
             Self::DiskTimeout { seconds } => {
-                let to = ClusterChange {
-                    disk_timeout: Some(seconds),
-                    ..ClusterChange::default()
-                };
-                let sentence = format!(
-                    "the disk timeout is {seconds} s for roles that start or move from now on"
-                );
-                change(context, &to, &sentence).await
+                set.disk_timeout = Some(seconds);
+                set.run(context).await
             }
             Self::Upgrade => {
                 let view = context.client.upgrade_cluster().await?;
-                let sentence = format!("the cluster works at level {}", view.feature_level);
+                let sentence = format!("cluster upgraded to feature level {}", view.feature_level);
                 context.output.done(&view, &sentence)
             }
             Self::ForceQuorum { consent } => force_quorum(context, consent).await,
@@ -246,54 +262,48 @@ impl Witness {
                 let token = host::read_token(&token, &[Purpose::Witness])?;
                 let admit = Admit { token };
                 let asked = client.set_witness(&admit);
-                let report = progress::waiting("taking the witness in", asked).await?;
-                (report, "the cluster has this witness")
+                let report = progress::waiting("setting the witness", asked).await?;
+                (report, "witness set")
             }
             Self::Remove => {
                 let report = client.remove_witness().await?;
-                (report, "the cluster has no witness")
+                (report, "witness removed")
             }
         };
         process::tell(context.output, &report, sentence)
     }
 }
 
-async fn change(context: &Context, to: &ClusterChange, sentence: &str) -> Result<(), Failure> {
-    let view = context.client.change_cluster(to).await?;
-    context.output.done(&view, sentence)
-}
-
 async fn force_quorum(context: &Context, consent: Consent) -> Result<(), Failure> {
     let view = context.client.cluster().await?;
     if view.quorum {
         let what = format!(
-            "the cluster {} has a quorum: there is nothing to force",
+            "cannot force quorum: cluster {} already has quorum",
             view.name
         );
         let problem = Problem::new(Code::Refused, what);
         return Err(problem
-            .next("see how it stands: sanctum cluster status")
+            .next("check the cluster with `sanctum cluster status`")
             .into());
     }
     let silent = view.voters.iter().filter(|voter| voter.silent.is_some());
     let silent: Vec<String> = silent.map(|voter| voter.name.clone()).collect();
     let what = format!(
-        "{} goes on alone with the cluster {}, without {}.\n\
-         Where one of them still runs, the cluster is then there twice: its addresses and whatever is \
-         on no cluster disk run at both places, and changes made there are lost.\n\
-         Switch them off first. Each has to forget the cluster and join anew afterwards.",
+        "{} will run cluster {} alone, without {}.\nIf any of them is still running, the cluster splits in two: \
+         addresses and services without a cluster disk run on both sides, and changes on the other side are \
+         lost.\nPower them off first. Afterwards, run `sanctum cluster forget` on each one and add it again.",
         view.told_by,
         view.name,
-        listed(&silent, "the members that it does not reach"),
+        listed(&silent, "the unreachable members"),
     );
-    if !consent.given(&what, "Are they off, and lost for good?")? {
+    if !consent.given(&what, "Are they powered off and permanently lost?")? {
         return nothing_done(context);
     }
     let how = ForceQuorum {
         confirm: view.name.clone(),
     };
-    let report = progress::waiting("forcing the quorum", context.client.force_quorum(&how)).await?;
-    let sentence = format!("{} goes on alone", view.told_by);
+    let report = progress::waiting("forcing quorum", context.client.force_quorum(&how)).await?;
+    let sentence = format!("quorum forced: {} is now the only voter", view.told_by);
     process::tell(context.output, &report, &sentence)
 }
 
@@ -301,19 +311,18 @@ async fn destroy(context: &Context, force: bool, consent: Consent) -> Result<(),
     let view = context.client.cluster().await?;
     let nodes: Vec<String> = view.nodes.iter().map(|node| node.name.clone()).collect();
     let what = format!(
-        "The cluster {} ends on {}, with {} and its events.\n\
-         What is on its disks stays.",
+        "Cluster {} will be destroyed on {}, including {} and the event history.\nThe data on its disks is kept.",
         view.name,
         nodes.join(", "),
         count(view.roles.len(), "role"),
     );
-    if !consent.given(&what, "Destroy it?")? {
+    if !consent.given(&what, "Destroy the cluster?")? {
         return nothing_done(context);
     }
     let removal = Removal { force };
     let ending = context.client.destroy_cluster(&removal);
     let report = progress::waiting("destroying the cluster", ending).await?;
-    let sentence = format!("the cluster {} is gone", view.name);
+    let sentence = format!("cluster {} destroyed", view.name);
     process::tell(context.output, &report, &sentence)
 }
 
@@ -326,25 +335,25 @@ async fn forget(
     let name = &host.name;
     let what = match &witness_of {
         Some(cluster) => format!(
-            "{name} votes no more for {cluster}, and nobody is told. That is right where {cluster} has another \
-             witness already; else give it one: sanctum cluster witness set"
+            "{name} will stop voting in cluster {cluster}. The cluster is not notified.\nIf it has no other \
+             witness yet, run `sanctum cluster witness set` on one of its nodes."
         ),
         None => {
             let cluster = host.cluster.as_deref().unwrap_or("its cluster");
             format!(
-                "{name} forgets {cluster}, and nobody is told. That is right where {cluster} has evicted it \
-                 already; else evict it from another node: sanctum cluster node evict {name}"
+                "{name} will clear its membership in {cluster}. The other nodes are not notified.\nIf {name} has \
+                 not been evicted yet, run `sanctum cluster node evict {name}` on another node."
             )
         }
     };
-    if !consent.given(&what, "Forget it?")? {
+    if !consent.given(&what, "Forget the cluster?")? {
         return nothing_done(context);
     }
     let forget = Forget { witness_of };
     let host = context.client.forget_cluster(&forget).await?;
     let sentence = match forget.witness_of {
-        Some(cluster) => format!("{} is not the witness of {cluster}", host.name),
-        None => format!("{} is a node of no cluster", host.name),
+        Some(cluster) => format!("{} is no longer the witness of {cluster}", host.name),
+        None => format!("{} is no longer a cluster node", host.name),
     };
     context.output.done(&host, &sentence)
 }

@@ -86,7 +86,11 @@ fn a_step_that_fails_fails_the_command() {
     let done = fake.run("cluster node evict b --force --yes", "");
     done.fails(
         1,
-        &["take b in: failed", "b says why", "sanctum cluster status"],
+        &[
+            "step failed: take b in",
+            "b says why",
+            "sanctum cluster status",
+        ],
     );
 }
 
@@ -133,7 +137,7 @@ fn a_move_that_fails_is_not_waited_for() {
         (200, view(&stands))
     });
     fake.run("cluster role move db --wait 3600", "")
-        .fails(4, &["has not moved", "b was lost"]);
+        .fails(4, &["db was not migrated", "b was lost"]);
 }
 
 #[test]
@@ -143,7 +147,7 @@ fn a_role_that_does_not_start_says_why() {
         (200, view(&json!({ "state": "failed", "why": why })))
     });
     fake.run("cluster role start db", "")
-        .fails(1, &["role db is failed", "failed too often"]);
+        .fails(1, &["role db has failed", "failed too often"]);
     fake.run("cluster role start db --wait 0", "").ok();
 }
 
@@ -164,8 +168,111 @@ fn a_role_comes_from_a_file() {
         "10.0.0.50"
     );
     fake.run("cluster role edit db --file -", "preferred = 3")
-        .fails(2, &["holds no role", "line 1", "--definition"]);
+        .fails(
+            2,
+            &[
+                "invalid definition in standard input",
+                "line 1",
+                "--definition",
+            ],
+        );
     fake.run("cluster role edit db", "").fails(2, &["--file"]);
+}
+
+#[test]
+fn a_role_file_may_come_from_windows() {
+    let fake = Fake::new(|_, _| (200, view(&json!({ "state": "online", "node": "a" }))));
+    let file = fake.scratch("role.toml");
+    let text = "\u{feff}preferred-owners = [\"a\"]\r\n[resources.ip]\r\ntype = \"address\"\r\n\
+                address = \"10.0.0.50/24\"\r\n";
+    let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [text.as_bytes().to_vec(), utf16] {
+        std::fs::write(&file, bytes).unwrap();
+        let words = format!("cluster role create db --offline --file {}", file.display());
+        fake.run(&words, "").ok();
+        let (_, body) = fake.asked().remove(0);
+        assert_eq!(body["role"]["preferred"], json!(["a"]));
+        assert_eq!(body["role"]["resources"]["ip"]["kind"]["prefix"], 24);
+    }
+}
+
+/// Checks that both command lines make the same requests and end with the same exit code and JSON.
+pub(crate) fn assert_same(fake: &Fake, standard: &str, released: &str) {
+    let [standard, released] = [standard, released].map(|words| {
+        let mut command = fake.command(&format!("--output json {words}"));
+        let done = command.output().unwrap();
+        let asked = fake.asked();
+        assert!(!asked.is_empty(), "{words}: {done:?}");
+        (asked, done.status.code(), done.stdout)
+    });
+    assert_eq!(standard, released);
+}
+
+#[test]
+fn released_spellings_do_the_same_as_the_standard_ones() {
+    let fake = Fake::new(|_, _| (200, view(&json!({ "state": "online", "node": "a" }))));
+    for (standard, released) in [
+        ("set --name mail", "rename mail"),
+        ("set --address 10.0.0.9/24", "address 10.0.0.9/24"),
+        ("set --heartbeat-timeout relaxed", "sensitivity wide"),
+        ("set --disk-timeout 60", "disk-timeout 60"),
+        ("key delete dns", "key remove dns"),
+        ("role delete db", "role remove db"),
+        ("role confirm-fenced db --yes", "role absolve db --yes"),
+        ("role move db b --wait 0", "role move db --to b --wait 0"),
+        (
+            "role create db --offline --agent a:b --param c=d --preferred-owner a --possible-owner b \
+             --anti-affinity e --start-after f --start-delay 3 --failback immediate",
+            "role add db --offline --agent a:b --set c=d --prefer a --possible b \
+             --apart e --after f --delay 3 --failback at-once",
+        ),
+    ] {
+        assert_same(
+            &fake,
+            &format!("cluster {standard}"),
+            &format!("cluster {released}"),
+        );
+    }
+    fake.run("cluster role move db a --to b", "")
+        .fails(2, &["--to"]);
+}
+
+#[test]
+fn settings_change_in_one_request_or_not_at_all() {
+    let fake = Fake::new(|_, _| (200, view(&json!({ "state": "online" }))));
+    fake.run("cluster set", "").fails(2, &["--name"]);
+    fake.run("cluster set --name mail --address 10.0.0.9", "")
+        .fails(2, &["prefix"]);
+    assert_eq!(fake.asked(), []);
+    let words = "cluster set --name mail --address= --heartbeat-timeout relaxed --disk-timeout 60";
+    fake.run(words, "").ok();
+    let bodies = Vec::from_iter(fake.asked().into_iter().map(|(_, body)| body));
+    let change =
+        json!({ "name": "mail", "addresses": [], "sensitivity": "wide", "disk_timeout": 60 });
+    assert_eq!(bodies, [change]);
+    let shown = fake.run("cluster show", "").ok();
+    assert!(
+        shown.out.contains("heartbeat timeout  fast (1 s)\n"),
+        "{shown:?}"
+    );
+    assert_eq!(
+        fake.run("cluster show --output json", "").json()["name"],
+        "web"
+    );
+}
+
+#[test]
+fn role_set_changes_only_the_given_settings() {
+    let role = json!({ "state": "online", "role": { "priority": "high", "after": ["dns"] } });
+    let fake = Fake::new(move |_, _| (200, view(&role)));
+    fake.run("cluster role set db --preferred-owner b --start-after=", "")
+        .ok();
+    let (what, body) = fake.asked().remove(1);
+    assert!(what.starts_with("PUT /cluster/roles/db"), "{what}");
+    assert_eq!(
+        [&body["preferred"], &body["priority"], &body["after"]],
+        [&json!(["b"]), &json!("high"), &Value::Null]
+    );
 }
 
 #[test]

@@ -111,6 +111,91 @@ fn a_machine_is_changed_without_undoing_what_others_change() {
     assert_eq!(machine["cards"][0]["bridge"], "br0");
 }
 
+/// A service with the VM `mail`, which accepts every request.
+fn accepting() -> Fake {
+    Fake::new(|what, _| match what {
+        "GET /cluster/machines/mail" => (200, machine(&json!({}))),
+        "GET /cluster/journeys" => (200, json!([])),
+        _ => (200, crate::cluster::view(&role(1024))),
+    })
+}
+
+#[test]
+fn released_spellings_do_the_same_as_the_standard_ones() {
+    let fake = accepting();
+    for (standard, released) in [
+        ("migrate mail b --wait 0", "move mail --to b --wait 0"),
+        (
+            "migrate mail b --shutdown --wait 0",
+            "move mail --to b --shut-down --wait 0",
+        ),
+        ("cancel-migration mail", "stay mail"),
+        ("stop mail --force --wait 0", "shutdown mail --now --wait 0"),
+        (
+            "restart mail --force --wait 0",
+            "restart mail --now --wait 0",
+        ),
+        ("delete mail", "remove mail"),
+        (
+            "migration-settings --max-per-node 3 --max-total 5 --bandwidth 1G --xbzrle on --auto-converge off",
+            "moves --at-once 3 --in-all 5 --rate 1G --differences on --slows-down off",
+        ),
+        (
+            "create web --offline --disk a --cdrom b --cpus 3 --nic c --uefi --efi-disk d --state-disk e \
+             --no-graphics --cpu-model f --machine-type g",
+            "create web --offline --disk a --optical b --processors 3 --bridge c --uefi --variables-on d \
+             --memory-on e --no-screen --model f --kind g",
+        ),
+        (
+            "set mail --cpus 3 --cpu-model a --add-cdrom b --add-nic c --graphics on",
+            "set mail --processors 3 --model a --add-optical b --add-bridge c --screen on",
+        ),
+    ] {
+        crate::cluster::assert_same(&fake, &format!("vm {standard}"), &format!("vm {released}"));
+    }
+}
+
+#[test]
+fn applying_a_printed_definition_changes_nothing() {
+    let fake = accepting();
+    let stored = fake
+        .run("vm show mail --definition --output json", "")
+        .json();
+    for show in ["vm show", "cluster role show"] {
+        let text = fake.run(&format!("{show} mail --definition"), "").ok().out;
+        assert_eq!(
+            text.contains("\nmemory = \"1G\"\n"),
+            show == "vm show",
+            "{text}"
+        );
+        for edit in ["vm edit", "cluster role edit"] {
+            fake.run(&format!("{edit} mail --file -"), &text).ok();
+            assert_eq!(fake.asked().pop().unwrap().1, stored, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_short_file_creates_a_vm_and_edits_one_without_changing_its_identity() {
+    let fake = accepting();
+    let text = "memory = \"4G\"\n[[disks]]\ndisk = \"mail\"\n";
+    let present = role(4096)["role"]["resources"]["machine"]["kind"]["machine"].clone();
+    fake.run("vm create web --offline --file -", text).ok();
+    let (_, body) = fake.asked().remove(0);
+    let created = &body["role"]["resources"]["machine"]["kind"]["machine"];
+    assert_eq!(created["identity"].as_str().unwrap().len(), 36);
+    assert_eq!([&created["kind"], &created["model"]], ["baseline"; 2]);
+    fake.run("vm edit mail --file -", text).ok();
+    let (_, body) = fake.asked().pop().unwrap();
+    let edited = &body["resources"]["machine"]["kind"]["machine"];
+    for key in ["identity", "kind", "model", "memory"] {
+        assert_eq!(edited[key], present[key], "{key}");
+    }
+    fake.run("vm edit mail --file -", "")
+        .fails(2, &["does not describe a VM"]);
+    assert!(fake.asked().iter().all(|(what, _)| what.starts_with("GET")));
+}
+
 #[test]
 fn the_only_optical_drive_needs_no_number() {
     let fake = Fake::new(|what, asked| match what {
@@ -129,7 +214,7 @@ fn the_only_optical_drive_needs_no_number() {
     });
     fake.run("vm eject mail", "").ok();
     fake.run("vm eject web", "")
-        .fails(2, &["web has no optical drive"]);
+        .fails(2, &["VM web has no CD-ROM drive"]);
 }
 
 #[test]
@@ -159,10 +244,10 @@ fn a_move_is_followed_to_its_numbers() {
     let done = fake.run("vm move mail", "").ok();
     assert!(
         done.out
-            .starts_with("mail has moved from a to b in 4.2 s, running\n"),
+            .starts_with("VM mail live-migrated from a to b in 4.2 s\n"),
         "{done:?}"
     );
-    assert!(done.out.contains("stood still for 38 ms"), "{done:?}");
+    assert!(done.out.contains("downtime: 38 ms"), "{done:?}");
 }
 
 #[test]
@@ -196,7 +281,7 @@ fn a_machine_that_stays_says_why() {
         other => panic!("{other}"),
     });
     fake.run("vm move mail", "")
-        .fails(4, &["runs on", "b has too little memory"]);
+        .fails(4, &["still running", "b has too little memory"]);
 }
 
 #[test]
@@ -217,7 +302,7 @@ fn a_node_that_cannot_have_a_machine_is_told_with_those_that_can() {
         other => panic!("{other}"),
     });
     fake.run("vm move mail --to b", "")
-        .fails(4, &["it has no bridge br0", "it can go to c\n"]);
+        .fails(4, &["it has no bridge br0", "possible destinations: c\n"]);
 }
 
 #[test]
@@ -233,7 +318,7 @@ fn a_move_is_called_off() {
         other => panic!("{other}"),
     });
     let done = fake.run("vm stay mail", "").ok();
-    assert_eq!(done.out, "mail does not move; it runs on\n");
+    assert_eq!(done.out, "migration of VM mail canceled\n");
     fake.run("vm stay web", "").fails(4, &["web is not moving"]);
 }
 
@@ -260,7 +345,7 @@ fn a_move_that_waits_is_waited_for() {
     });
     let done = fake.run("vm move mail --to b --post-copy", "").ok();
     assert!(
-        done.out.starts_with("mail has moved from a to b"),
+        done.out.starts_with("VM mail live-migrated from a to b"),
         "{done:?}"
     );
 }
@@ -283,10 +368,10 @@ fn rules_for_moves_change_one_by_one() {
         (200, view)
     });
     let done = fake.run("vm moves", "").ok();
-    assert!(done.out.contains("encrypted    on\n"), "{done:?}");
+    assert!(done.out.contains("encrypted      on\n"), "{done:?}");
     assert_eq!(fake.asked().len(), 1, "nothing was changed");
     let done = fake.run("vm moves --at-once 4 --encrypted off", "").ok();
-    assert!(done.out.contains("encrypted    off\n"), "{done:?}");
+    assert!(done.out.contains("encrypted      off\n"), "{done:?}");
     assert!(done.err.contains("warning: "), "{done:?}");
     let asked = fake.asked();
     assert_eq!(asked.len(), 4, "somebody else was faster once");
@@ -312,7 +397,7 @@ fn a_guest_is_paused() {
         )
     });
     let done = fake.run("vm pause mail", "").ok();
-    assert_eq!(done.out, "mail stands still\n");
+    assert_eq!(done.out, "VM mail: paused\n");
 }
 
 #[test]
@@ -364,7 +449,7 @@ fn whoever_is_at_a_serial_line_follows_the_machine() {
     });
     let done = fake.run("vm serial mail --wait 60", "").ok();
     assert_eq!(done.out, "tick tick ");
-    for told in ["mail runs on b.", "mail was stopped."] {
+    for told in ["Reconnected to mail on b.", "mail was stopped."] {
         assert!(done.err.contains(told), "{done:?}");
     }
 }

@@ -1,11 +1,11 @@
 //! `sanctum cluster create`.
 
 use api::Secret;
-use api::cluster::{HostView, NewCluster, Sensitivity};
+use api::cluster::{HostView, NewCluster};
 use clap::Args;
 use ipnet::IpNet;
 
-use super::{Pace, address, process};
+use super::{Pace, address, process, settings};
 use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
 use crate::commands::listed;
@@ -16,23 +16,27 @@ use crate::{output, progress};
 /// What to make.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// The cluster's name
+    /// Cluster name
     #[arg(long)]
     name: String,
-    /// Address that the cluster answers at, whichever node leads, such as 10.0.0.100/24; repeat for
-    /// several
+    /// Floating address of the cluster, such as 10.0.0.100/24; repeatable
     #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = address)]
     addresses: Vec<IpNet>,
-    /// Join token of another host (made there: sanctum host token --for join); `-` reads a line of
-    /// standard input; repeat for each
+    /// Token from `sanctum host token --for join` on another host; `-` reads it from standard input; repeatable
     #[arg(long = "node", value_name = "TOKEN", value_parser = host::token)]
     nodes: Vec<Secret>,
-    /// Witness token of a host that is no node, normally the SAN (made there: sanctum host token
-    /// --for witness); `-` reads a line of standard input
+    /// Token from `sanctum host token --for witness` on a host that is not a node, usually the SAN; `-` reads it from
+    /// standard input
     #[arg(long, value_name = "TOKEN", value_parser = host::token)]
     witness: Option<Secret>,
-    /// How soon a silent node is given up
-    #[arg(long, value_enum, default_value_t)]
+    /// Time without a heartbeat after which a node is declared down
+    #[arg(
+        long = "heartbeat-timeout",
+        alias = "sensitivity",
+        value_enum,
+        value_name = "PRESET",
+        default_value_t
+    )]
     sensitivity: Pace,
     #[command(flatten)]
     consent: Consent,
@@ -52,12 +56,15 @@ impl Create {
             witness: witness.transpose()?,
         };
         let host = context.client.host().await?;
-        if !self.consent.given(&summary(&new, &host), "Create it?")? {
+        if !self
+            .consent
+            .given(&summary(&new, &host), "Create the cluster?")?
+        {
             return super::nothing_done(context);
         }
         let making = context.client.create_cluster(&new);
         let report = progress::waiting("creating the cluster", making).await?;
-        let sentence = format!("the cluster {} is there", new.name);
+        let sentence = format!("cluster {} created", new.name);
         process::tell(context.output, &report, &sentence)
     }
 }
@@ -68,31 +75,28 @@ fn summary(new: &NewCluster, this: &HostView) -> String {
     nodes.extend(new.nodes.iter().map(host::place));
     let witness = match (&new.witness, new.nodes.len()) {
         (Some(token), _) => host::place(token),
-        (None, 0) => "none; a single node needs none".to_owned(),
+        (None, 0) => "none (not needed for a single node)".to_owned(),
         (None, 1) => {
-            "none: one node decides, and its loss stops the cluster; --witness prevents that"
+            "none: only one node votes, and the cluster stops if that node fails; add --witness"
                 .to_owned()
         }
         (None, _) => {
-            "none; with one, the cluster outlives the loss of half of its nodes".to_owned()
+            "none; with a witness, the cluster survives the loss of half of its nodes".to_owned()
         }
-    };
-    let silent = match new.sensitivity {
-        Sensitivity::Fast => "fast: for hosts in one rack",
-        Sensitivity::Normal => "normal",
-        Sensitivity::Wide => "wide: for hosts at different sites",
     };
     output::block(vec![
         ("cluster", new.name.clone()),
-        ("addresses", listed(&new.addresses, "none of its own")),
+        ("addresses", listed(&new.addresses, "none")),
         ("nodes", nodes.join(", ")),
         ("witness", witness),
-        ("sensitivity", silent.to_owned()),
+        settings::heartbeat_timeout(new.sensitivity),
     ])
 }
 
 #[cfg(test)]
 mod tests {
+    use api::cluster::Sensitivity;
+
     use super::*;
 
     #[test]
@@ -117,11 +121,11 @@ mod tests {
             witness: None,
         };
         insta::assert_snapshot!(summary(&new, &host), @r"
-        cluster      web
-        addresses    10.0.0.100/24
-        nodes        a (this host), 10.0.1.12
-        witness      none: one node decides, and its loss stops the cluster; --witness prevents that
-        sensitivity  fast: for hosts in one rack
+        cluster            web
+        addresses          10.0.0.100/24
+        nodes              a (this host), 10.0.1.12
+        witness            none: only one node votes, and the cluster stops if that node fails; add --witness
+        heartbeat timeout  fast (1 s)
         ");
         new.nodes.clear();
         assert!(summary(&new, &host).contains("a (this host)\n"));

@@ -16,18 +16,24 @@ use crate::{progress, prompt};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists cluster disks
+    /// List cluster disks
+    #[command(after_help = "Examples:\n  sanctum cluster disk list")]
     List,
-    /// Shows a cluster disk and who has it
+    /// Show a cluster disk and its owner
+    #[command(after_help = "Examples:\n  sanctum cluster disk show data")]
     Show {
-        /// Its name
+        /// Cluster disk name
         disk: String,
     },
-    /// Makes a LUN a cluster disk: all nodes are let in, one at a time may write
+    /// Add a LUN as a cluster disk; all nodes can log in, but only the owner can write
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster disk add data --target iqn.2026-11.com.example:cluster --san - --format ext4\n  \
+        sanctum cluster disk add old --target iqn.1992-04.com.example:vol1 --portal 10.0.2.20 --chap-user web")]
     Add(Box<Add>),
-    /// Makes a cluster disk an ordinary LUN again; what is on it stays
+    /// Remove a disk from the cluster; its data is kept
+    #[command(after_help = "Examples:\n  sanctum cluster disk remove data")]
     Remove {
-        /// Its name
+        /// Cluster disk name
         disk: String,
     },
 }
@@ -35,19 +41,19 @@ pub(crate) enum Command {
 /// Which LUN.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// What it is to be called
+    /// Name for the cluster disk
     name: String,
-    /// The target that shows it
+    /// Full IQN of the target; `sanctum target list` on the SAN shows it
     #[arg(long, value_name = "IQN")]
     target: String,
-    /// Its number
+    /// LUN number
     #[arg(long, value_name = "N", default_value_t = 0)]
     lun: u16,
-    /// Disk token of its SAN, where that is a Sanctum (made there: sanctum host token --for disk):
-    /// access and CHAP for all nodes are then set there; `-` reads a line of standard input
+    /// Token from `sanctum host token --for disk` on a Sanctum SAN, which then sets up access rules and CHAP for all
+    /// nodes; `-` reads it from standard input
     #[arg(long, value_name = "TOKEN", value_parser = host::token)]
     san: Option<Secret>,
-    /// A portal of any other SAN, one path each; repeat for several
+    /// Portal of a third-party SAN; repeat for multipath
     #[arg(
         long = "portal",
         value_name = "ADDRESS",
@@ -55,13 +61,13 @@ pub(crate) struct Add {
         conflicts_with = "san"
     )]
     portals: Vec<SocketAddr>,
-    /// Nodes prove themselves to that SAN as this user; the secret is asked for, or comes from a file
+    /// CHAP user name for a third-party SAN; prompts for the secret unless --chap-secret-file is given
     #[arg(long, value_name = "USER", requires = "portals")]
     chap_user: Option<String>,
-    /// File whose first line is the secret; `-` is standard input
+    /// Read the CHAP secret from the first line of this file; `-` is standard input
     #[arg(long, value_name = "FILE", requires = "chap_user")]
     chap_secret_file: Option<PathBuf>,
-    /// Makes a file system on it when a role first uses it; never where anything is on it already
+    /// Create this file system when a role first mounts the disk, provided that the disk is blank
     #[arg(long, value_enum, value_name = "FILE_SYSTEM")]
     format: Option<FileSystem>,
 }
@@ -88,9 +94,9 @@ impl Command {
                 let disks = client.cluster().await?.disks;
                 let found = disks.into_iter().find(|disk| disk.name == name);
                 let disk = found.ok_or_else(|| {
-                    let what = format!("there is no cluster disk {name}");
+                    let what = format!("cluster disk {name} does not exist");
                     Problem::new(Code::NotFound, what)
-                        .next("see those that are there: sanctum cluster disk list")
+                        .next("list the disks with `sanctum cluster disk list`")
                 })?;
                 context.output.one(&disk, fields(&disk))
             }
@@ -98,7 +104,7 @@ impl Command {
             Self::Remove { disk } => {
                 let removing = client.remove_cluster_disk(&disk);
                 let report = progress::waiting("removing the disk", removing).await?;
-                let sentence = format!("{disk} is no cluster disk any more");
+                let sentence = format!("cluster disk {disk} removed");
                 process::tell(context.output, &report, &sentence)
             }
         }
@@ -128,13 +134,13 @@ impl Add {
         };
         let adding = context.client.add_cluster_disk(&new);
         let report = progress::waiting("adding the disk", adding).await?;
-        let sentence = format!("{} is a cluster disk", new.name);
+        let sentence = format!("cluster disk {} added", new.name);
         process::tell(context.output, &report, &sentence)
     }
 }
 
 /// Columns of cluster disks.
-pub(super) const HEADER: [&str; 5] = ["disk", "owner", "role", "san", "unit"];
+pub(super) const HEADER: [&str; 5] = ["disk", "owner", "role", "san", "lun"];
 
 /// A cluster disk in these columns.
 pub(super) fn row(disk: &ClusterDiskView) -> Vec<String> {
@@ -151,20 +157,20 @@ pub(super) fn row(disk: &ClusterDiskView) -> Vec<String> {
 fn fields(disk: &ClusterDiskView) -> Vec<(&'static str, String)> {
     let or = |text: &Option<String>, none: &str| text.clone().unwrap_or_else(|| none.to_owned());
     let fence = match &disk.san {
-        Some(san) => format!("reservations, and the epoch that {san} keeps"),
+        Some(san) => format!("persistent reservations and the ownership epoch on {san}"),
         None => "reservations".to_owned(),
     };
     vec![
         ("name", disk.name.clone()),
-        ("unit", disk.unit.clone()),
-        ("identity", disk.identity.clone()),
+        ("LUN", disk.unit.clone()),
+        ("NAA ID", disk.identity.clone()),
         (
             "portals",
             Vec::from_iter(disk.portals.iter().map(ToString::to_string)).join(", "),
         ),
-        ("role", or(&disk.role, "none uses it")),
-        ("owner", or(&disk.owner, "nobody may write to it now")),
-        ("fenced by", fence),
+        ("role", or(&disk.role, "none")),
+        ("owner", or(&disk.owner, "none (no node can write)")),
+        ("fencing", fence),
     ]
 }
 
@@ -185,13 +191,13 @@ mod tests {
             portals: vec![([10, 0, 2, 10], 3260).into()],
         };
         insta::assert_snapshot!(output::block(fields(&disk)), @r"
-        name       data
-        unit       iqn.2026-11.local.sanctum:san1 LUN 0
-        identity   naa.6001
-        portals    10.0.2.10:3260
-        role       db
-        owner      nobody may write to it now
-        fenced by  reservations, and the epoch that san1 keeps
+        name     data
+        LUN      iqn.2026-11.local.sanctum:san1 LUN 0
+        NAA ID   naa.6001
+        portals  10.0.2.10:3260
+        role     db
+        owner    none (no node can write)
+        fencing  persistent reservations and the ownership epoch on san1
         ");
     }
 }

@@ -13,13 +13,13 @@ use crate::output::{self, Format};
 /// Which events.
 #[derive(Args, Debug)]
 pub(crate) struct Events {
-    /// Goes on, a line for each event as it happens, until ctrl-C
+    /// Keep printing new events until Ctrl-C
     #[arg(long)]
     follow: bool,
-    /// Only events after this number (default: the last ones)
-    #[arg(long, value_name = "N")]
+    /// List only events after this ID (default: the most recent events)
+    #[arg(long, value_name = "ID")]
     after: Option<u64>,
-    /// At most so many; while following, so many of those that are there already
+    /// Maximum number of past events to list
     #[arg(long, value_name = "N", default_value_t = limits::EVENTS_LISTED)]
     limit: usize,
 }
@@ -76,7 +76,7 @@ async fn follow(
 }
 
 /// Columns of events.
-const HEADER: [&str; 6] = ["number", "time", "severity", "kind", "about", "message"];
+const HEADER: [&str; 6] = ["id", "time", "severity", "code", "object", "message"];
 
 fn cells(event: &ClusterEvent) -> Vec<String> {
     let more = [&event.cause, &event.next_step];
@@ -97,7 +97,7 @@ fn cells(event: &ClusterEvent) -> Vec<String> {
 }
 
 /// Columns of events where there is little room.
-pub(super) const SHORT: [&str; 3] = ["time", "about", "event"];
+pub(super) const SHORT: [&str; 3] = ["time", "object", "event"];
 
 /// An event in these columns.
 pub(super) fn short(event: &ClusterEvent) -> Vec<String> {
@@ -139,8 +139,8 @@ mod tests {
             next_step: "Look at the host.".to_owned(),
         };
         insta::assert_snapshot!(output::table(&HEADER, vec![cells(&event)]), @r"
-        NUMBER  TIME                  SEVERITY  KIND  ABOUT  MESSAGE
-        12      2026-12-18T21:20:00Z  warning   210   san1   The witness does not answer. Its host is down. Look at the host.
+        ID  TIME                  SEVERITY  CODE  OBJECT  MESSAGE
+        12  2026-12-18T21:20:00Z  warning   210   san1    The witness does not answer. Its host is down. Look at the host.
         ");
         assert_eq!(time(u64::MAX), "");
     }

@@ -11,20 +11,24 @@ use crate::prompt;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists keys; their secrets are never shown
+    /// List keys, without their secrets
+    #[command(after_help = "Examples:\n  sanctum cluster key list")]
     List,
-    /// Keeps a TSIG key for names of roles in DNS, sealed to the nodes
+    /// Create or replace a TSIG key; it is stored encrypted, and only nodes can read it
+    #[command(after_help = "Examples:\n  sanctum cluster key set roles --secret-file roles.key")]
     Set {
-        /// Its name, as the DNS server knows it
+        /// Key name, as configured on the DNS server
         name: String,
-        /// File whose first line is its secret, such as hmac-sha256:BASE64; `-` is standard input. Without
-        /// one it is asked for
+        /// Read the secret, such as hmac-sha256:BASE64, from the first line of this file; `-` is standard input
+        /// (default: prompt)
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
     },
-    /// Forgets a key that no role uses
-    Remove {
-        /// Its name
+    /// Delete a key that no role uses
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum cluster key delete roles")]
+    Delete {
+        /// Key name
         name: String,
     },
 }
@@ -39,15 +43,15 @@ impl Command {
                 context.output.list(&keys, &["key"], rows)
             }
             Self::Set { name, secret_file } => {
-                let what = format!("secret of the key {name}");
+                let what = format!("secret of key {name}");
                 let secret = prompt::secret(&what, secret_file.as_deref(), "--secret-file")?;
                 let view = client.set_key(&name, &KeyText { secret }).await?;
-                let sentence = format!("the cluster has the key {name}");
+                let sentence = format!("key {name} set");
                 context.output.done(&view, &sentence)
             }
-            Self::Remove { name } => {
+            Self::Delete { name } => {
                 let view = client.remove_key(&name).await?;
-                let sentence = format!("the cluster has forgotten the key {name}");
+                let sentence = format!("key {name} deleted");
                 context.output.done(&view, &sentence)
             }
         }

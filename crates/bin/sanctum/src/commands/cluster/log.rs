@@ -12,13 +12,13 @@ use crate::progress;
 /// Which part of it.
 #[derive(Args, Debug)]
 pub(crate) struct Log {
-    /// How far back it goes, such as 30s, 10m or 2h
+    /// Show this much history, such as 30s, 10m or 2h
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = seconds)]
     since: u64,
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let wrong = || "a time such as 30s, 10m or 2h".to_owned();
+    let wrong = || "expected a duration such as 30s, 10m or 2h".to_owned();
     let time: SignedDuration = text.parse().map_err(|_| wrong())?;
     u64::try_from(time.as_secs())
         .ok()
@@ -64,7 +64,7 @@ fn merged(view: &LogView) -> String {
         .collect();
     for node in &view.nodes {
         if let Some(trouble) = &node.trouble {
-            text.push_str(&told(&node.name, &format!("(not all is here: {trouble})")));
+            text.push_str(&told(&node.name, &format!("(log incomplete: {trouble})")));
         }
     }
     text
@@ -112,7 +112,7 @@ mod tests {
         a       for 3 s
         san1  2026-12-18T10:00:02Z  INFO a vote
         a     2026-12-18T10:00:04Z  INFO role db starts
-        b     (not all is here: no answer)
+        b     (log incomplete: no answer)
         ");
     }
 }

@@ -4,7 +4,7 @@ use api::cluster::{NetworkChange, NetworkRole, NetworkView};
 use clap::{Subcommand, ValueEnum};
 use ipnet::IpNet;
 
-use super::status::Mood;
+use super::status::{Mood, state_word};
 use super::word;
 use crate::cli::Context;
 use crate::commands::listed;
@@ -12,14 +12,18 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists networks: each subnet that nodes have in common
+    /// List the subnets that the nodes share
+    #[command(after_help = "Examples:\n  sanctum cluster network list")]
     List,
-    /// Sets what a network is for; heartbeats go over all of them
+    /// Set the purpose of a network; heartbeats use all networks
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster network set 10.0.2.0/24 storage\n  \
+        sanctum cluster network set 10.0.4.0/24 migration")]
     Set {
-        /// Its subnet, such as 10.0.1.0/24
+        /// Subnet, such as 10.0.1.0/24
         #[arg(value_parser = user_text::address::with_prefix)]
         subnet: IpNet,
-        /// What it is for
+        /// Traffic that the network carries
         #[arg(value_enum)]
         purpose: Purpose,
     },
@@ -28,13 +32,13 @@ pub(crate) enum Command {
 /// What a network is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Purpose {
-    /// Clients reach roles over it, and nodes each other
+    /// Client access to roles, and traffic between nodes
     Client,
-    /// Nodes reach each other over it
+    /// Traffic between nodes
     Cluster,
-    /// Nodes reach their SAN over it
+    /// iSCSI traffic to the SAN
     Storage,
-    /// Memory of virtual machines moves over it
+    /// Live migration of VMs
     Migration,
 }
 
@@ -63,7 +67,7 @@ impl Command {
                     role: purpose.into(),
                 };
                 let view = context.client.change_network(&to).await?;
-                let sentence = format!("{subnet} is for {}", word(&to.role));
+                let sentence = format!("{subnet} is now a {} network", word(&to.role));
                 context.output.done(&view, &sentence)
             }
         }
@@ -71,14 +75,14 @@ impl Command {
 }
 
 /// Columns of networks.
-pub(super) const HEADER: [&str; 4] = ["network", "for", "state", "not heard"];
+pub(super) const HEADER: [&str; 4] = ["network", "purpose", "state", "unreachable"];
 
 /// A network in these columns.
 pub(super) fn row(network: &NetworkView) -> Vec<String> {
     vec![
         network.subnet.clone(),
         word(&network.role),
-        network.state.clone(),
+        state_word(&network.state).to_owned(),
         listed(&network.silent, ""),
     ]
 }

@@ -15,38 +15,45 @@ use crate::prompt::Consent;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists nodes
+    /// List nodes
+    #[command(after_help = "Examples:\n  sanctum cluster node list")]
     List,
-    /// Takes a host into the cluster
+    /// Add a host to the cluster
+    #[command(after_help = "Examples:\n  sanctum cluster node add -")]
     Add {
-        /// Its join token (made there: sanctum host token --for join); `-` reads a line of standard
-        /// input
+        /// Token from `sanctum host token --for join` on the new host; `-` reads it from standard input
         #[arg(value_parser = host::token)]
         token: Secret,
     },
-    /// Takes a node out of the cluster for good; drain it first
+    /// Remove a node from the cluster permanently; drain it first
+    #[command(
+        after_help = "Examples:\n  sanctum cluster node evict node2\n  sanctum cluster node evict node2 --force --yes"
+    )]
     Evict {
-        /// The node
+        /// Node name
         node: String,
-        /// Also where it does not answer: it then has to forget the cluster by itself
+        /// Evict an unreachable node; run `sanctum cluster forget` on it later
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Gives a node no further roles; those that it has stay
+    /// Stop placing roles on a node; its current roles keep running
+    #[command(after_help = "Examples:\n  sanctum cluster node pause node2")]
     Pause {
-        /// The node
+        /// Node name
         node: String,
     },
-    /// Moves all roles of a node away, and gives it no others: for work on the host
+    /// Move all roles off a node and pause it, for maintenance
+    #[command(after_help = "Examples:\n  sanctum cluster node drain node2")]
     Drain {
-        /// The node
+        /// Node name
         node: String,
     },
-    /// Gives a node roles again, after a pause, a drain or a quarantine
+    /// Allow roles on a paused, drained or quarantined node again
+    #[command(after_help = "Examples:\n  sanctum cluster node resume node2")]
     Resume {
-        /// The node
+        /// Node name
         node: String,
     },
 }
@@ -63,8 +70,8 @@ impl Command {
                 let token = host::read_token(&token, &[Purpose::Join])?;
                 let admit = Admit { token };
                 let adding = context.client.add_node(&admit);
-                let report = progress::waiting("taking the host in", adding).await?;
-                process::tell(context.output, &report, "the host is a node of the cluster")
+                let report = progress::waiting("adding the node", adding).await?;
+                process::tell(context.output, &report, "node added")
             }
             Self::Evict {
                 node,
@@ -72,17 +79,18 @@ impl Command {
                 consent,
             } => evict(context, &node, force, consent).await,
             Self::Pause { node } => {
-                let sentence = format!("{node} gets no further roles");
+                let sentence =
+                    format!("node {node} paused: it keeps its roles but accepts no new ones");
                 wish(context, &node, NodeWish::Paused, &sentence).await
             }
             Self::Drain { node } => {
                 let sentence = format!(
-                    "the roles of {node} move away; see how far they are: sanctum cluster node list"
+                    "draining node {node}; check progress with `sanctum cluster node list`"
                 );
                 wish(context, &node, NodeWish::Drained, &sentence).await
             }
             Self::Resume { node } => {
-                let sentence = format!("{node} gets roles again");
+                let sentence = format!("node {node} resumed");
                 wish(context, &node, NodeWish::Active, &sentence).await
             }
         }
@@ -113,22 +121,22 @@ async fn evict(
     let roles = node.map(|node| listed(&node.roles, "none"));
     // A name that is not there is the service's to refuse.
     let what = format!(
-        "{name} leaves the cluster {} for good. Roles that it has now: {}.",
+        "Node {name} will be permanently removed from cluster {}. Its current roles: {}.",
         view.name,
         roles.unwrap_or_else(|| "none".to_owned())
     );
-    if !consent.given(&what, "Evict it?")? {
+    if !consent.given(&what, "Evict the node?")? {
         return super::nothing_done(context);
     }
     let removal = Removal { force };
     let leaving = context.client.evict_node(name, &removal);
-    let report = progress::waiting("taking the node out", leaving).await?;
-    let sentence = format!("{name} is no node of {} any more", view.name);
+    let report = progress::waiting("evicting the node", leaving).await?;
+    let sentence = format!("node {name} evicted from cluster {}", view.name);
     process::tell(context.output, &report, &sentence)
 }
 
 /// Columns of nodes.
-pub(super) const HEADER: [&str; 5] = ["node", "state", "roles", "addresses", "release"];
+pub(super) const HEADER: [&str; 5] = ["node", "state", "roles", "addresses", "version"];
 
 /// A node in these columns.
 pub(super) fn row(node: &NodeView) -> Vec<String> {

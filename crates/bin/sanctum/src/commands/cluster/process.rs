@@ -33,7 +33,7 @@ fn show(report: &ProcessReport, sentence: &str) -> String {
         ]
     };
     let rows = report.steps.iter().map(row).collect();
-    let mut text = output::table(&["step", "time", "outcome"], rows);
+    let mut text = output::table(&["step", "time", "result"], rows);
     // What failed, and what to do about it, is told as an error.
     if report.steps.iter().all(|step| !step.failed) {
         text.push_str(&format!("\n{sentence}\n"));
@@ -46,7 +46,7 @@ fn show(report: &ProcessReport, sentence: &str) -> String {
 }
 
 fn failed(report: &ProcessReport, step: &ProcessStep) -> Failure {
-    let mut problem = Problem::new(Code::Refused, format!("{}: failed", step.what));
+    let mut problem = Problem::new(Code::Refused, format!("step failed: {}", step.what));
     if !step.detail.is_empty() {
         problem = problem.detail(step.detail.clone());
     }
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn steps_then_what_is_next() {
         insta::assert_snapshot!(show(&report(false), "b is a node of web"), @r"
-        STEP       TIME   OUTCOME
+        STEP       TIME   RESULT
         reach b    0.1 s  10.0.1.12:7260
         take b in  2.0 s  it does not answer
 
@@ -95,7 +95,7 @@ mod tests {
         assert!(show(&report, "b is a node").ends_with("take b in  2.0 s  failed\n"));
         let failure = failed(&report, &report.steps[1]);
         insta::assert_snapshot!(failure.render(Format::Table, false), @r"
-        error: take b in: failed
+        error: step failed: take b in
           it does not answer
         what to do: sanctum cluster status; a disk
         ");

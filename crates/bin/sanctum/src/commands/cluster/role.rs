@@ -3,12 +3,14 @@
 pub(super) mod define;
 pub(super) mod settle;
 
-use api::cluster::{ClusterView, FailResource, MoveRole, Reached, ResourceView, RoleView};
+use api::cluster::{
+    ClusterView, FailResource, MoveRole, Reached, ResourceView, RoleText, RoleView,
+};
 use api::{Code, Problem};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
-use super::status::Mood;
-use super::vm;
+use super::status::{Mood, state_word};
+use super::{file, vm};
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -17,63 +19,111 @@ use settle::{Goal, Patience};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists roles
+    /// List roles
+    #[command(after_help = "Examples:\n  sanctum cluster role list")]
     List,
-    /// Shows a role with its resources
+    /// Show a role and its resources
+    #[command(
+        after_help = "Examples:\n  sanctum cluster role show db\n  sanctum cluster role show db --definition"
+    )]
     Show {
-        /// The role
+        /// Role name
         role: String,
-        /// Only what it was told to be, as a file for `role add` and `role edit`
+        /// Print the definition as a role file, for `role create --file` and `role edit --file`
         #[arg(long)]
         definition: bool,
     },
-    /// Adds a role and starts it
-    Add(Box<define::Add>),
-    /// Changes a role: in an editor, or to what a file says
+    /// Create a role and start it
+    #[command(alias = "add")]
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster role create db --ip 10.0.1.50/24 --disk data --mount /srv/data --unit postgresql@15-db.service\n  \
+        sanctum cluster role create files --ip 10.0.1.51/24 --disk files --mount /srv/files --share files\n  \
+        sanctum cluster role create proxy --ip 10.0.1.52/24 --agent heartbeat:nginx --param configfile=/etc/nginx/nginx.conf\n  \
+        sanctum cluster role create db --file db.toml")]
+    Create(Box<define::Add>),
+    /// Change the placement of a role; an empty value ("") clears a list
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster role set db --preferred-owner node1 --failback 22-6\n  \
+        sanctum cluster role set web --start-after db --start-delay 30")]
+    Set {
+        /// Role name
+        role: String,
+        #[command(flatten)]
+        place: Box<define::Place>,
+    },
+    /// Edit the definition of a role in an editor, or replace it from a file
+    #[command(
+        after_help = "Examples:\n  sanctum cluster role edit db\n  sanctum cluster role edit db --file db.toml"
+    )]
     Edit(define::Edit),
-    /// Starts a role; also one that was given up because it failed too often
+    /// Start an offline or failed role
+    #[command(after_help = "Examples:\n  sanctum cluster role start db")]
     Start {
-        /// The role
+        /// Role name
         role: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Stops a role; it stays offline until it is started
+    /// Stop a role; it stays offline until you start it
+    #[command(after_help = "Examples:\n  sanctum cluster role stop db")]
     Stop {
-        /// The role
+        /// Role name
         role: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Moves a role to another node
+    /// Move a role to another node
+    #[command(
+        after_help = "Examples:\n  sanctum cluster role move db\n  sanctum cluster role move db node2"
+    )]
     Move {
-        /// The role
+        /// Role name
         role: String,
-        /// The node (default: the best other one)
-        #[arg(long, value_name = "NODE")]
-        to: Option<String>,
+        #[command(flatten)]
+        to: Destination,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Lets a resource fail, to see what the cluster does then
+    /// Simulate the failure of a resource, to test restart and failover
+    #[command(after_help = "Examples:\n  sanctum cluster role fail db files")]
     Fail {
-        /// The role
+        /// Role name
         role: String,
-        /// The resource of it
+        /// Resource name, as listed by `role show`
         resource: String,
     },
-    /// Vouches that nothing of a role runs any more on the node that had it, so that others may start it
-    Absolve {
-        /// The role
+    /// Confirm that a role is stopped on its failed node, so that another node can start it
+    #[command(alias = "absolve")]
+    #[command(after_help = "Examples:\n  sanctum cluster role confirm-fenced db")]
+    ConfirmFenced {
+        /// Role name
         role: String,
         #[command(flatten)]
         consent: Consent,
     },
-    /// Removes a role that is offline; what is on its disks stays
-    Remove {
-        /// The role
+    /// Delete an offline role; the data on its disks is kept
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum cluster role delete db")]
+    Delete {
+        /// Role name
         role: String,
     },
+}
+
+/// The node to move to, as an argument or as an option.
+#[derive(Args, Debug)]
+pub(crate) struct Destination {
+    /// Destination node (default: the best other node)
+    node: Option<String>,
+    /// Same as the NODE argument
+    #[arg(long, value_name = "NODE", conflicts_with = "node")]
+    to: Option<String>,
+}
+
+impl Destination {
+    pub(super) fn node(&self) -> Option<String> {
+        self.node.as_ref().or(self.to.as_ref()).cloned()
+    }
 }
 
 impl Command {
@@ -86,7 +136,14 @@ impl Command {
                 context.output.list(&roles, &HEADER, rows)
             }
             Self::Show { role, definition } => show(context, &role, definition).await,
-            Self::Add(add) => add.run(context).await,
+            Self::Create(create) => create.run(context).await,
+            Self::Set { role, place } => {
+                let put = |definition: &mut RoleText| {
+                    place.put(definition);
+                    Ok(())
+                };
+                define::update(context, "role", &role, put).await
+            }
             Self::Edit(edit) => edit.run(context).await,
             Self::Start { role, patience } => {
                 client.start_role(&role).await?;
@@ -99,7 +156,7 @@ impl Command {
             Self::Move { role, to, patience } => {
                 let before = find(client.cluster().await?, &role)?;
                 let wanted = MoveRole {
-                    to,
+                    to: to.node(),
                     post_copy: false,
                 };
                 client.move_role(&role, &wanted).await?;
@@ -112,15 +169,15 @@ impl Command {
                 let what = FailResource { resource };
                 let view = client.fail_resource(&role, &what).await?;
                 let sentence = format!(
-                    "{} of {role} fails now; see what comes of it: sanctum cluster events --follow",
+                    "simulating a failure of resource {} in role {role}; watch with `sanctum cluster events --follow`",
                     what.resource
                 );
                 context.output.done(&view, &sentence)
             }
-            Self::Absolve { role, consent } => absolve(context, &role, consent).await,
-            Self::Remove { role } => {
+            Self::ConfirmFenced { role, consent } => absolve(context, &role, consent).await,
+            Self::Delete { role } => {
                 let view = client.remove_role(&role).await?;
-                context.output.done(&view, &format!("role {role} removed"))
+                context.output.done(&view, &format!("role {role} deleted"))
             }
         }
     }
@@ -130,9 +187,9 @@ impl Command {
 pub(super) fn find(view: ClusterView, name: &str) -> Result<RoleView, Failure> {
     let found = view.roles.into_iter().find(|role| role.name == name);
     found.ok_or_else(|| {
-        let problem = Problem::new(Code::NotFound, format!("there is no role {name}"));
+        let problem = Problem::new(Code::NotFound, format!("role {name} does not exist"));
         problem
-            .next("see those that are there: sanctum cluster role list")
+            .next("list the roles with `sanctum cluster role list`")
             .into()
     })
 }
@@ -140,7 +197,12 @@ pub(super) fn find(view: ClusterView, name: &str) -> Result<RoleView, Failure> {
 async fn show(context: &Context, name: &str, definition: bool) -> Result<(), Failure> {
     let role = find(context.client.cluster().await?, name)?;
     if definition {
-        let text = define::written(&role.role)?;
+        let mut text = file::role_file(&role.role)?;
+        // Scripts edit the inline table of a VM in this output, so only `vm show` prints a VM file.
+        if vm::machine_of(&role.role).is_some() {
+            let hint = format!("`sanctum vm show {name} --definition` prints a simpler VM file");
+            text = format!("# This role is a VM: {hint}.\n{text}");
+        }
         return context.output.done(&role.role, text.trim_end());
     }
     if context.output.format == Format::Json {
@@ -151,28 +213,28 @@ async fn show(context: &Context, name: &str, definition: bool) -> Result<(), Fai
 
 async fn absolve(context: &Context, name: &str, consent: Consent) -> Result<(), Failure> {
     let role = find(context.client.cluster().await?, name)?;
-    let node = role.node.as_deref().unwrap_or("the node that had it");
+    let node = role.node.as_deref().unwrap_or("its last owner");
     let what = format!(
-        "Others may then start {name}. If anything of it still runs on {node}, it runs twice: an \
-         address answers from two hosts, and what is on no cluster disk is written by both.\n\
-         Switch {node} off, or look at its processes and addresses first."
+        "Another node can then start role {name}. If any part of the role is still running on {node}, it will run \
+         twice: two hosts answer on one address, and both write to any storage that is not a cluster disk.\nPower \
+         off {node} first, or check its processes and addresses."
     );
-    if !consent.given(&what, "Does nothing of it run there?")? {
+    if !consent.given(&what, "Is the role completely stopped on that node?")? {
         return super::nothing_done(context);
     }
     let view = context.client.absolve_role(name).await?;
-    let sentence = format!("{name} may be started elsewhere");
+    let sentence = format!("fencing of role {name} confirmed: another node can now start it");
     context.output.done(&view, &sentence)
 }
 
 /// Columns of roles.
-pub(super) const HEADER: [&str; 4] = ["role", "state", "node", "why"];
+pub(super) const HEADER: [&str; 4] = ["role", "state", "node", "reason"];
 
 /// A role in these columns.
 pub(super) fn row(role: &RoleView) -> Vec<String> {
     vec![
         role.name.clone(),
-        role.state.clone(),
+        state_word(&role.state).to_owned(),
         role.node.clone().unwrap_or_default(),
         role.why.clone().unwrap_or_default(),
     ]
@@ -194,15 +256,18 @@ fn told(role: &RoleView) -> String {
     let on = role.node.as_ref().map(|node| format!(" on {node}"));
     let mut fields = vec![
         ("role", role.name.clone()),
-        ("state", format!("{}{}", role.state, on.unwrap_or_default())),
+        (
+            "state",
+            format!("{}{}", state_word(&role.state), on.unwrap_or_default()),
+        ),
     ];
     if let Some(why) = &role.why {
-        fields.push(("why", why.clone()));
+        fields.push(("reason", why.clone()));
     }
     if role.pending {
         let next = format!("sanctum vm restart {}", role.name);
-        let changed = format!("its virtual machine stays as it was until it starts anew: {next}");
-        fields.push(("changed", changed));
+        let changed = format!("changes apply at the next start of the VM: `{next}`");
+        fields.push(("pending", changed));
     }
     fields.extend(define::told_place(text));
     fields.extend(vm::told_machine(text));
@@ -218,7 +283,7 @@ fn told(role: &RoleView) -> String {
             why.to_owned(),
         ]
     });
-    let header = ["resource", "what", "after", "state", "why"];
+    let header = ["resource", "description", "depends on", "state", "reason"];
     let table = output::table(&header, resources.collect());
     format!("{}\n{table}", output::block(fields))
 }
@@ -261,19 +326,19 @@ mod tests {
             }),
         });
         insta::assert_snapshot!(told(&role), @r"
-        role            db
-        state           failed on a
-        why             unit postgresql.service ended
-        possible nodes  all
-        preferred       none
-        priority        medium
-        goes back       when somebody moves it
+        role              db
+        state             failed on a
+        reason            unit postgresql.service ended
+        possible owners   all
+        preferred owners  none
+        priority          medium
+        failback          never
 
-        RESOURCE    WHAT                     AFTER           STATE    WHY
+        RESOURCE    DESCRIPTION              DEPENDS ON      STATE    REASON
         address     address 10.0.0.50/24     -               offline  -
         postgresql  unit postgresql.service  address, files  failed   ended with code 1
         ");
         let missing = find(well(), "dd").unwrap_err();
-        assert_eq!(missing.problem.what, "there is no role dd");
+        assert_eq!(missing.problem.what, "role dd does not exist");
     }
 }

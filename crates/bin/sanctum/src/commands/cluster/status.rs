@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use api::cluster::{ClusterQuery, ClusterView};
 
-use super::{disk, events, network, node, role, troubles, word};
+use super::{disk, events, network, node, role, settings, troubles};
 use crate::cli::Context;
 use crate::commands::listed;
 use crate::failure::Failure;
@@ -42,6 +42,14 @@ impl Mood {
             Self::Care | Self::Bad if color => format!("{}{text}{OFF}", self.paint()),
             _ => text.to_owned(),
         }
+    }
+}
+
+/// The text for a state of a role or network in the API.
+pub(super) fn state_word(state: &str) -> &str {
+    match state {
+        "partly" => "degraded",
+        other => other,
     }
 }
 
@@ -99,13 +107,13 @@ fn head(view: &ClusterView) -> Vec<(&'static str, String)> {
     let voter = |voter: &api::cluster::VoterView| {
         let mut words = Vec::new();
         if view.leader.as_ref() == Some(&voter.name) {
-            words.push("leads");
+            words.push("leader");
         }
         if voter.witness {
             words.push("witness");
         }
         if voter.silent.is_some() {
-            words.push("silent");
+            words.push("unreachable");
         }
         match words.as_slice() {
             [] => voter.name.clone(),
@@ -117,11 +125,11 @@ fn head(view: &ClusterView) -> Vec<(&'static str, String)> {
     vec![
         (
             "cluster",
-            format!("{}, as {} sees it", view.name, view.told_by),
+            format!("{} (reported by {})", view.name, view.told_by),
         ),
-        ("answers at", listed(&view.addresses, "its nodes only")),
+        ("addresses", listed(&view.addresses, "none")),
         ("quorum", format!("{quorum}: {}", voters.join(", "))),
-        ("sensitivity", word(&view.sensitivity)),
+        settings::heartbeat_timeout(view.sensitivity),
     ]
 }
 
@@ -138,7 +146,7 @@ fn part(command: &str, header: &[&str], mut rows: Vec<(Mood, Vec<String>)>, colo
     let mut text = format!("\n{}", table(header, rows, color));
     if more > 0 {
         text.push_str(&format!(
-            "and {more} more: sanctum cluster {command} list\n"
+            "and {more} more: see `sanctum cluster {command} list`\n"
         ));
     }
     text
@@ -256,27 +264,27 @@ pub(super) mod tests {
     #[test]
     fn one_screen() {
         insta::assert_snapshot!(screen(&well(), false), @r"
-        cluster      web, as a sees it
-        answers at   10.0.0.100/24
-        quorum       yes: a (leads), b, san1 (witness)
-        sensitivity  normal
+        cluster            web (reported by a)
+        addresses          10.0.0.100/24
+        quorum             yes: a (leader), b, san1 (witness)
+        heartbeat timeout  normal (3 s)
 
-        NODE  STATE  ROLES  ADDRESSES             RELEASE
+        NODE  STATE  ROLES  ADDRESSES             VERSION
         a     up     db     10.0.1.11, 10.0.2.11  0.1.0
         b     up     -      10.0.1.12, 10.0.2.12  0.1.0
 
-        ROLE  STATE   NODE  WHY
+        ROLE  STATE   NODE  REASON
         db    online  a     -
 
-        DISK  OWNER  ROLE  SAN   UNIT
+        DISK  OWNER  ROLE  SAN   LUN
         data  a      db    san1  iqn.2026-11.local.sanctum:san1 LUN 0
 
-        NETWORK      FOR      STATE  NOT HEARD
+        NETWORK      PURPOSE  STATE  UNREACHABLE
         10.0.1.0/24  client   up     -
         10.0.2.0/24  storage  up     -
 
-        TIME                  ABOUT  EVENT
-        2026-12-18T21:20:00Z  db     The role is being started.
+        TIME                  OBJECT  EVENT
+        2026-12-18T21:20:00Z  db      The role is being started.
         ");
     }
 
@@ -304,7 +312,7 @@ pub(super) mod tests {
         view.roles[99].state = "failed".to_owned();
         let text = screen(&view, false);
         assert!(
-            text.contains("and 88 more: sanctum cluster role list"),
+            text.contains("and 88 more: see `sanctum cluster role list`"),
             "{text}"
         );
         assert!(text.contains("r99 "), "{text}");

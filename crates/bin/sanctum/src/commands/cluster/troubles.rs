@@ -34,9 +34,9 @@ pub(super) fn find(view: &ClusterView) -> Vec<Trouble> {
     troubles.extend(view.nodes.iter().flat_map(obstacles));
     troubles.extend(witness(view));
     troubles.extend(view.shortage.as_ref().map(|lost| {
-        let next = "add memory or a node, or stop what is not needed";
+        let next = "add memory or a node, or stop VMs that are not needed";
         care(
-            format!("there is too little room for a loss: {lost}"),
+            format!("not enough failover capacity: {lost}"),
             next.to_owned(),
         )
     }));
@@ -60,7 +60,7 @@ pub(super) fn told(troubles: &[Trouble], color: bool) -> String {
     }
     let more = troubles.len().saturating_sub(limits::STATUS_ROWS);
     if more > 0 {
-        let _ = writeln!(text, "and {more} more like these");
+        let _ = writeln!(text, "and {more} more");
     }
     if !troubles.is_empty() {
         text.push('\n');
@@ -85,19 +85,21 @@ fn quorum(view: &ClusterView) -> Option<Trouble> {
         };
         return Some(bad(
             format!(
-                "{} has no quorum: it has stopped its roles, and nothing can be changed",
+                "{} has no quorum: its roles are stopped and the configuration is read-only",
                 view.told_by
             ),
             format!(
-                "bring {silent} back, or the network to them; only where they are lost for good: \
-                 sanctum cluster force-quorum"
+                "restore {silent} or the network; only after a permanent loss, run `sanctum cluster force-quorum`"
             ),
         ));
     }
     let leaderless = view.leader.is_none();
     leaderless.then(|| {
-        let next = "look again: choosing a leader takes some seconds at most";
-        care("nobody leads at the moment".to_owned(), next.to_owned())
+        let next = "check again in a few seconds";
+        care(
+            "the cluster has no leader: an election is in progress".to_owned(),
+            next.to_owned(),
+        )
     })
 }
 
@@ -113,26 +115,25 @@ fn role(role: &RoleView) -> Option<Trouble> {
     if let Some((resource, why)) = stuck {
         let node = role.node.as_deref().unwrap_or("its node");
         return Some(bad(
-            format!("{resource} of role {name} cannot be ended on {node}: {why}"),
+            format!("cannot stop resource {resource} of role {name} on {node}: {why}"),
             format!(
-                "restart {node}; or make sure that nothing of the role runs there, then: \
-                 sanctum cluster role absolve {name}"
+                "reboot {node}, or make sure that the role is stopped there and run `sanctum cluster role \
+                 confirm-fenced {name}`"
             ),
         ));
     }
     let state = match role.state.as_str() {
         "failed" => "has failed",
-        "partly" => "runs only in part",
+        "partly" => "is degraded",
         // Offline with a reason: not because somebody wanted it.
-        "offline" if role.why.is_some() => "is on no node",
+        "offline" if role.why.is_some() => "is not running on any node",
         _ => return None,
     };
     let why = role.why.as_ref().map(|why| format!(": {why}"));
     Some(bad(
         format!("role {name} {state}{}", why.unwrap_or_default()),
         format!(
-            "see sanctum cluster role show {name}; once that is mended: \
-             sanctum cluster role start {name}"
+            "find the cause with `sanctum cluster role show {name}`, fix it, then run `sanctum cluster role start {name}`"
         ),
     ))
 }
@@ -144,18 +145,17 @@ fn node(view: &ClusterView, node: &NodeView) -> Option<Trouble> {
     match (node.state.as_str(), silent) {
         ("down", why) => {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            let next = "look at its power, console and cables; then run: sanctum cluster validate";
+            let next =
+                "check the node's power, console and cables, then run `sanctum cluster validate`";
             Some(bad(format!("node {name} is down{why}"), next.to_owned()))
         }
         ("quarantined", _) => Some(care(
-            format!("node {name} gets no roles for a while: it was lost too often"),
-            format!("mend the cause, then: sanctum cluster node resume {name}"),
+            format!("node {name} is quarantined after repeated failures and accepts no roles"),
+            format!("fix the cause, then run `sanctum cluster node resume {name}`"),
         )),
         (_, Some(why)) => Some(care(
-            format!("node {name} is up, but does not vote: {why}"),
-            format!(
-                "look at the log of its service: sanctum cluster log; and at the disk of {name}"
-            ),
+            format!("node {name} is up but is not voting: {why}"),
+            format!("check `sanctum cluster log` and the local disk of {name}"),
         )),
         _ => None,
     }
@@ -171,9 +171,13 @@ fn obstacles(node: &NodeView) -> Vec<Trouble> {
         )
     });
     let leftovers = node.leftovers.iter().map(|(role, user)| {
-        let what =
-            format!("node {name} cannot take role {role}: its disk is still in use there ({user})");
-        care(what, format!("on {name}, unmount it or end the process"))
+        let what = format!(
+            "node {name} cannot run role {role}: the role's disk is still in use there ({user})"
+        );
+        care(
+            what,
+            format!("on {name}, unmount the disk or stop the process that uses it"),
+        )
     });
     links
         .chain(leftovers)
@@ -185,8 +189,8 @@ fn witness(view: &ClusterView) -> Option<Trouble> {
     let witness = view.voters.iter().find(|voter| voter.witness)?;
     let why = witness.silent.as_ref()?;
     Some(care(
-        format!("the witness {} does not answer: {why}", witness.name),
-        "look at its host and the network to it: one more loss may stop the cluster".to_owned(),
+        format!("witness {} is unreachable: {why}", witness.name),
+        "check the witness host and its network; one more failure can stop the cluster".to_owned(),
     ))
 }
 
@@ -204,10 +208,11 @@ fn network(view: &ClusterView, network: &NetworkView) -> Option<Trouble> {
         .collect();
     let what = match (network.state.as_str(), silent.as_slice()) {
         ("up", _) | (_, []) => return None,
-        ("down", _) => format!("no node is heard on the network {subnet}"),
-        (_, names) => format!("{} cannot be heard on {subnet}", names.join(", ")),
+        ("down", _) => format!("network {subnet} is down: no heartbeat from any node"),
+        (_, names) => format!("no heartbeat from {} on network {subnet}", names.join(", ")),
     };
-    let next = "look at its cables and switch; then run: sanctum cluster validate --only network";
+    let next =
+        "check the cables and the switch, then run `sanctum cluster validate --only network`";
     Some(care(what, next.to_owned()))
 }
 
@@ -233,7 +238,7 @@ mod tests {
         }
         insta::assert_snapshot!(told(&find(&view), false), @r"
         error: node b is down: no answer
-          what to do: look at its power, console and cables; then run: sanctum cluster validate
+          what to do: check the node's power, console and cables, then run `sanctum cluster validate`
         ");
     }
 
@@ -256,20 +261,20 @@ mod tests {
         });
         view.roles.push(stuck);
         insta::assert_snapshot!(told(&find(&view), false), @r"
-        error: a has no quorum: it has stopped its roles, and nothing can be changed
-          what to do: bring san1 back, or the network to them; only where they are lost for good: sanctum cluster force-quorum
+        error: a has no quorum: its roles are stopped and the configuration is read-only
+          what to do: restore san1 or the network; only after a permanent loss, run `sanctum cluster force-quorum`
         error: role db has failed: postgresql ended with code 1
-          what to do: see sanctum cluster role show db; once that is mended: sanctum cluster role start db
-        error: address of role files cannot be ended on a: it ignores SIGKILL
-          what to do: restart a; or make sure that nothing of the role runs there, then: sanctum cluster role absolve files
-        warning: node b gets no roles for a while: it was lost too often
-          what to do: mend the cause, then: sanctum cluster node resume b
-        warning: the witness san1 does not answer: connection refused
-          what to do: look at its host and the network to it: one more loss may stop the cluster
-        warning: there is too little room for a loss: without a there is no place for mail
-          what to do: add memory or a node, or stop what is not needed
-        warning: b cannot be heard on 10.0.1.0/24
-          what to do: look at its cables and switch; then run: sanctum cluster validate --only network
+          what to do: find the cause with `sanctum cluster role show db`, fix it, then run `sanctum cluster role start db`
+        error: cannot stop resource address of role files on a: it ignores SIGKILL
+          what to do: reboot a, or make sure that the role is stopped there and run `sanctum cluster role confirm-fenced files`
+        warning: node b is quarantined after repeated failures and accepts no roles
+          what to do: fix the cause, then run `sanctum cluster node resume b`
+        warning: witness san1 is unreachable: connection refused
+          what to do: check the witness host and its network; one more failure can stop the cluster
+        warning: not enough failover capacity: without a there is no place for mail
+          what to do: add memory or a node, or stop VMs that are not needed
+        warning: no heartbeat from b on network 10.0.1.0/24
+          what to do: check the cables and the switch, then run `sanctum cluster validate --only network`
         ");
     }
 }

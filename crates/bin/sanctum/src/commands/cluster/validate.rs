@@ -20,24 +20,22 @@ use crate::prompt::{self, Consent};
 /// What to test.
 #[derive(Args, Debug)]
 pub(crate) struct Validate {
-    /// Validate or join token of another host (made there: sanctum host token --for validate), which
-    /// is tested with this one; a join token is not used up; `-` reads a line of standard input;
-    /// repeat for each (default: the nodes of this host's cluster)
+    /// Token from `sanctum host token --for validate` (or `--for join`, which stays valid) on another host to test; `-`
+    /// reads it from standard input; repeatable (default: the nodes of this cluster)
     #[arg(long = "node", value_name = "TOKEN", value_parser = host::token)]
     nodes: Vec<Secret>,
-    /// LUNs that could become cluster disks: all that a portal shows, or those of a target, or one;
-    /// repeat for several, and for several portals
+    /// LUNs to test as cluster disks: all LUNs of a portal, all LUNs of a target, or one LUN; repeatable
     #[arg(long = "disk", value_name = "PORTAL[/TARGET[/LUN]]", value_parser = disks)]
     disks: Vec<DisksToTest>,
     #[command(flatten)]
     chap: ChapArgs,
-    /// Only this test, or category (inventory, network, storage, system, virtual-machines, cluster); repeat for several
+    /// Run only this test or category (inventory, network, storage, system, virtual-machines, cluster); repeatable
     #[arg(long, value_name = "TEST")]
     only: Vec<String>,
-    /// Not this test, or category; repeat for several
+    /// Skip this test or category; repeatable
     #[arg(long, value_name = "TEST")]
     skip: Vec<String>,
-    /// Witness and SAN may live on a node: the cluster then falls with that one
+    /// Allow the witness or the SAN to run on a node, which makes that node a single point of failure
     #[arg(long)]
     accept_single_failure: bool,
     #[command(flatten)]
@@ -49,11 +47,15 @@ pub(crate) struct Validate {
 /// Reports of earlier tests.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Report {
-    /// Lists the reports that are kept, newest first
+    /// List the stored reports, newest first
+    #[command(after_help = "Examples:\n  sanctum cluster report list")]
     List,
-    /// Shows one
+    /// Show a report
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster report show 3 --all\n  \
+        sanctum cluster report show 3 --report report.html")]
     Show {
-        /// Its number in the listing
+        /// Report number, as listed by `report list`
         number: u64,
         #[command(flatten)]
         keep: Keep,
@@ -63,16 +65,16 @@ pub(crate) enum Report {
 /// How a report is given.
 #[derive(Args, Debug)]
 pub(crate) struct Keep {
-    /// Writes the report as a page into a file
+    /// Write the report to this file as HTML
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Writes it as JUnit XML into a file
+    /// Write the report to this file as JUnit XML
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// The report as JSON, as with --output json
+    /// Print the report as JSON; same as --output json
     #[arg(long)]
     json: bool,
-    /// Shows also what is as it should be
+    /// Also show the tests that passed
     #[arg(long)]
     all: bool,
 }
@@ -83,9 +85,10 @@ fn disks(text: &str) -> Result<DisksToTest, String> {
     let portal = portal::address(parts.next().unwrap_or(""))?;
     let target = parts.next().map(str::to_owned);
     let lun = parts.next().map(str::parse::<u16>).transpose();
-    let lun = lun.map_err(|_| "the LUN is a number, such as in 10.0.2.1/iqn.2026-11.a:b/0")?;
+    let lun =
+        lun.map_err(|_| "the LUN must be a number, as in 10.0.2.1/iqn.2026-11.com.example:data/0")?;
     if target.as_ref().is_some_and(String::is_empty) {
-        return Err("the target's name stands after the portal".to_owned());
+        return Err("expected a target IQN after the portal and \"/\"".to_owned());
     }
     Ok(DisksToTest {
         portal,
@@ -98,7 +101,7 @@ fn disks(text: &str) -> Result<DisksToTest, String> {
 fn told(disks: &DisksToTest) -> String {
     let portal = disks.portal;
     match (&disks.target, disks.lun) {
-        (None, _) => format!("all LUNs that {portal} shows"),
+        (None, _) => format!("all LUNs at {portal}"),
         (Some(target), None) => format!("all LUNs of {target} at {portal}"),
         (Some(target), Some(lun)) => format!("LUN {lun} of {target} at {portal}"),
     }
@@ -123,8 +126,8 @@ impl Validate {
             report = follow(context, id) => report?,
             _ = tokio::signal::ctrl_c() => {
                 client.give_up_validation(id).await?;
-                let problem = Problem::new(Code::Cancelled, "the tests were given up");
-                return Err(problem.next("what they had begun on disks is put back within half a minute").into());
+                let problem = Problem::new(Code::Cancelled, "validation canceled");
+                return Err(problem.next("wait 30 seconds for test changes on the disks to be undone before you use them").into());
             }
         };
         self.keep.give(context.output, report)
@@ -136,7 +139,9 @@ impl Validate {
             return Ok(self.consent.yes);
         }
         if !prompt::interactive() {
-            eprintln!("nothing is written to the disks; with --yes their failover is tested, too");
+            eprintln!(
+                "skipping the tests that write to the disks; add --yes to test disk failover too"
+            );
             return Ok(false);
         }
         eprintln!("Some tests reserve these disks and write to them:");
@@ -144,16 +149,16 @@ impl Validate {
             eprintln!("  {}", told(disks));
         }
         eprintln!(
-            "What was there is put back, and a disk that something uses is left alone.\n\
-             Without these tests the rest is tested all the same.\n"
+            "The original data is restored afterwards, and disks that are in use are skipped.\nIf you answer no, \
+             only the other tests run.\n"
         );
-        prompt::yes_or_no("May they write?")
+        prompt::yes_or_no("Allow writing to these disks?")
     }
 }
 
 /// Shows what is being tested until the report is there.
 async fn follow(context: &Context, id: u64) -> Result<Value, Failure> {
-    let bar = progress::spinner("testing");
+    let bar = progress::spinner("validating");
     let mut query = ValidationQuery::default();
     loop {
         // Each answer comes within a bound.
@@ -165,8 +170,11 @@ async fn follow(context: &Context, id: u64) -> Result<Value, Failure> {
         if view.done {
             bar.finish_and_clear();
             return view.report.ok_or_else(|| {
-                let problem = Problem::new(Code::Cancelled, "the tests were given up by somebody");
-                problem.next("repeat them").into()
+                let problem = Problem::new(
+                    Code::Cancelled,
+                    "validation was canceled from another session",
+                );
+                problem.next("run `sanctum cluster validate` again").into()
             });
         }
     }
@@ -186,7 +194,7 @@ impl Report {
                     ]
                 });
                 let rows = rows.collect();
-                let header = ["number", "time", "worst", "about"];
+                let header = ["number", "time", "result", "title"];
                 context.output.list(&reports, &header, rows)
             }
             Self::Show { number, keep } => {
@@ -206,10 +214,10 @@ impl Keep {
             Output { format }.one(&report, Vec::new())?;
         }
         let report: ::doctor::Report = serde_json::from_value(report).map_err(|error| {
-            let what = "this report is of another release than this command";
+            let what = "cannot read the validation report: it comes from another Sanctum version";
             Problem::new(Code::Internal, what)
                 .detail(error.to_string())
-                .next("use the sanctum of the service's release, or read it with --json")
+                .next("use the same version of `sanctum` as the service, or add --json")
         })?;
         if !is_json {
             let style = ::doctor::Style {
@@ -240,7 +248,9 @@ fn outcome(report: &::doctor::Report) -> Result<(), Failure> {
     let failed = report.counts.get("failure").copied().unwrap_or(0);
     let problem = Problem::new(Code::Refused, format!("{} failed", count(failed, "test")));
     Err(Failure {
-        problem: problem.next("see `mend` at each of them, then test again"),
+        problem: problem.next(
+            "follow the advice under each failed test, then run `sanctum cluster validate` again",
+        ),
         exit: Exit::Failed,
     })
 }
@@ -252,7 +262,7 @@ mod tests {
     #[test]
     fn where_disks_are() {
         for (text, expected) in [
-            ("10.0.2.1", "all LUNs that 10.0.2.1:3260 shows"),
+            ("10.0.2.1", "all LUNs at 10.0.2.1:3260"),
             (
                 "[fd00::1]:3261/iqn.a:b",
                 "all LUNs of iqn.a:b at [fd00::1]:3261",

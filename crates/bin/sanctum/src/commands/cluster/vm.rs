@@ -10,103 +10,152 @@ mod serial;
 mod set;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use api::cluster::RoleText;
 use api::machine::{Ask, Bus, Guest, GuestState, Machine, MachineView, Waits};
 use clap::Subcommand;
 
+use super::file;
 use super::role::settle::{self, Goal, Patience};
 use super::role::{self, define};
+use super::status::state_word;
 use crate::cli::Context;
-use crate::commands::listed;
+use crate::commands::{count, listed};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::size;
-pub(super) use has::told_machine;
+pub(super) use has::{disk_of, machine_of, told_machine};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists virtual machines
+    /// List virtual machines (VMs)
+    #[command(after_help = "Examples:\n  sanctum vm list")]
     List,
-    /// Shows a virtual machine, and what its guest says of itself
+    /// Show the status and hardware of a VM
+    #[command(
+        after_help = "Examples:\n  sanctum vm show mail\n  sanctum vm show mail --definition"
+    )]
     Show {
-        /// The virtual machine
+        /// VM name
         vm: String,
+        /// Print the definition as a VM file, for `vm create --file` and `vm edit --file`
+        #[arg(long)]
+        definition: bool,
     },
-    /// Makes a virtual machine of cluster disks, and starts it
+    /// Create a VM on cluster disks and start it
+    #[command(after_help = "Examples:\n  \
+        sanctum vm create mail --disk mail --cpus 4 --memory 8G --nic br0\n  \
+        sanctum vm create win --disk win --bus sata --cdrom installer --uefi --local-time --nic br0\n  \
+        sanctum vm create mail --file mail.toml")]
     Create(Box<create::Create>),
-    /// Changes what one has, and where it may run
+    /// Change the hardware or placement of a VM; hardware changes apply at its next start
+    #[command(after_help = "Examples:\n  \
+        sanctum vm set mail --cpus 4 --memory 8G\n  \
+        sanctum vm set mail --add-disk archive --add-nic br1\n  \
+        sanctum vm set mail --preferred-owner node2 --start-after db")]
     Set(Box<set::Set>),
-    /// Starts a virtual machine
+    /// Edit the definition of a VM in an editor, or replace it from a file
+    #[command(
+        after_help = "Examples:\n  sanctum vm edit mail\n  sanctum vm edit mail --file mail.toml"
+    )]
+    Edit {
+        /// VM name
+        vm: String,
+        /// Replace the definition with this file (docs/reference/role-files.md); `-` is standard input (default: open
+        /// $VISUAL or $EDITOR)
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Start a VM
+    #[command(after_help = "Examples:\n  sanctum vm start mail")]
     Start {
-        /// The virtual machine
+        /// VM name
         vm: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Has its guest shut down; one that does not is switched off in the end
-    #[command(visible_alias = "shutdown")]
+    /// Shut down a VM, or save its state if it has a state disk; power it off if the guest does not respond in time
+    #[command(alias = "shutdown")]
+    #[command(after_help = "Examples:\n  sanctum vm stop mail\n  sanctum vm stop mail --force")]
     Stop(ending::Stop),
-    /// Has its guest shut down, and starts it again
+    /// Shut down a VM and start it again
+    #[command(after_help = "Examples:\n  sanctum vm restart mail")]
     Restart(ending::Restart),
-    /// Has it stand still
+    /// Pause a VM
+    #[command(after_help = "Examples:\n  sanctum vm pause mail")]
     Pause {
-        /// The virtual machine
+        /// VM name
         vm: String,
     },
-    /// Lets one go on that stands still
+    /// Resume a paused VM
+    #[command(after_help = "Examples:\n  sanctum vm resume mail")]
     Resume {
-        /// The virtual machine
+        /// VM name
         vm: String,
     },
-    /// Starts its guest anew at once; what that has not written is lost
+    /// Hard-reset a VM; unsaved data in the guest is lost
+    #[command(after_help = "Examples:\n  sanctum vm reset mail")]
     Reset {
-        /// The virtual machine
+        /// VM name
         vm: String,
     },
-    /// Presses its power button, and waits for nothing. Most guests shut down then, others ask or do nothing. To have it off and
-    /// stay off: stop
+    /// Press the ACPI power button without waiting; the guest may ignore it, so prefer `vm stop`
+    #[command(after_help = "Examples:\n  sanctum vm power-button mail")]
     PowerButton {
-        /// The virtual machine
+        /// VM name
         vm: String,
     },
-    /// Takes the disk out of an optical drive; its guest may have locked that
+    /// Eject the medium from a CD-ROM drive, unless the guest has locked it
+    #[command(after_help = "Examples:\n  sanctum vm eject mail")]
     Eject {
-        /// The virtual machine
+        /// VM name
         vm: String,
-        /// The drive's number, as `vm show` has it (default: that of the only one)
+        /// Drive number, as listed by `vm show` (default: the only CD-ROM drive)
         number: Option<u8>,
     },
-    /// Puts the disk of an optical drive in again
+    /// Reinsert the ejected medium into a CD-ROM drive
+    #[command(after_help = "Examples:\n  sanctum vm insert mail 1")]
     Insert {
-        /// The virtual machine
+        /// VM name
         vm: String,
-        /// The drive's number, as `vm show` has it (default: that of the only one)
+        /// Drive number, as listed by `vm show` (default: the only CD-ROM drive)
         number: Option<u8>,
     },
-    /// A terminal at its serial line, wherever it runs; ctrl-] ends it
-    #[command(visible_alias = "console")]
+    /// Connect to the serial console of a VM, from any node; press Ctrl-] to exit
+    #[command(alias = "console")]
+    #[command(after_help = "Examples:\n  sanctum vm serial mail")]
     Serial(serial::Serial),
-    /// Moves it to another node while it runs
-    #[command(visible_alias = "migrate")]
-    Move(moving::Move),
-    /// Calls off its move, also one that has not begun yet: it runs on where it is
-    #[command(visible_alias = "cancel")]
-    Stay {
-        /// The virtual machine
+    /// Live-migrate a VM to another node
+    #[command(alias = "move")]
+    #[command(
+        after_help = "Examples:\n  sanctum vm migrate mail\n  sanctum vm migrate mail node2 --post-copy"
+    )]
+    Migrate(moving::Move),
+    /// Cancel a running or queued migration; the VM keeps running on its node
+    #[command(aliases = ["stay", "cancel"])]
+    #[command(after_help = "Examples:\n  sanctum vm cancel-migration mail")]
+    CancelMigration {
+        /// VM name
         vm: String,
     },
-    /// Lists moves, with how long the guests stood still
+    /// List past migrations and their downtime
+    #[command(after_help = "Examples:\n  sanctum vm history mail")]
     History {
-        /// Only those of this virtual machine
+        /// List only the migrations of this VM
         vm: Option<String>,
     },
-    /// Shows the rules for moves: how many there are at a time, and how they go. Changes those that are named
-    Moves(rules::Rules),
-    /// Removes one that is offline; what is on its disks stays
-    #[command(visible_alias = "delete")]
-    Remove {
-        /// The virtual machine
+    /// Show or change the cluster's live migration settings
+    #[command(alias = "moves")]
+    #[command(after_help = "Examples:\n  \
+        sanctum vm migration-settings\n  \
+        sanctum vm migration-settings --max-per-node 4 --bandwidth 100M")]
+    MigrationSettings(rules::Rules),
+    /// Delete a stopped VM; its disks and their data are kept
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum vm delete mail")]
+    Delete {
+        /// VM name
         vm: String,
     },
 }
@@ -120,7 +169,11 @@ impl Command {
                 let rows = machines.iter().map(row).collect();
                 context.output.list(&machines, &HEADER, rows)
             }
-            Self::Show { vm } => show(context, &vm).await,
+            Self::Show { vm, definition } => show(context, &vm, definition).await,
+            Self::Edit { vm, file } => {
+                client.machine(&vm).await?;
+                define::edit(context, define::VM, &vm, file.as_deref()).await
+            }
             Self::Create(create) => create.run(context).await,
             Self::Set(set) => set.run(context).await,
             Self::Start { vm, patience } => {
@@ -130,37 +183,43 @@ impl Command {
             }
             Self::Stop(stop) => stop.run(context).await,
             Self::Restart(restart) => restart.run(context).await,
-            Self::Pause { vm } => ask(context, &vm, Ask::Pause, "stands still").await,
-            Self::Resume { vm } => ask(context, &vm, Ask::Resume, "goes on").await,
-            Self::Reset { vm } => ask(context, &vm, Ask::Reset, "starts anew").await,
+            Self::Pause { vm } => ask(context, &vm, Ask::Pause, "paused").await,
+            Self::Resume { vm } => ask(context, &vm, Ask::Resume, "resumed").await,
+            Self::Reset { vm } => ask(context, &vm, Ask::Reset, "reset").await,
             Self::PowerButton { vm } => {
-                let sentence = "was told that its power button was pressed";
+                let sentence = "power button pressed";
                 ask(context, &vm, Ask::PowerButton, sentence).await
             }
             Self::Eject { vm, number } => {
                 let number = drive(context, &vm, number).await?;
-                ask(context, &vm, Ask::Eject { number }, "has that drive empty").await
+                ask(context, &vm, Ask::Eject { number }, "CD-ROM ejected").await
             }
             Self::Insert { vm, number } => {
                 let number = drive(context, &vm, number).await?;
-                ask(context, &vm, Ask::Insert { number }, "has its disk again").await
+                ask(context, &vm, Ask::Insert { number }, "CD-ROM inserted").await
             }
             Self::Serial(serial) => serial.run(context).await,
-            Self::Move(moving) => moving.run(context).await,
-            Self::Stay { vm } => {
+            Self::Migrate(moving) => moving.run(context).await,
+            Self::CancelMigration { vm } => {
                 let view = client.keep_machine(&vm).await?;
-                let sentence = format!("{vm} does not move; it runs on");
+                let sentence = format!("migration of VM {vm} canceled");
                 context.output.done(&view, &sentence)
             }
             Self::History { vm } => moving::history(context, vm.as_deref()).await,
-            Self::Moves(rules) => rules.run(context).await,
-            Self::Remove { vm } => remove::run(context, &vm).await,
+            Self::MigrationSettings(rules) => rules.run(context).await,
+            Self::Delete { vm } => remove::run(context, &vm).await,
         }
     }
 }
 
-async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
+async fn show(context: &Context, vm: &str, definition: bool) -> Result<(), Failure> {
     let machine = context.client.machine(vm).await?;
+    if definition {
+        let role = role::find(context.client.cluster().await?, vm)?.role;
+        return context
+            .output
+            .done(&role, file::shortest(&role)?.trim_end());
+    }
     if context.output.format == Format::Json {
         return context.output.one(&machine, Vec::new());
     }
@@ -179,13 +238,13 @@ async fn drive(context: &Context, vm: &str, number: Option<u8>) -> Result<u8, Fa
     match (optical.next(), optical.next()) {
         (Some(only), None) => Ok(only.number),
         (None, _) => {
-            let next = format!("give it one: sanctum vm set {vm} --add-optical DISK");
-            Err(Failure::usage(format!("{vm} has no optical drive"), next))
+            let next = format!("add one with `sanctum vm set {vm} --add-cdrom DISK`");
+            Err(Failure::usage(format!("VM {vm} has no CD-ROM drive"), next))
         }
         (Some(_), Some(_)) => {
-            let next = format!("name its number: sanctum vm show {vm}");
+            let next = format!("add the drive number, which `sanctum vm show {vm}` lists");
             Err(Failure::usage(
-                format!("{vm} has several optical drives"),
+                format!("VM {vm} has more than one CD-ROM drive"),
                 next,
             ))
         }
@@ -194,11 +253,11 @@ async fn drive(context: &Context, vm: &str, number: Option<u8>) -> Result<u8, Fa
 
 async fn ask(context: &Context, vm: &str, what: Ask, sentence: &str) -> Result<(), Failure> {
     let guest = context.client.ask_machine(vm, &what).await?;
-    context.output.done(&guest, &format!("{vm} {sentence}"))
+    context.output.done(&guest, &format!("VM {vm}: {sentence}"))
 }
 
 /// Columns of virtual machines.
-const HEADER: [&str; 6] = ["vm", "state", "node", "processors", "memory", "why"];
+const HEADER: [&str; 6] = ["vm", "state", "node", "cpus", "memory", "reason"];
 
 fn row(machine: &MachineView) -> Vec<String> {
     vec![
@@ -213,15 +272,15 @@ fn row(machine: &MachineView) -> Vec<String> {
 
 fn state(machine: &MachineView) -> String {
     match (&machine.moves_to, &machine.waits) {
-        (Some(to), _) => format!("moves to {to}"),
+        (Some(to), _) => format!("migrating to {to}"),
         (None, Some(waits)) => waiting(waits),
-        (None, None) => machine.state.clone(),
+        (None, None) => state_word(&machine.state).to_owned(),
     }
 }
 
 fn waiting(waits: &Waits) -> String {
     let to = waits.to.iter().map(|to| format!(" to {to}"));
-    format!("waits to move{}", to.collect::<String>())
+    format!("queued to migrate{}", to.collect::<String>())
 }
 
 /// Why it is not as it should be, or not where.
@@ -238,22 +297,25 @@ fn memory(machine: &Machine) -> String {
 fn told(view: &MachineView, role: &RoleText) -> String {
     let on = view.node.as_ref().map(|node| format!(" on {node}"));
     let mut fields = vec![
-        ("vm", view.role.clone()),
-        ("state", format!("{}{}", view.state, on.unwrap_or_default())),
+        ("VM", view.role.clone()),
+        (
+            "state",
+            format!("{}{}", state_word(&view.state), on.unwrap_or_default()),
+        ),
     ];
-    fields.extend(view.why.clone().map(|why| ("why", why)));
+    fields.extend(view.why.clone().map(|why| ("reason", why)));
     let follows = view.follows_from.as_ref();
-    let follows = follows.map(|from| format!("the rest of its memory still follows from {from}"));
-    fields.extend(follows.map(|follows| ("moves", follows)));
+    let follows = follows.map(|from| format!("post-copy: still receiving memory from {from}"));
+    fields.extend(follows.map(|follows| ("migration", follows)));
     let waits = view.waits.as_ref();
-    fields.extend(waits.map(|waits| ("moves", format!("{}: {}", waiting(waits), waits.why))));
+    fields.extend(waits.map(|waits| ("migration", format!("{}: {}", waiting(waits), waits.why))));
     fields.extend(places(view));
     match (&view.guest, &view.untold) {
         (Some(guest), _) => fields.extend(of_guest(guest)),
-        (None, Some(why)) => fields.push(("guest", format!("not known: {why}"))),
+        (None, Some(why)) => fields.push(("guest", format!("unknown: {why}"))),
         (None, None) => {}
     }
-    fields.extend(view.next.as_ref().map(|_| ("changed", changed(view))));
+    fields.extend(view.next.as_ref().map(|_| ("pending", changed(view))));
     fields.extend(told_machine(role));
     fields.extend(define::told_place(role));
     output::block(fields)
@@ -262,10 +324,12 @@ fn told(view: &MachineView, role: &RoleText) -> String {
 /// What it still is that was changed since its start.
 fn changed(view: &MachineView) -> String {
     let MachineView { role, machine, .. } = view;
-    let has = format!("{} processors and {}", machine.processors, memory(machine));
-    format!(
-        "what it has, as told below, holds from its next start on; it runs with {has} now: sanctum vm restart {role}"
-    )
+    let has = format!(
+        "{} and {}",
+        count(machine.processors.into(), "vCPU"),
+        memory(machine)
+    );
+    format!("the hardware below applies after `sanctum vm restart {role}`; now running with {has}")
 }
 
 /// The other nodes: those that it can go to, and why not to the rest.
@@ -277,38 +341,45 @@ fn places(view: &MachineView) -> Vec<(&'static str, String)> {
             Some(why) => closed.entry(why).or_default().push(&place.node),
         }
     }
-    let open = (!view.places.is_empty()).then(|| ("can go to", listed(&open, "no other node")));
+    let open =
+        (!view.places.is_empty()).then(|| ("can migrate to", listed(&open, "no other node")));
     let closed = closed.into_iter();
-    let closed = closed.map(|(why, nodes)| ("not to", format!("{}: {why}", nodes.join(", "))));
+    let closed =
+        closed.map(|(why, nodes)| ("cannot migrate to", format!("{}: {why}", nodes.join(", "))));
     open.into_iter().chain(closed).collect()
 }
 
 fn of_guest(guest: &Guest) -> Vec<(&'static str, String)> {
     let state = match guest.state {
-        GuestState::Running => "runs",
-        GuestState::Paused => "is paused",
-        GuestState::Waits => "stands still for a moment",
-        GuestState::Failed => "cannot go on",
+        GuestState::Running => "running",
+        GuestState::Paused => "paused",
+        GuestState::Waits => "briefly suspended",
+        GuestState::Failed => "failed",
     };
     let by = match guest.accelerated {
         true => "KVM",
-        false => "without KVM: slow",
+        false => "slow emulation without KVM",
     };
     let mut fields = vec![("guest", format!("{state} (QEMU {}, {by})", guest.qemu))];
     if let Some(inside) = &guest.inside {
         let addresses = inside.addresses.iter().map(ToString::to_string);
         let addresses: Vec<String> = addresses.collect();
         fields.extend([
-            ("its name", inside.name.clone()),
-            ("its system", inside.system.clone()),
-            ("its addresses", listed(&addresses, "none")),
+            ("host name", inside.name.clone()),
+            ("operating system", inside.system.clone()),
+            ("IP addresses", listed(&addresses, "none")),
         ]);
     }
     if guest.attended {
-        fields.push(("serial line", "somebody uses it".to_owned()));
+        fields.push(("serial console", "in use".to_owned()));
     }
     let moves = guest.progress.as_ref();
-    fields.extend(moves.map(|moves| ("moves", format!("to {}: {}", moves.to, moving::far(moves)))));
+    fields.extend(moves.map(|moves| {
+        (
+            "migration",
+            format!("to {}: {}", moves.to, moving::far(moves)),
+        )
+    }));
     fields
 }
 
@@ -358,30 +429,30 @@ mod tests {
     #[test]
     fn a_machine_that_moves() {
         insta::assert_snapshot!(told(&machine(), &role()), @r"
-        vm              mail
-        state           online on a
-        guest           runs (QEMU 7.2.22, KVM)
-        its name        mail
-        its system      Debian GNU/Linux 12
-        its addresses   10.0.1.60
-        moves           to b: 1 GiB of 4 GiB left, 1 GiB/s, the guest changes 1 MiB/s and is slowed down by 20 %, 1.1 s more
-        processors      2 (qemu64)
-        memory          4 GiB
-        disks           0: mail (virtio)
-                        1: installer (optical)
-        networks        0: br0 (52:54:00:12:34:56)
-        firmware        BIOS
-        screen          in the web console
-        kind            pc-q35-7.2
-        possible nodes  all
-        preferred       none
-        priority        medium
-        goes back       when somebody moves it
-        starts after    db, 30 s later
+        VM                mail
+        state             online on a
+        guest             running (QEMU 7.2.22, KVM)
+        host name         mail
+        operating system  Debian GNU/Linux 12
+        IP addresses      10.0.1.60
+        migration         to b: 1 GiB of 4 GiB left, 1 GiB/s, dirty rate 1 MiB/s, guest throttled by 20%, ETA 1.1 s
+        vCPUs             2 (qemu64)
+        memory            4 GiB
+        disks             0: mail (virtio)
+                          1: installer (CD-ROM)
+        NICs              0: br0 (52:54:00:12:34:56)
+        firmware          BIOS
+        graphics          on
+        machine type      pc-q35-7.2
+        possible owners   all
+        preferred owners  none
+        priority          medium
+        failback          never
+        start after       db (delay 30 s)
         ");
         insta::assert_snapshot!(output::table(&HEADER, vec![row(&machine())]), @r"
-        VM    STATE       NODE  PROCESSORS  MEMORY  WHY
-        mail  moves to b  a     2           4 GiB   -
+        VM    STATE           NODE  CPUS  MEMORY  REASON
+        mail  migrating to b  a     2     4 GiB   -
         ");
     }
 
@@ -400,11 +471,11 @@ mod tests {
         };
         let told = words(&machine);
         assert!(
-            told.contains("can go to c not to b, d: it has no bridge br0"),
+            told.contains("can migrate to c cannot migrate to b, d: it has no bridge br0"),
             "{told}"
         );
         machine.places.remove(1);
-        assert!(words(&machine).contains("can go to no other node"));
+        assert!(words(&machine).contains("can migrate to no other node"));
     }
 
     #[test]
@@ -412,7 +483,7 @@ mod tests {
         let mut machine = machine();
         machine.follows_from = Some("a".to_owned());
         let told = told(&machine, &role());
-        assert!(told.contains("the rest of its memory still follows from a\n"));
+        assert!(told.contains("post-copy: still receiving memory from a\n"));
     }
 
     #[test]
@@ -422,7 +493,7 @@ mod tests {
         machine.machine.memory = 2048;
         machine.next = next;
         let text = told(&machine, &role());
-        let changed = "runs with 2 processors and 2 GiB now: sanctum vm restart mail\n";
+        let changed = "`sanctum vm restart mail`; now running with 2 vCPUs and 2 GiB\n";
         assert!(text.contains("4 GiB\n") && text.contains(changed), "{text}");
     }
 
@@ -436,10 +507,10 @@ mod tests {
         };
         machine.waits = Some(waits);
         let told = told(&machine, &role());
-        assert!(told.contains("waits to move to b: others move first\n"));
+        assert!(told.contains("queued to migrate to b: others move first\n"));
         insta::assert_snapshot!(output::table(&HEADER, vec![row(&machine)]), @r"
-        VM    STATE               NODE  PROCESSORS  MEMORY  WHY
-        mail  waits to move to b  a     2           4 GiB   others move first
+        VM    STATE                   NODE  CPUS  MEMORY  REASON
+        mail  queued to migrate to b  a     2     4 GiB   others move first
         ");
     }
 }

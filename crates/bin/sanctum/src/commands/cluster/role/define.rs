@@ -3,36 +3,37 @@
 mod draft;
 mod parts;
 mod place;
-mod text;
 
 use std::path::{Path, PathBuf};
 
 use api::cluster::{ClusterView, NewRole, RoleText};
 use api::request::Change;
-use api::{Code, Problem};
+use api::{ClientError, Code, Problem};
 use clap::Args;
 
+use super::super::file::{self, Definition};
+use super::super::vm::machine_of;
 use super::find;
 use super::settle::{self, Goal, Patience};
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::{input, limits, prompt};
+use crate::{limits, prompt};
 use draft::Draft;
 use parts::Parts;
-pub(in super::super) use place::{Place, told as told_place};
-use text::read_role;
-pub(super) use text::written;
+pub(crate) use place::Place;
+pub(in super::super) use place::told as told_place;
 
 /// A role to add.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// Its name
+    /// Role name
     role: String,
-    /// All of it from a file, in place of the flags below; `-` reads standard input
+    /// Read the definition from a role file (docs/reference/role-files.md) instead of the options below; `-` is
+    /// standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["Parts", "Place"])]
     file: Option<PathBuf>,
-    /// Only adds it; `role start` starts it
+    /// Do not start the role
     #[arg(long)]
     offline: bool,
     #[command(flatten)]
@@ -46,9 +47,10 @@ pub(crate) struct Add {
 /// A role to change.
 #[derive(Args, Debug)]
 pub(crate) struct Edit {
-    /// The role
+    /// Role name
     role: String,
-    /// What it is to be; `-` reads standard input (default: asks in an editor)
+    /// Replace the definition with this file (docs/reference/role-files.md); `-` is standard input (default: open
+    /// $VISUAL or $EDITOR)
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -56,7 +58,7 @@ pub(crate) struct Edit {
 impl Add {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let role = match &self.file {
-            Some(file) => from_file(file)?,
+            Some(file) => Definition::load(file)?.role(None)?,
             None => {
                 let mut role = self.parts.role()?;
                 self.place.put(&mut role);
@@ -71,7 +73,7 @@ impl Add {
         let view = context.client.add_role(&new).await?;
         if new.offline {
             let name = &new.name;
-            let sentence = format!("role {name} added\nnext: sanctum cluster role start {name}");
+            let sentence = format!("role {name} created\nnext: sanctum cluster role start {name}");
             return context.output.done(&view, &sentence);
         }
         settle::wait(context, &new.name, Goal::Online, self.patience).await
@@ -80,40 +82,75 @@ impl Add {
 
 impl Edit {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let name = &self.role;
-        let Some(file) = &self.file else {
-            return in_editor(context, name).await;
-        };
-        let view = context.client.set_role(name, &from_file(file)?).await?;
-        context.output.done(&view, &told_change(&view, name))
+        edit(context, "role", &self.role, self.file.as_deref()).await
     }
 }
 
+/// What messages call a role that must have a VM.
+pub(in super::super) const VM: &str = "VM";
+
+/// Replaces the definition of a role from a file, or from an editor. `noun` is "role" or [`VM`].
+pub(in super::super) async fn edit(
+    context: &Context,
+    noun: &str,
+    name: &str,
+    file: Option<&Path>,
+) -> Result<(), Failure> {
+    let Some(file) = file else {
+        return in_editor(context, noun, name).await;
+    };
+    let definition = Definition::load(file)?;
+    let present = match definition.is_vm() {
+        true => Some(find(context.client.cluster().await?, name)?.role),
+        false => None,
+    };
+    let role = read(&definition, noun, present.as_ref())?;
+    let view = context.client.set_role(name, &role).await?;
+    context.output.done(&view, &told_change(&view, noun, name))
+}
+
+/// Reads the new definition of a role, and refuses one that would remove the VM from a [`VM`].
+fn read(
+    definition: &Definition,
+    noun: &str,
+    present: Option<&RoleText>,
+) -> Result<RoleText, Failure> {
+    let role = definition.role(present)?;
+    if noun == VM && machine_of(&role).is_none() {
+        return Err(Failure::usage(
+            "the definition does not describe a VM; nothing was changed",
+            "add at least one [[disks]] table (see docs/reference/role-files.md)",
+        ));
+    }
+    Ok(role)
+}
+
 /// What is said of a role that was changed.
-fn told_change(view: &ClusterView, name: &str) -> String {
+fn told_change(view: &ClusterView, noun: &str, name: &str) -> String {
     let mut roles = view.roles.iter();
     match roles.any(|role| role.name == name && role.pending) {
         true => format!(
-            "role {name} changed; its virtual machine stays as it is until it starts anew\nnext: sanctum vm restart {name}"
+            "{noun} {name} changed; the new hardware applies at the next start\nnext: sanctum vm restart {name}"
         ),
-        false => format!("role {name} changed"),
+        false => format!("{noun} {name} changed"),
     }
 }
 
 /// Lets a person change it in an editor. What is refused can be edited again.
-async fn in_editor(context: &Context, name: &str) -> Result<(), Failure> {
+async fn in_editor(context: &Context, noun: &str, name: &str) -> Result<(), Failure> {
     let role = find(context.client.cluster().await?, name)?.role;
-    let draft = Draft::new(written(&role)?)?;
+    let draft = Draft::new(file::shortest(&role)?)?;
     while let Some(text) = draft.edited()? {
-        let refused = match read_role(&text) {
+        let definition = Definition::new("the edited text", text);
+        let refused = match read(&definition, noun, Some(&role)) {
             Ok(changed) => match set(context, name, &role, &changed).await {
-                Ok(view) => return context.output.done(&view, &told_change(&view, name)),
+                Ok(view) => return context.output.done(&view, &told_change(&view, noun, name)),
                 Err(failure) => failure,
             },
-            Err(problem) => Failure::from(problem),
+            Err(failure) => failure,
         };
         eprint!("{}", refused.render(Format::Table, output::color()));
-        if !prompt::yes_or_no("Edit it again?")? {
+        if !prompt::yes_or_no("Edit again?")? {
             break;
         }
     }
@@ -128,30 +165,60 @@ async fn set(
     to: &RoleText,
 ) -> Result<ClusterView, Failure> {
     let seen = context.client.cluster().await?;
-    // Refused where somebody is faster than the next request.
-    let change = Change {
-        expect: Some(seen.version),
-        ..context.client.carried_change().clone()
-    };
+    let version = seen.version;
     if find(seen, name)?.role != *before {
-        let what = format!("somebody else has changed the role {name} meanwhile");
+        let what = format!("cannot save role {name}: it was changed while you were editing");
         let problem = Problem::new(Code::Refused, what);
-        let next = format!("keep what you wrote, and begin anew: sanctum cluster role edit {name}");
+        let next = "copy your changes, then run the edit command again";
         return Err(problem.next(next).into());
     }
-    let client = context.client.clone().with_change(change);
-    Ok(client.set_role(name, to).await?)
+    Ok(set_at(context, version, name, to).await?)
 }
 
-/// Reads a role that was written as a file.
-pub(in super::super) fn from_file(file: &Path) -> Result<RoleText, Failure> {
-    let from = file.display().to_string();
-    let text = input::text(file, limits::ROLE_BYTES_MAX)?;
-    read_role(&text).map_err(|problem| {
-        let mut failure = Failure::usage(format!("{from} holds no role"), problem.next_step);
-        failure.problem.details = problem.details;
-        failure
-    })
+/// Changes a role with `put`, and starts over if the cluster was changed meanwhile.
+pub(in super::super) async fn update(
+    context: &Context,
+    noun: &str,
+    name: &str,
+    put: impl Fn(&mut RoleText) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut left = limits::EDIT_TRIES;
+    loop {
+        let seen = context.client.cluster().await?;
+        let version = seen.version;
+        let before = find(seen, name)?.role;
+        let mut wanted = before.clone();
+        put(&mut wanted)?;
+        if wanted == before {
+            let sentence = format!("{noun} {name} already has these settings; nothing was changed");
+            return context.output.done(&before, &sentence);
+        }
+        left -= 1;
+        match set_at(context, version, name, &wanted).await {
+            Err(ClientError::Problem(problem))
+                if left > 0 && problem.code == Code::GenerationConflict => {}
+            changed => {
+                let view = changed?;
+                let sentence = told_change(&view, noun, name);
+                return context.output.done(&find(view, name)?, &sentence);
+            }
+        }
+    }
+}
+
+/// Replaces a role, provided that the cluster's configuration is still at `version`.
+async fn set_at(
+    context: &Context,
+    version: u64,
+    name: &str,
+    to: &RoleText,
+) -> Result<ClusterView, ClientError> {
+    let change = Change {
+        expect: Some(version),
+        ..context.client.carried_change().clone()
+    };
+    let client = context.client.clone().with_change(change);
+    client.set_role(name, to).await
 }
 
 /// What a resource starts after: `address, files or cache`.

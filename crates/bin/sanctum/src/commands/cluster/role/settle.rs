@@ -7,6 +7,7 @@ use api::{Code, Problem};
 use clap::Args;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use super::super::status::state_word;
 use super::find;
 use crate::cli::Context;
 use crate::failure::{Exit, Failure};
@@ -15,7 +16,7 @@ use crate::{limits, output, progress};
 /// How long a command waits for what it asked for.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// Waits so long for it; 0 does not wait (default: 60, or as long as a virtual machine may take to end)
+    /// Seconds to wait for the result; 0 returns immediately (default: 60, or longer while a VM shuts down)
     #[arg(long = "wait", value_name = "SECONDS")]
     seconds: Option<u32>,
 }
@@ -87,7 +88,7 @@ impl Goal {
     const fn word(self) -> &'static str {
         match self {
             Self::Online => "online",
-            Self::Moved { .. } => "elsewhere",
+            Self::Moved { .. } => "online again",
             Self::Offline => "offline",
         }
     }
@@ -120,7 +121,7 @@ pub(in super::super) async fn wait_on(
         let role = find(context.client.cluster().await?, name)?;
         let patience = patience.bound(&role, goal);
         let why = role.why.iter().map(|why| format!(": {why}"));
-        let stands = role.state.clone() + &why.collect::<String>();
+        let stands = state_word(&role.state).to_owned() + &why.collect::<String>();
         bar.set_message(output::visible(&stands));
         let is_over = goal.is_reached(&role) || goal.stays(&role).is_some();
         if is_over || began.elapsed() >= patience {
@@ -140,7 +141,9 @@ pub(in super::super) async fn wait_on(
         return context.output.done(&role, &told(&role, began.elapsed()));
     }
     if patience.is_zero() {
-        let sentence = format!("role {name} is to be {}", goal.word());
+        let sentence = format!(
+            "role {name}: request accepted; check progress with `sanctum cluster role show {name}`"
+        );
         return context.output.done(&role, &sentence);
     }
     Err(match goal.stays(&role) {
@@ -157,9 +160,9 @@ pub(in super::super) fn check_arrival(
 ) -> Result<(), Failure> {
     match node.zip(to) {
         Some((node, to)) if !node.eq_ignore_ascii_case(to.trim()) => {
-            let what = format!("role {name} did not reach {to}: it runs on {node}");
+            let what = format!("role {name} did not move to {to}: it is running on {node}");
             Err(Problem::new(Code::Refused, what)
-                .next("see why: sanctum cluster events")
+                .next("find the cause with `sanctum cluster events`")
                 .into())
         }
         _ => Ok(()),
@@ -168,11 +171,14 @@ pub(in super::super) fn check_arrival(
 
 /// A virtual machine that has not moved.
 pub(in super::super) fn stayed(name: &str, why: Option<String>) -> Failure {
-    let mut problem = Problem::new(Code::Refused, format!("{name} has not moved; it runs on"));
+    let mut problem = Problem::new(
+        Code::Refused,
+        format!("{name} was not migrated and is still running on its node"),
+    );
     if let Some(why) = why {
         problem = problem.detail(why);
     }
-    let next = "see why: sanctum cluster events; then move it again";
+    let next = "find the cause with `sanctum cluster events`, then try again";
     problem.next(next).into()
 }
 
@@ -190,9 +196,13 @@ fn told(role: &RoleView, took: Duration) -> String {
 fn not_reached(role: &RoleView, goal: Goal) -> Failure {
     let name = &role.name;
     let (code, what) = if goal.is_missed(role) {
-        (Code::Refused, format!("role {name} is {}", role.state))
+        (Code::Refused, format!("role {name} has failed"))
     } else {
-        let what = format!("role {name} is not {} yet: {}", goal.word(), role.state);
+        let what = format!(
+            "timed out waiting for role {name} to be {}: it is {}",
+            goal.word(),
+            state_word(&role.state)
+        );
         (Code::TimedOut, what)
     };
     let mut problem = Problem::new(code, what);
@@ -201,7 +211,7 @@ fn not_reached(role: &RoleView, goal: Goal) -> Failure {
     }
     Failure {
         problem: problem.next(format!(
-            "see sanctum cluster role show {name}, and sanctum cluster events"
+            "check `sanctum cluster role show {name}` and `sanctum cluster events`"
         )),
         exit: Exit::Failed,
     }
@@ -253,9 +263,9 @@ mod tests {
         insta::assert_snapshot!(
             not_reached(&role, Goal::Online).render(crate::output::Format::Table, false),
             @r"
-        error: role db is not online yet: offline
+        error: timed out waiting for role db to be online: it is offline
           no node can have it
-        what to do: see sanctum cluster role show db, and sanctum cluster events
+        what to do: check `sanctum cluster role show db` and `sanctum cluster events`
         "
         );
     }

@@ -6,7 +6,8 @@ use api::cluster::{NewRole, NodeView, RoleText};
 use api::machine::{Bus, Firmware, MEMORY, NewCard, NewMachine, PROCESSORS};
 use clap::{Args, ValueEnum};
 
-use super::super::role::define::{self, Place};
+use super::super::file::Definition;
+use super::super::role::define::Place;
 use super::super::role::settle::{self, Goal, Patience};
 use crate::cli::Context;
 use crate::failure::Failure;
@@ -15,12 +16,13 @@ use crate::{output, size};
 /// A virtual machine to make.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// Its name
+    /// VM name
     vm: String,
-    /// All of it as a role from a file, in place of the flags below; `-` reads standard input
+    /// Read the definition from a VM file (docs/reference/role-files.md) instead of the options below; `-` is standard
+    /// input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["Parts", "Place"])]
     file: Option<PathBuf>,
-    /// Only makes it; `vm start` starts it
+    /// Do not start the VM
     #[arg(long)]
     offline: bool,
     #[command(flatten)]
@@ -33,56 +35,61 @@ pub(crate) struct Create {
 
 /// What it has.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "What it has")]
+#[command(next_help_heading = "Hardware")]
 struct Parts {
-    /// Cluster disk that it has for itself; repeat for several, the one that it starts from first
+    /// Cluster disk to attach; repeatable, boot disk first
     #[arg(long = "disk", value_name = "DISK")]
     disks: Vec<String>,
-    /// Cluster disk with an image that systems are installed from, in an optical drive; repeat for several
-    #[arg(long, value_name = "DISK")]
+    /// Cluster disk with an ISO image, attached as a CD-ROM drive; repeatable
+    #[arg(long = "cdrom", alias = "optical", value_name = "DISK")]
     optical: Vec<String>,
-    /// How its guest reaches its disks (default: virtio)
+    /// Disk bus (default: virtio)
     #[arg(long, value_enum)]
     bus: Option<Reach>,
-    /// Its memory (default: 2G)
+    /// Memory size, such as 4G (default: 2G)
     #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
-    /// Its processors (default: 2)
-    #[arg(long, value_name = "COUNT")]
+    /// Number of vCPUs (default: 2)
+    #[arg(long = "cpus", alias = "processors", value_name = "COUNT")]
     processors: Option<u16>,
-    /// Bridge that a network card of it is plugged into, with the card's address if that matters; each node has one of this
-    /// name; repeat for several
-    #[arg(long = "bridge", value_name = "BRIDGE[=ADDRESS]", value_parser = card)]
+    /// Add a NIC on this bridge, with an optional MAC address; the bridge must exist on every node; repeatable
+    #[arg(long = "nic", alias = "bridge", value_name = "BRIDGE[=MAC]", value_parser = card)]
     cards: Vec<NewCard>,
-    /// Starts with UEFI in place of a BIOS; each node needs Debian's package ovmf
+    /// Boot with UEFI instead of BIOS; every node needs the ovmf package
     #[arg(long)]
     uefi: bool,
-    /// Cluster disk of 1 MiB or more, empty at first, that keeps what UEFI notes
-    #[arg(long, value_name = "DISK", requires = "uefi")]
+    /// Blank cluster disk of at least 1 MiB that stores the UEFI variables
+    #[arg(
+        long = "efi-disk",
+        alias = "variables-on",
+        value_name = "DISK",
+        requires = "uefi"
+    )]
     variables_on: Option<String>,
-    /// Cluster disk that keeps its memory while it is off: it goes on where it was, and is not shut down. A tenth larger than that
-    #[arg(long, value_name = "DISK")]
+    /// Cluster disk for the saved state, 10% larger than the memory; stopping the VM then saves it instead of shutting
+    /// it down
+    #[arg(long = "state-disk", alias = "memory-on", value_name = "DISK")]
     memory_on: Option<String>,
-    /// Its clock has local time, as Windows wants it
+    /// Set the hardware clock to local time instead of UTC, as Windows expects
     #[arg(long)]
     local_time: bool,
-    /// Without a screen: it has a serial line in any case
-    #[arg(long)]
+    /// Omit the graphical console; the serial console is always available
+    #[arg(long = "no-graphics", alias = "no-screen")]
     no_screen: bool,
-    /// Model of its processors, which all nodes must have, such as EPYC-v4 (default: one that all have)
-    #[arg(long)]
+    /// CPU model, such as EPYC-v4 (default: the best model that all nodes support)
+    #[arg(long = "cpu-model", alias = "model")]
     model: Option<String>,
-    /// Kind of machine with its version, as its guest sees it (default: one that all QEMUs have)
-    #[arg(long)]
+    /// Versioned QEMU machine type, such as pc-q35-7.2 (default: the newest type that all nodes support)
+    #[arg(long = "machine-type", alias = "kind", value_name = "TYPE")]
     kind: Option<String>,
 }
 
 /// How a guest reaches its disks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(super) enum Reach {
-    /// The fast way; Windows needs drivers for it
+    /// Fastest; Windows needs the virtio drivers
     Virtio,
-    /// What every system knows, for up to 6 disks and optical drives
+    /// Needs no extra drivers; at most 6 drives, including CD-ROM drives
     Sata,
 }
 
@@ -110,7 +117,7 @@ impl Create {
         let (name, offline) = (self.vm, self.offline);
         let view = match self.file {
             Some(file) => {
-                let role = define::from_file(&file)?;
+                let role = Definition::load(&file)?.role(None)?;
                 let name = name.clone();
                 let new = NewRole {
                     name,
@@ -130,7 +137,7 @@ impl Create {
             }
         };
         if offline {
-            let sentence = format!("virtual machine {name} made\nnext: sanctum vm start {name}");
+            let sentence = format!("VM {name} created\nnext: sanctum vm start {name}");
             return context.output.done(&view, &sentence);
         }
         settle::wait(context, &name, Goal::Online, self.patience).await
@@ -141,8 +148,8 @@ impl Parts {
     fn machine(self, name: String, offline: bool) -> Result<NewMachine, Failure> {
         if self.disks.is_empty() {
             return Err(Failure::usage(
-                "a virtual machine without a disk has nothing to start from",
-                "name a cluster disk: --disk DISK; see those that are there: sanctum cluster disk list",
+                format!("cannot create VM {name} without a disk"),
+                "add --disk DISK; `sanctum cluster disk list` shows the cluster disks",
             ));
         }
         Ok(NewMachine {
@@ -185,11 +192,11 @@ fn doubts(new: &NewMachine, nodes: &[NodeView]) -> Vec<String> {
             bridges.find(|bridge| rooms.iter().all(|(_, room)| room.bridges.contains(bridge)));
         let next = match common {
             Some(bridge) => {
-                format!("plug it into {bridge}: sanctum vm set {vm} --add-bridge {bridge}")
+                format!("add one with `sanctum vm set {vm} --add-nic {bridge}`")
             }
-            None => "its nodes have no bridge in common that it could be plugged into".to_owned(),
+            None => "its nodes have no bridge in common (see docs/vms.md)".to_owned(),
         };
-        return vec![format!("{vm} has no network; {next}")];
+        return vec![format!("VM {vm} has no NIC; {next}")];
     }
     let missing = new.cards.iter().flat_map(|card| {
         let without = rooms
@@ -197,7 +204,7 @@ fn doubts(new: &NewMachine, nodes: &[NodeView]) -> Vec<String> {
             .filter(move |(_, room)| !room.bridges.contains(&card.bridge));
         without.map(move |(node, _)| {
             format!(
-                "{node} has no bridge {}: {vm} cannot run there",
+                "VM {vm} cannot run on {node}: bridge {} does not exist there",
                 card.bridge
             )
         })
@@ -227,12 +234,15 @@ mod tests {
         let nodes = [node("a", &["br1", "br0"]), node("b", &["br0"])];
         assert_eq!(
             doubts(&new(&[]), &nodes),
-            ["mail has no network; plug it into br0: sanctum vm set mail --add-bridge br0"]
+            ["VM mail has no NIC; add one with `sanctum vm set mail --add-nic br0`"]
         );
         let nothing = doubts(&new(&[]), &[node("a", &["br1"]), node("b", &[])]);
         assert!(nothing[0].contains("no bridge in common"), "{nothing:?}");
         let here = doubts(&new(&["br0", "br1=52:54:00:12:34:56"]), &nodes);
-        assert_eq!(here, ["b has no bridge br1: mail cannot run there"]);
+        assert_eq!(
+            here,
+            ["VM mail cannot run on b: bridge br1 does not exist there"]
+        );
         let mut tied = new(&["br1"]);
         tied.role.possible = vec!["a".to_owned()];
         assert_eq!(doubts(&tied, &nodes), [""; 0]);

@@ -10,13 +10,13 @@ use crate::failure::Failure;
 /// A machine to stop.
 #[derive(Args, Debug)]
 pub(crate) struct Stop {
-    /// The virtual machine
+    /// VM name
     vm: String,
-    /// Switches it off at once: what its guest has not written to its disks is lost
-    #[arg(long)]
+    /// Power off immediately; unsaved data in the guest is lost
+    #[arg(long = "force", alias = "now")]
     now: bool,
-    /// Shuts its guest down, also where its memory would be kept (`memory-on`)
-    #[arg(long, conflicts_with = "now")]
+    /// Shut down the guest even if the VM has a state disk
+    #[arg(long = "shutdown", alias = "shut-down", conflicts_with = "now")]
     shut_down: bool,
     #[command(flatten)]
     patience: Patience,
@@ -25,10 +25,10 @@ pub(crate) struct Stop {
 /// A machine to start anew.
 #[derive(Args, Debug)]
 pub(crate) struct Restart {
-    /// The virtual machine
+    /// VM name
     vm: String,
-    /// Switches it off at once: what its guest has not written to its disks is lost
-    #[arg(long)]
+    /// Power off immediately; unsaved data in the guest is lost
+    #[arg(long = "force", alias = "now")]
     now: bool,
     #[command(flatten)]
     patience: Patience,

@@ -1,13 +1,13 @@
 //! What a virtual machine has, for people.
 
 use api::cluster::{Kind, RoleText};
-use api::machine::{Drive, Firmware, Machine};
+use api::machine::{Bus, Drive, Firmware, Machine};
 
 use super::super::word;
 use super::memory;
 
 /// The virtual machine of a role.
-pub(super) fn machine_of(role: &RoleText) -> Option<&Machine> {
+pub(in super::super) fn machine_of(role: &RoleText) -> Option<&Machine> {
     let mut resources = role.resources.values();
     resources.find_map(|resource| match &resource.kind {
         Kind::Machine { machine } => Some(&**machine),
@@ -16,7 +16,7 @@ pub(super) fn machine_of(role: &RoleText) -> Option<&Machine> {
 }
 
 /// The cluster disk that a resource of a role is.
-pub(super) fn disk_of<'a>(role: &'a RoleText, on: &'a str) -> &'a str {
+pub(in super::super) fn disk_of<'a>(role: &'a RoleText, on: &'a str) -> &'a str {
     match role.resources.get(on).map(|resource| &resource.kind) {
         Some(Kind::Disk { disk }) => disk,
         _ => on,
@@ -37,26 +37,26 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
     let firmware = match (machine.firmware, &machine.variables) {
         (Firmware::Bios, _) => "BIOS".to_owned(),
         (Firmware::Uefi, None) => "UEFI".to_owned(),
-        (Firmware::Uefi, Some(on)) => format!("UEFI, with its notes on {}", disk(on)),
+        (Firmware::Uefi, Some(on)) => format!("UEFI (EFI disk {})", disk(on)),
     };
     let screen = match machine.screen {
-        true => "in the web console",
-        false => "none",
+        true => "on",
+        false => "off",
     };
     let mut fields = vec![
         (
-            "processors",
+            "vCPUs",
             format!("{} ({})", machine.processors, machine.model),
         ),
         ("memory", memory(machine)),
         ("disks", below_each_other(&drives)),
-        ("networks", below_each_other(&cards)),
+        ("NICs", below_each_other(&cards)),
         ("firmware", firmware),
-        ("screen", screen.to_owned()),
-        ("kind", machine.kind.clone()),
+        ("graphics", screen.to_owned()),
+        ("machine type", machine.kind.clone()),
     ];
     let kept = machine.memory_on.as_ref();
-    fields.extend(kept.map(|on| ("memory kept on", disk(on))));
+    fields.extend(kept.map(|on| ("state disk", disk(on))));
     if machine.local_time {
         fields.push(("clock", "local time".to_owned()));
     }
@@ -66,10 +66,14 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
 /// Its number, which commands about a drive want, its disk, and how the guest reaches it.
 fn told_drive(role: &RoleText, drive: &Drive) -> String {
     let kept = match drive.reservations {
-        true => ", with reservations of its guest",
+        true => ", guest reservations",
         false => "",
     };
-    let (number, bus) = (drive.number, word(&drive.bus));
+    let bus = match drive.bus {
+        Bus::Optical => "CD-ROM".to_owned(),
+        bus => word(&bus),
+    };
+    let number = drive.number;
     format!("{number}: {} ({bus}{kept})", disk_of(role, &drive.on))
 }
 

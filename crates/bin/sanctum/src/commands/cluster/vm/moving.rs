@@ -10,6 +10,7 @@ use indicatif::ProgressBar;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::super::events::time;
+use super::super::role::Destination;
 use super::super::role::settle::{self, Goal, Patience};
 use crate::cli::Context;
 use crate::failure::Failure;
@@ -18,24 +19,21 @@ use crate::{limits, progress, size};
 /// A machine to move.
 #[derive(Args, Debug)]
 pub(crate) struct Move {
-    /// The virtual machine
+    /// VM name
     vm: String,
-    /// The node (default: the best other one); `vm show` tells which can have it
-    #[arg(long, value_name = "NODE")]
-    to: Option<String>,
-    /// Lets its guest change over before all its memory has: for one that changes its memory faster than it can be copied.
-    /// If the connection or the old node fails meanwhile, the guest is started anew from its disks, and what was in its memory is
-    /// lost
+    #[command(flatten)]
+    to: Destination,
+    /// Switch to the destination before all memory is copied, for a guest that writes to memory faster than it can be
+    /// copied. If the network or the source node fails before the copy ends, the guest loses its memory and reboots
     #[arg(long)]
     post_copy: bool,
-    /// Has its memory kept on its disk for that (`memory-on`) and goes on from there: for one that cannot move while it runs. Its
-    /// guest stands still for as long
+    /// Save the VM to its state disk and restore it on the destination; the guest is paused meanwhile
     #[arg(long, conflicts_with = "post_copy")]
     saved: bool,
-    /// Shuts it down and starts it on the other node
-    #[arg(long, conflicts_with_all = ["post_copy", "saved"])]
+    /// Shut down the VM and start it on the destination
+    #[arg(long = "shutdown", alias = "shut-down", conflicts_with_all = ["post_copy", "saved"])]
     shut_down: bool,
-    /// Waits so long for it; 0 does not wait. The move goes on without this command
+    /// Seconds to wait for the result; 0 returns immediately. The migration continues after the command exits
     #[arg(long = "wait", value_name = "SECONDS", default_value_t = 3600)]
     seconds: u32,
 }
@@ -59,16 +57,18 @@ impl Move {
         }
         let known = last(context, vm).await?.map(|journey| journey.ended);
         let wanted = MoveRole {
-            to: self.to,
+            to: self.to.node(),
             post_copy: self.post_copy,
         };
         let asked = client.move_role(vm, &wanted).await;
         asked.map_err(|error| refused(error, &before, wanted.to.as_deref()))?;
         if self.seconds == 0 {
-            let sentence = format!("{vm} is to move; see how that goes: sanctum vm show {vm}");
+            let sentence = format!(
+                "migration of VM {vm} requested; check progress with `sanctum vm show {vm}`"
+            );
             return context.output.done(&before, &sentence);
         }
-        let bar = progress::share(&format!("moving {vm}"));
+        let bar = progress::share(&format!("migrating {vm}"));
         let end = follow(
             context,
             (&before, wanted.to.as_deref()),
@@ -85,7 +85,9 @@ impl Move {
         match (end, journey) {
             (End::Moved(now), None) => {
                 let node = now.node.as_deref().unwrap_or("another node");
-                context.output.done(&now, &format!("{vm} runs on {node}"))
+                context
+                    .output
+                    .done(&now, &format!("VM {vm} is running on {node}"))
             }
             (End::Moved(_), Some(journey)) => context.output.done(&journey, &told(&journey)),
             (End::Stayed, journey) => {
@@ -93,8 +95,10 @@ impl Move {
                 Err(settle::stayed(vm, why))
             }
             (End::Open, _) => {
-                let what = format!("{vm} has not moved yet; the move goes on");
-                let next = format!("see how it goes: sanctum vm show {vm}");
+                let what = format!(
+                    "timed out waiting for the migration of VM {vm}; it continues in the background"
+                );
+                let next = format!("check progress with `sanctum vm show {vm}`");
                 Err(Problem::new(Code::TimedOut, what).next(next).into())
             }
         }
@@ -109,7 +113,7 @@ impl Move {
         let how = EndMachine {
             ending,
             next: Then::Elsewhere,
-            to: self.to,
+            to: self.to.node(),
         };
         let asked = context.client.end_machine(&self.vm, &how).await;
         asked.map_err(|error| refused(error, before, how.to.as_deref()))?;
@@ -134,7 +138,7 @@ fn refused(error: ClientError, before: &MachineView, to: Option<&str>) -> Failur
     let others = others.filter(|place| place.why.is_none() && Some(place.node.as_str()) != to);
     let others: Vec<&str> = others.map(|place| place.node.as_str()).collect();
     if is_told && to.is_some() && !others.is_empty() {
-        let others = format!("it can go to {}", others.join(", "));
+        let others = format!("possible destinations: {}", others.join(", "));
         failure.problem.details.push(others);
     }
     failure
@@ -223,23 +227,20 @@ async fn noted(
 /// How far a move is.
 pub(super) fn far(moves: &Progress) -> String {
     match moves.phase {
-        Phase::Preparing => return "the other node gets ready".to_owned(),
-        Phase::Switching => return "the guest changes over".to_owned(),
+        Phase::Preparing => return "preparing the destination".to_owned(),
+        Phase::Switching => return "switching over".to_owned(),
         Phase::Copying => {}
     }
     let (left, total) = (size::show(moves.left), size::show(moves.total));
     let mut text = format!("{left} of {total} left, {}/s", size::show(moves.rate));
     if moves.changes > 0 {
-        text.push_str(&format!(
-            ", the guest changes {}/s",
-            size::show(moves.changes)
-        ));
+        text.push_str(&format!(", dirty rate {}/s", size::show(moves.changes)));
     }
     if moves.slowed > 0 {
-        text.push_str(&format!(" and is slowed down by {} %", moves.slowed));
+        text.push_str(&format!(", guest throttled by {}%", moves.slowed));
     }
     if let Some(more) = moves.ends_in {
-        text.push_str(&format!(", {} more", seconds(more)));
+        text.push_str(&format!(", ETA {}", seconds(more)));
     }
     text
 }
@@ -259,25 +260,22 @@ fn told(journey: &Journey) -> String {
     let over = journey.network.as_ref();
     let over = over.map_or_else(String::new, |network| format!(" over {network}"));
     // One that was paused has nothing to tell of that.
-    let runs = match journey.stood.or(journey.silent) {
-        Some(_) => ", running",
-        None => "",
+    let how = match journey.stood.or(journey.silent) {
+        Some(_) => "live-migrated",
+        None => "migrated",
     };
     let mut text = match &journey.failed {
-        None => format!("{role} has moved from {from} to {to}{over} in {took}{runs}"),
-        Some(why) => format!("{role} was started anew on {to}, for it did not arrive whole: {why}"),
+        None => format!("VM {role} {how} from {from} to {to}{over} in {took}"),
+        Some(why) => format!("VM {role} was restarted on {to} because the migration failed: {why}"),
     };
     let numbers = [
-        ("its guest stood still for", journey.stood),
-        ("nobody could reach it for", journey.silent),
-        ("its longest pause in the whole move was", journey.stalled),
-        (
-            "no agent in it sets its clock, which may be behind by",
-            journey.behind,
-        ),
+        ("downtime", journey.stood),
+        ("network blackout", journey.silent),
+        ("longest pause", journey.stalled),
+        ("possible clock lag (no guest agent)", journey.behind),
     ];
     for (words, number) in numbers {
-        let number = number.map(|number| format!("\n  {words} {}", seconds(number)));
+        let number = number.map(|number| format!("\n  {words}: {}", seconds(number)));
         text.push_str(&number.unwrap_or_default());
     }
     text
@@ -285,16 +283,16 @@ fn told(journey: &Journey) -> String {
 
 /// Columns of moves.
 const HEADER: [&str; 10] = [
-    "ended",
+    "finished",
     "vm",
     "from",
     "to",
-    "over",
-    "took",
-    "stood still",
-    "not reached",
+    "network",
+    "duration",
+    "downtime",
+    "network blackout",
     "longest pause",
-    "why not",
+    "error",
 ];
 
 fn row(journey: &Journey) -> Vec<String> {
@@ -346,16 +344,16 @@ mod tests {
     #[test]
     fn a_move_tells_its_three_numbers() {
         insta::assert_snapshot!(told(&journey()), @r"
-        mail has moved from a to b over 10.0.4.0/24 in 4.2 s, running
-          its guest stood still for 38 ms
-          nobody could reach it for 61 ms
-          its longest pause in the whole move was 61 ms
+        VM mail live-migrated from a to b over 10.0.4.0/24 in 4.2 s
+          downtime: 38 ms
+          network blackout: 61 ms
+          longest pause: 61 ms
         ");
         let late = Journey {
             behind: Some(61),
             ..journey()
         };
-        assert!(told(&late).ends_with("which may be behind by 61 ms"));
+        assert!(told(&late).ends_with("possible clock lag (no guest agent): 61 ms"));
         let stayed = Journey {
             network: None,
             stood: None,
@@ -365,9 +363,9 @@ mod tests {
             ..journey()
         };
         insta::assert_snapshot!(output::table(&HEADER, vec![row(&journey()), row(&stayed)]), @r"
-        ENDED                 VM    FROM  TO  OVER         TOOK   STOOD STILL  NOT REACHED  LONGEST PAUSE  WHY NOT
-        2026-12-18T21:20:00Z  mail  a     b   10.0.4.0/24  4.2 s  38 ms        61 ms        61 ms          -
-        2026-12-18T21:20:00Z  mail  a     b   -            4.2 s  -            -            -              b has lost its power
+        FINISHED              VM    FROM  TO  NETWORK      DURATION  DOWNTIME  NETWORK BLACKOUT  LONGEST PAUSE  ERROR
+        2026-12-18T21:20:00Z  mail  a     b   10.0.4.0/24  4.2 s     38 ms     61 ms             61 ms          -
+        2026-12-18T21:20:00Z  mail  a     b   -            4.2 s     -         -                 -              b has lost its power
         ");
     }
 }

@@ -14,7 +14,7 @@ pub(super) async fn run(context: &Context, vm: &str) -> Result<(), Failure> {
     let before = role::find(client.cluster().await?, vm)?;
     let view = client.remove_role(vm).await?;
     let left = left(&before.role, &view.disks);
-    let sentence = format!("virtual machine {vm} removed{left}");
+    let sentence = format!("VM {vm} deleted{left}");
     context.output.done(&view, &sentence)
 }
 
@@ -31,17 +31,17 @@ fn left(role: &RoleText, disks: &[ClusterDiskView]) -> String {
         let ClusterDiskView { name, unit, .. } = disk;
         let _ = write!(
             text,
-            "\n\nits disk {name} stays, with all that is on it: {unit}"
+            "\n\ncluster disk {name} and its data are kept: {unit}"
         );
         let _ = write!(
             text,
-            "\nto remove that, too: sanctum cluster disk remove {name}"
+            "\nto delete the disk too: sanctum cluster disk remove {name}"
         );
         if let (Some(san), Some((target, lun))) = (&disk.san, unit.split_once(" LUN ")) {
             let _ = write!(
                 text,
-                "\nthen on {san}:\n  sanctum lun list {target}  (which device it is)\n  \
-                 sanctum lun remove {target} {lun}\n  sanctum device delete DEVICE --delete-file"
+                "\nthen on {san}:\n  sanctum lun list {target}  (shows the device name)\n  sanctum lun remove \
+                 {target} {lun}\n  sanctum device delete DEVICE --delete-file"
             );
         }
     }
@@ -65,10 +65,10 @@ mod tests {
         let disk = Resource::new(Kind::Disk { disk });
         role.resources.insert("disk0".to_owned(), disk);
         insta::assert_snapshot!(left(&role, &disks).trim_start(), @r"
-        its disk data stays, with all that is on it: iqn.2026-11.local.sanctum:san1 LUN 0
-        to remove that, too: sanctum cluster disk remove data
+        cluster disk data and its data are kept: iqn.2026-11.local.sanctum:san1 LUN 0
+        to delete the disk too: sanctum cluster disk remove data
         then on san1:
-          sanctum lun list iqn.2026-11.local.sanctum:san1  (which device it is)
+          sanctum lun list iqn.2026-11.local.sanctum:san1  (shows the device name)
           sanctum lun remove iqn.2026-11.local.sanctum:san1 0
           sanctum device delete DEVICE --delete-file
         ");

@@ -1,4 +1,4 @@
-//! `sanctum vm moves`: the cluster's rules for moves of virtual machines.
+//! `sanctum vm migration-settings`: the cluster's rules for moves of virtual machines.
 
 use api::cluster::{ClusterView, Moves};
 use api::request::Change;
@@ -14,26 +14,26 @@ use crate::{limits, size};
 /// Rules to change; without any they are shown.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Rules {
-    /// Moves that a node has a part in at a time
-    #[arg(long, value_name = "COUNT")]
+    /// Maximum concurrent migrations for each node, incoming and outgoing together
+    #[arg(long = "max-per-node", alias = "at-once", value_name = "COUNT")]
     at_once: Option<u8>,
-    /// Moves in the whole cluster at a time
-    #[arg(long, value_name = "COUNT")]
+    /// Maximum concurrent migrations in the cluster
+    #[arg(long = "max-total", alias = "in-all", value_name = "COUNT")]
     in_all: Option<u8>,
-    /// The most that each takes of the network in a second, such as 100MB; 0: as much as it can
-    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    /// Bandwidth limit for each migration in bytes per second, such as 100M; 0 is unlimited
+    #[arg(long = "bandwidth", alias = "rate", value_name = "SIZE", value_parser = size::parse)]
     rate: Option<u64>,
-    /// Connections that the memory of a machine goes over: several fill a fast network
+    /// Parallel connections for each migration; use several on a fast network
     #[arg(long, value_name = "COUNT")]
     connections: Option<u8>,
-    /// Whether memory travels encrypted. Without that, whoever can listen between the nodes reads it
+    /// Encrypt migrations with TLS; otherwise anyone on the migration network can read guest memory
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
     encrypted: Option<bool>,
-    /// Whether only the differences go of memory that changes while it is copied: for slow networks
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
+    /// Send only the changes to pages that were already copied (XBZRLE), for slow networks
+    #[arg(long = "xbzrle", alias = "differences", value_name = "on|off", value_parser = BoolishValueParser::new())]
     differences: Option<bool>,
-    /// Whether a guest is slowed down that changes its memory faster than it can be copied
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
+    /// Throttle a guest that writes to memory faster than it can be copied
+    #[arg(long = "auto-converge", alias = "slows-down", value_name = "on|off", value_parser = BoolishValueParser::new())]
     slows_down: Option<bool>,
 }
 
@@ -77,8 +77,7 @@ impl Rules {
     }
 }
 
-const READABLE: &str = "the memory of virtual machines travels without encryption from now on: let only nodes into the \
-                        network that they move over";
+const READABLE: &str = "migrations now send guest memory unencrypted; allow only cluster nodes on the migration network";
 
 /// Sets rules that rest on those that were seen.
 async fn set(
@@ -104,7 +103,7 @@ fn show(context: &Context, moves: &Moves) -> Result<(), Failure> {
 fn told(moves: &Moves) -> String {
     let way = &moves.way;
     let rate = match way.rate {
-        0 => "as much as it can".to_owned(),
+        0 => "unlimited".to_owned(),
         rate => format!("{}/s", size::show(rate)),
     };
     let switch = |on: bool| match on {
@@ -112,13 +111,13 @@ fn told(moves: &Moves) -> String {
         false => "off".to_owned(),
     };
     output::block(vec![
-        ("at once", format!("{} for each node", moves.at_once)),
-        ("in all", moves.in_all.to_string()),
-        ("rate", rate),
+        ("max per node", moves.at_once.to_string()),
+        ("max total", moves.in_all.to_string()),
+        ("bandwidth", rate),
         ("connections", way.connections.to_string()),
         ("encrypted", switch(way.encrypted)),
-        ("differences", switch(way.differences)),
-        ("slows down", switch(way.slows_down)),
+        ("XBZRLE", switch(way.differences)),
+        ("auto-converge", switch(way.slows_down)),
     ])
 }
 
@@ -137,13 +136,13 @@ mod tests {
             ..Rules::default()
         };
         insta::assert_snapshot!(told(&rules.applied_to(before)), @r"
-        at once      4 for each node
-        in all       8
-        rate         100 MiB/s
-        connections  1
-        encrypted    off
-        differences  off
-        slows down   on
+        max per node   4
+        max total      8
+        bandwidth      100 MiB/s
+        connections    1
+        encrypted      off
+        XBZRLE         off
+        auto-converge  on
         ");
         let unbound = Rules {
             rate: Some(size::parse("0").unwrap()),

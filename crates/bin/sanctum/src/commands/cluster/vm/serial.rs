@@ -26,9 +26,9 @@ const AFTER: &[u8] = b"\x1b[0m\x1b[?25h\r\n";
 /// A machine to sit down at.
 #[derive(Args, Debug)]
 pub(crate) struct Serial {
-    /// The virtual machine
+    /// VM name
     vm: String,
-    /// Where something is piped in: stays so long after its end, for what the machine says to that
+    /// With piped input: seconds to keep printing output after the input ends
     #[arg(long = "wait", value_name = "SECONDS", default_value_t = 2)]
     seconds: u32,
 }
@@ -42,7 +42,9 @@ impl Serial {
         let mut seat = Seat::take(Duration::from_secs(self.seconds.into()))?;
         if seat.is_person {
             let on = on(&machine);
-            seat.tell(&format!("The serial line of {vm}{on}. Ctrl-] ends this."));
+            seat.tell(&format!(
+                "Connected to the serial console of {vm}{on}. Press Ctrl-] to exit."
+            ));
         }
         tokio::select! {
             ended = Box::pin(stay(context, vm, line, &mut seat)) => ended,
@@ -66,7 +68,7 @@ fn ends() -> Result<Vec<Signal>, Failure> {
         SignalKind::terminate(),
     ];
     let heard: io::Result<Vec<Signal>> = kinds.into_iter().map(signal).collect();
-    heard.map_err(|error| Failure::local("cannot wait for signals", &error))
+    heard.map_err(|error| Failure::local("cannot install signal handlers", &error))
 }
 
 async fn any(ends: &mut [Signal]) {
@@ -96,7 +98,7 @@ impl Seat {
     fn take(patience: Duration) -> Result<Self, Failure> {
         let terminal = io::stdin().is_terminal().then(Changed::raw).transpose();
         let terminal = terminal
-            .map_err(|error| Failure::local("this terminal cannot be used for that", &error))?;
+            .map_err(|error| Failure::local("cannot switch the terminal to raw mode", &error))?;
         let (sender, typed) = mpsc::channel(1);
         // It may wait for ever, and ends with the process.
         std::thread::spawn(move || {
@@ -169,9 +171,7 @@ async fn stay(context: &Context, vm: &str, mut line: Line, seat: &mut Seat) -> R
         if talk(&mut line, seat).await? {
             return leave(line).await;
         }
-        seat.tell(&format!(
-            "The serial line of {vm} has ended; looking for it."
-        ));
+        seat.tell(&format!("Lost the serial console of {vm}; reconnecting."));
         let back = tokio::select! {
             back = Box::pin(again(context, vm)) => back?,
             () = seat.left() => return Ok(()),
@@ -180,7 +180,7 @@ async fn stay(context: &Context, vm: &str, mut line: Line, seat: &mut Seat) -> R
             seat.tell(&format!("{vm} was stopped."));
             return Ok(());
         };
-        seat.tell(&format!("{vm} runs{}.", on(&machine)));
+        seat.tell(&format!("Reconnected to {vm}{}.", on(&machine)));
         line = found;
     }
 }

@@ -2,25 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use api::cluster::{ClusterView, Kind, Resource, RoleText};
+use api::cluster::{Kind, Resource, RoleText};
 use api::machine::{Bus, Card, Drive, Machine, NewCard};
-use api::request::Change;
-use api::{ClientError, Code};
 use clap::Args;
 use clap::builder::BoolishValueParser;
 
-use super::super::role;
-use super::super::role::define::Place;
+use super::super::role::define::{self, Place};
 use super::create::{Reach, card};
 use super::has::{disk_of, machine_of};
 use crate::cli::Context;
 use crate::failure::Failure;
-use crate::limits;
 
 /// A virtual machine to change.
 #[derive(Args, Debug)]
 pub(crate) struct Set {
-    /// The virtual machine
+    /// VM name
     vm: String,
     #[command(flatten)]
     changes: Changes,
@@ -30,91 +26,52 @@ pub(crate) struct Set {
 
 /// What it has from its next start on.
 #[derive(Args, Debug, Default)]
-#[command(next_help_heading = "What it has")]
+#[command(next_help_heading = "Hardware")]
 struct Changes {
-    /// Its memory
+    /// Memory size, such as 8G
     #[arg(long, value_name = "SIZE", value_parser = user_text::size::mebibytes)]
     memory: Option<u32>,
-    /// Its processors
-    #[arg(long, value_name = "COUNT")]
+    /// Number of vCPUs
+    #[arg(long = "cpus", alias = "processors", value_name = "COUNT")]
     processors: Option<u16>,
-    /// Model of its processors, which all nodes must have
-    #[arg(long)]
+    /// CPU model that all nodes support, such as EPYC-v4
+    #[arg(long = "cpu-model", alias = "model")]
     model: Option<String>,
-    /// Cluster disk that it gets, too; repeat for several
+    /// Attach this cluster disk; repeatable
     #[arg(long = "add-disk", value_name = "DISK")]
     disks: Vec<String>,
-    /// Cluster disk that it gets in an optical drive; repeat for several
-    #[arg(long = "add-optical", value_name = "DISK")]
+    /// Attach this cluster disk as a CD-ROM drive; repeatable
+    #[arg(long = "add-cdrom", alias = "add-optical", value_name = "DISK")]
     optical: Vec<String>,
-    /// Cluster disk that it has no more, with its drive; repeat for several
+    /// Detach this disk or CD-ROM drive, by cluster disk name; repeatable
     #[arg(long = "remove-disk", value_name = "DISK")]
     without: Vec<String>,
-    /// How its guest reaches its disks, but for those in optical drives (default for new ones: virtio)
+    /// Bus for all disks except CD-ROM drives (default for added disks: virtio)
     #[arg(long, value_enum)]
     bus: Option<Reach>,
-    /// Bridge that another network card of it is plugged into, with its address if that matters; repeat for several
-    #[arg(long = "add-bridge", value_name = "BRIDGE[=ADDRESS]", value_parser = card)]
+    /// Add a NIC on this bridge, with an optional MAC address; repeatable
+    #[arg(long = "add-nic", alias = "add-bridge", value_name = "BRIDGE[=MAC]", value_parser = card)]
     cards: Vec<NewCard>,
-    /// Bridge that it has no card on any more; repeat for several
-    #[arg(long = "remove-bridge", value_name = "BRIDGE")]
+    /// Remove the NICs on this bridge; repeatable
+    #[arg(long = "remove-nic", alias = "remove-bridge", value_name = "BRIDGE")]
     unplugged: Vec<String>,
-    /// Whether it has a screen, a keyboard and a pointer
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
+    /// Provide a graphical console with keyboard and mouse
+    #[arg(long = "graphics", alias = "screen", value_name = "on|off", value_parser = BoolishValueParser::new())]
     screen: Option<bool>,
-    /// Whether its clock has local time, as Windows wants it
+    /// Set the hardware clock to local time instead of UTC, as Windows expects
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
     local_time: Option<bool>,
 }
 
 impl Set {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let vm = &self.vm;
-        let mut left = limits::EDIT_TRIES;
-        loop {
-            let seen = context.client.cluster().await?;
-            let version = seen.version;
-            let before = role::find(seen, vm)?.role;
-            let mut wanted = before.clone();
-            self.changes.put(vm, &mut wanted)?;
-            self.place.put(&mut wanted);
-            if wanted == before {
-                let sentence = format!("{vm} is like that already: nothing was changed");
-                return context.output.done(&before, &sentence);
-            }
-            left -= 1;
-            match set(context, version, vm, &wanted).await {
-                // Somebody else was faster: theirs stays, too.
-                Err(ClientError::Problem(problem))
-                    if left > 0 && problem.code == Code::GenerationConflict => {}
-                changed => {
-                    let now = role::find(changed?, vm)?;
-                    let mut sentence = format!("virtual machine {vm} changed");
-                    if now.pending {
-                        sentence += &format!(
-                            "; it stays as it is until it starts anew\nnext: sanctum vm restart {vm}"
-                        );
-                    }
-                    return context.output.done(&now, &sentence);
-                }
-            }
-        }
+        let put = |role: &mut RoleText| {
+            self.changes.put(&self.vm, role)?;
+            self.place.put(role);
+            Ok(())
+        };
+        define::update(context, define::VM, &self.vm, put).await
     }
-}
-
-/// Changes a role that is still what it was.
-async fn set(
-    context: &Context,
-    version: u64,
-    vm: &str,
-    to: &RoleText,
-) -> Result<ClusterView, ClientError> {
-    let change = Change {
-        expect: Some(version),
-        ..context.client.carried_change().clone()
-    };
-    let client = context.client.clone().with_change(change);
-    client.set_role(vm, to).await
 }
 
 /// The lowest number that is free.
@@ -125,15 +82,15 @@ fn free(taken: &[u8]) -> u8 {
 }
 
 fn unknown(vm: &str, what: &str) -> Failure {
-    let next = format!("see what it has: sanctum vm show {vm}");
-    Failure::usage(format!("{vm} has no {what}"), next)
+    let next = format!("list its hardware with `sanctum vm show {vm}`");
+    Failure::usage(format!("VM {vm} has no {what}"), next)
 }
 
 impl Changes {
     fn put(&self, vm: &str, role: &mut RoleText) -> Result<(), Failure> {
         let Some(mut machine) = machine_of(role).cloned() else {
-            let next = "list those that there are: sanctum vm list";
-            return Err(Failure::usage(format!("{vm} is no virtual machine"), next));
+            let next = "list the VMs with `sanctum vm list`";
+            return Err(Failure::usage(format!("role {vm} is not a VM"), next));
         };
         machine.memory = self.memory.unwrap_or(machine.memory);
         machine.processors = self.processors.unwrap_or(machine.processors);
@@ -191,7 +148,7 @@ impl Changes {
             let before = machine.cards.len();
             machine.cards.retain(|card| card.bridge != *bridge);
             if machine.cards.len() == before {
-                return Err(unknown(vm, &format!("network card on {bridge}")));
+                return Err(unknown(vm, &format!("NIC on bridge {bridge}")));
             }
         }
         for NewCard { bridge, address } in &self.cards {
@@ -246,20 +203,20 @@ mod tests {
         let mut role = before;
         changes.put("mail", &mut role).unwrap();
         insta::assert_snapshot!(output::block(told_machine(&role)), @r"
-        processors  2 (qemu64)
-        memory      8 GiB
-        disks       0: mail (sata)
-                    1: more (sata)
-                    2: drivers (optical)
-        networks    0: br1 (52:54:00:12:34:57)
-        firmware    BIOS
-        screen      none
-        kind        pc-q35-7.2
+        vCPUs         2 (qemu64)
+        memory        8 GiB
+        disks         0: mail (sata)
+                      1: more (sata)
+                      2: drivers (CD-ROM)
+        NICs          0: br1 (52:54:00:12:34:57)
+        firmware      BIOS
+        graphics      off
+        machine type  pc-q35-7.2
         ");
         assert_eq!(role.resources.len(), 4, "a machine and its disks: {role:?}");
         let refused = changes.put("mail", &mut role).unwrap_err();
-        assert_eq!(refused.problem.what, "mail has no disk installer");
+        assert_eq!(refused.problem.what, "VM mail has no disk installer");
         let refused = changes.put("db", &mut RoleText::default()).unwrap_err();
-        assert_eq!(refused.problem.what, "db is no virtual machine");
+        assert_eq!(refused.problem.what, "role db is not a VM");
     }
 }

@@ -20,15 +20,15 @@ pub(super) struct Draft {
 }
 
 fn unusable(error: &io::Error) -> Failure {
-    Failure::local("cannot use a temporary file", error)
+    Failure::local("cannot write the temporary file for the editor", error)
 }
 
 impl Draft {
     /// Refused where there is no terminal for an editor.
     pub(super) fn new(text: String) -> Result<Self, Failure> {
         if !prompt::interactive() {
-            let what = "there is no terminal for an editor";
-            return Err(Failure::usage(what, "name a file: --file FILE"));
+            let what = "cannot open an editor without a terminal";
+            return Err(Failure::usage(what, "pass the definition with --file FILE"));
         }
         let mut named = tempfile::Builder::new();
         let file = named.prefix("role-").suffix(".toml").tempfile();
@@ -60,14 +60,14 @@ impl Draft {
             .status();
         let status = status.map_err(|error| {
             let mut failure = Failure::local(format!("cannot run the editor {editor}"), &error);
-            let next = "name another one in EDITOR, or use --file FILE";
+            let next = "set EDITOR to an installed editor, or use --file FILE";
             next.clone_into(&mut failure.problem.next_step);
             failure
         })?;
         if status.success() {
             return Ok(());
         }
-        let what = format!("the editor {editor} ended with {status}; nothing was changed");
+        let what = format!("editor {editor} failed ({status}); nothing was changed");
         Err(Problem::new(Code::Cancelled, what).into())
     }
 }

@@ -12,34 +12,33 @@ use crate::failure::Failure;
 
 /// What it is made of.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "What it is made of (more: --file)")]
+#[command(next_help_heading = "Resources (for other combinations, use --file)")]
 pub(super) struct Parts {
-    /// Address that clients reach it at, such as 10.0.0.50/24; repeat for several
+    /// Floating address for clients, such as 10.0.0.50/24; repeatable
     #[arg(long = "ip", value_name = "ADDRESS/PREFIX", value_parser = address)]
     addresses: Vec<IpNet>,
-    /// Cluster disk that it has for itself
+    /// Cluster disk for this role
     #[arg(long, value_name = "DISK")]
     disk: Option<String>,
-    /// Folder where the file system of that disk is mounted
-    #[arg(long, value_name = "FOLDER", requires = "disk")]
+    /// Mount point for the file system on that disk
+    #[arg(long, value_name = "DIRECTORY", requires = "disk")]
     mount: Option<PathBuf>,
-    /// Service: a unit of systemd, such as postgresql@15-db.service
+    /// Run this systemd unit, such as postgresql@15-db.service
     #[arg(long, group = "service")]
     unit: Option<String>,
-    /// Service: an OCF resource agent, such as heartbeat:nginx
+    /// Run this OCF resource agent, such as heartbeat:nginx
     #[arg(long, value_name = "PROVIDER:NAME", value_parser = agent, group = "service")]
     agent: Option<Agent>,
-    /// Parameter of the agent; repeat for several
-    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter, requires = "agent")]
+    /// Parameter for the resource agent; repeatable
+    #[arg(long = "param", alias = "set", value_name = "NAME=VALUE", value_parser = parameter, requires = "agent")]
     parameters: Vec<(String, String)>,
-    /// Service: a program that runs as long as the role does; its arguments stand at the end, after
-    /// `--` (`{disk:DISK}` there is the disk's block device)
+    /// Run this program; put its arguments after `--`, where `{disk:DISK}` stands for the disk's block device
     #[arg(long, group = "service")]
     program: Option<PathBuf>,
-    /// Service: shares the mounted folder over SMB, under this name
+    /// Export the mount point as an SMB share with this name
     #[arg(long, value_name = "NAME", requires = "mount", group = "service")]
     share: Option<String>,
-    /// Arguments of the program
+    /// Arguments for --program
     #[arg(last = true, value_name = "ARGUMENT", requires = "program")]
     arguments: Vec<String>,
 }
@@ -55,14 +54,14 @@ fn agent(text: &str) -> Result<Agent, String> {
         Some((provider, name)) if !provider.is_empty() && !name.is_empty() => {
             Ok(Agent(provider.to_owned(), name.to_owned()))
         }
-        _ => Err("provider and name, such as heartbeat:nginx".to_owned()),
+        _ => Err("expected PROVIDER:NAME, such as heartbeat:nginx".to_owned()),
     }
 }
 
 fn parameter(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("NAME=VALUE".to_owned()),
+        _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
@@ -117,8 +116,8 @@ impl Parts {
         }
         if named.0.is_empty() {
             return Err(Failure::usage(
-                "a role of nothing cannot fail over",
-                "say what it is made of, such as --ip, --disk and --unit; see --help",
+                "cannot create a role without resources",
+                "add --ip, --disk or a service such as --unit, or use --file",
             ));
         }
         Ok(RoleText {
@@ -166,8 +165,8 @@ impl Parts {
 mod tests {
     use clap::Parser;
 
+    use super::super::super::super::file::{Definition, role_file};
     use super::super::place::Place;
-    use super::super::text::{read_role, written};
     use super::super::told_needs;
     use super::*;
 
@@ -177,6 +176,10 @@ mod tests {
         parts: Parts,
         #[command(flatten)]
         place: Place,
+    }
+
+    fn read_role(text: &str) -> Result<RoleText, Failure> {
+        Definition::new("role.toml", text.to_owned()).role(None)
     }
 
     fn role(line: &str) -> Result<RoleText, Failure> {
@@ -194,37 +197,30 @@ mod tests {
              --prefer a --failback 22-6 --priority high",
         );
         let role = role.unwrap();
-        let text = written(&role).unwrap();
+        let text = role_file(&role).unwrap();
         insta::assert_snapshot!(text, @r#"
-        failback = { from = 22, to = 6, when = "between" }
-        moves = { count = 2, seconds = 21600 }
-        preferred = ["a"]
+        preferred-owners = ["a"]
         priority = "high"
+        failback = "22-6"
+        max-failovers = { count = 2, seconds = 21600 }
 
         [resources.address]
-        kind = { address = "10.0.0.50", prefix = 24, type = "address" }
-        patience = 60
-        restarts = { count = 1, seconds = 900 }
-        watch = 5
+        type = "address"
+        address = "10.0.0.50/24"
 
         [resources.data]
-        kind = { disk = "data", type = "disk" }
-        patience = 60
-        restarts = { count = 1, seconds = 900 }
-        watch = 5
+        type = "disk"
+        disk = "data"
 
         [resources.files]
-        kind = { mount = "/srv/data", on = "data", type = "file-system" }
-        patience = 60
-        restarts = { count = 1, seconds = 900 }
-        watch = 5
+        type = "file-system"
+        on = "data"
+        mount = "/srv/data"
 
         [resources.postgresql]
-        kind = { type = "unit", unit = "postgresql.service" }
-        needs = [["files"], ["address"]]
-        patience = 60
-        restarts = { count = 1, seconds = 900 }
-        watch = 5
+        type = "unit"
+        unit = "postgresql.service"
+        depends-on = ["files", "address"]
         "#);
         assert_eq!(read_role(&text).unwrap(), role);
     }
@@ -257,7 +253,7 @@ mod tests {
             matches!(&resources["share"].kind, Kind::Share { path, .. } if path == Path::new("/srv/d"))
         );
         let nothing = role("--prefer a").unwrap_err();
-        assert!(nothing.problem.what.contains("nothing"));
+        assert!(nothing.problem.what.contains("without resources"));
     }
 
     #[test]
@@ -265,12 +261,12 @@ mod tests {
         let mut role = role("--program /opt/w -- a\"b c\\\\d {disk:x}").unwrap();
         let odd = role.resources["w"].clone().after(&["w"]);
         role.resources.insert("a.b \"c\"".to_owned(), odd);
-        assert_eq!(read_role(&written(&role).unwrap()).unwrap(), role);
+        assert_eq!(read_role(&role_file(&role).unwrap()).unwrap(), role);
     }
 
     #[test]
     fn what_is_no_role_says_where() {
         let problem = read_role("priority = \"huge\"\n").unwrap_err();
-        assert!(problem.details[0].contains("line 1"), "{problem:?}");
+        assert!(problem.problem.what.contains("line 1"), "{problem:?}");
     }
 }

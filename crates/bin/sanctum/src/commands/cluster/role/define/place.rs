@@ -3,63 +3,46 @@
 use api::cluster::{Failback, Priority, RoleText};
 use clap::{Args, ValueEnum};
 
+use super::super::super::file::failback;
 use super::super::super::word;
 use crate::commands::listed;
 
 /// Where it may be, and when it starts.
 #[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Where it may be")]
-pub(in super::super::super) struct Place {
-    /// Node that should have it; repeat for several, best first
-    #[arg(long, value_name = "NODE")]
+#[command(next_help_heading = "Placement")]
+pub(crate) struct Place {
+    /// Node to run on when possible; repeat in order of preference
+    #[arg(long = "preferred-owner", alias = "prefer", value_name = "NODE")]
     prefer: Vec<String>,
-    /// Node that may have it; repeat for several (default: all)
-    #[arg(long, value_name = "NODE")]
+    /// Node that is allowed to run the role; repeatable (default: all nodes)
+    #[arg(long = "possible-owner", alias = "possible", value_name = "NODE")]
     possible: Vec<String>,
-    /// When it goes back to the node that should have it: never, at-once, or between two hours of
-    /// the day in UTC, such as 22-6
+    /// When to move back to a preferred owner: never (default), immediate, or a range of hours in UTC such as 22-6
     #[arg(long, value_name = "WHEN", value_parser = failback)]
     failback: Option<Failback>,
-    /// How soon it is placed
+    /// Priority when roles compete for a node
     #[arg(long, value_enum)]
     priority: Option<Rank>,
-    /// Roles that share such a word are kept on different nodes where that is possible; repeat for
-    /// several
-    #[arg(long, value_name = "WORD")]
+    /// Keep roles of this group on different nodes when possible; repeatable
+    #[arg(long = "anti-affinity", alias = "apart", value_name = "GROUP")]
     apart: Vec<String>,
-    /// Role that runs before it is started, where it can; repeat for several
-    #[arg(long, value_name = "ROLE")]
+    /// Start after this role, unless it is stopped, has failed or cannot run; repeatable
+    #[arg(long = "start-after", alias = "after", value_name = "ROLE")]
     after: Vec<String>,
-    /// For how many seconds those have to run
-    #[arg(long, value_name = "SECONDS")]
+    /// Seconds to wait after the --start-after roles have started
+    #[arg(long = "start-delay", alias = "delay", value_name = "SECONDS")]
     delay: Option<u32>,
 }
 
 /// How soon a role is placed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(in super::super::super) enum Rank {
-    /// After the others
+    /// Placed last
     Low,
-    /// As most (default)
+    /// The default
     Medium,
-    /// Before the others
+    /// Placed first
     High,
-}
-
-fn failback(text: &str) -> Result<Failback, String> {
-    match text {
-        "never" => return Ok(Failback::Never),
-        "at-once" => return Ok(Failback::AtOnce),
-        _ => {}
-    }
-    let hours = text.split_once('-').and_then(|(from, to)| {
-        let hour = |text: &str| text.parse().ok().filter(|hour| *hour < 24);
-        Some(Failback::Between {
-            from: hour(from)?,
-            to: hour(to)?,
-        })
-    });
-    hours.ok_or_else(|| "never, at-once, or two hours of the day such as 22-6".to_owned())
 }
 
 impl Place {
@@ -90,19 +73,19 @@ impl Place {
 /// The same of a role, for people.
 pub(in super::super::super) fn told(role: &RoleText) -> Vec<(&'static str, String)> {
     let mut fields = vec![
-        ("possible nodes", listed(&role.possible, "all")),
-        ("preferred", listed(&role.preferred, "none")),
+        ("possible owners", listed(&role.possible, "all")),
+        ("preferred owners", listed(&role.preferred, "none")),
         ("priority", word(&role.priority)),
-        ("goes back", told_failback(role.failback)),
+        ("failback", told_failback(role.failback)),
     ];
     if !role.apart.is_empty() {
-        fields.push(("kept apart by", role.apart.join(", ")));
+        fields.push(("anti-affinity", role.apart.join(", ")));
     }
     if !role.after.is_empty() {
         let first = role.after.join(", ");
         let delay = role.delay.filter(|delay| *delay > 0);
-        let delay = delay.map(|delay| format!(", {delay} s later"));
-        fields.push(("starts after", first + &delay.unwrap_or_default()));
+        let delay = delay.map(|delay| format!(" (delay {delay} s)"));
+        fields.push(("start after", first + &delay.unwrap_or_default()));
     }
     fields
 }
@@ -110,8 +93,8 @@ pub(in super::super::super) fn told(role: &RoleText) -> Vec<(&'static str, Strin
 /// When a role goes back, for people.
 fn told_failback(failback: Failback) -> String {
     match failback {
-        Failback::Never => "when somebody moves it".to_owned(),
-        Failback::AtOnce => "as soon as its preferred node can have it".to_owned(),
+        Failback::Never => "never".to_owned(),
+        Failback::AtOnce => "immediate".to_owned(),
         Failback::Between { from, to } => format!("between {from}:00 and {to}:00 (UTC)"),
     }
 }
@@ -142,7 +125,7 @@ mod tests {
         Place::default().put(&mut role);
         assert_eq!(role, before);
         let fields = told(&role);
-        assert!(fields.contains(&("starts after", "db, 30 s later".to_owned())));
+        assert!(fields.contains(&("start after", "db (delay 30 s)".to_owned())));
         let none = Place {
             after: vec![String::new()],
             ..Place::default()
