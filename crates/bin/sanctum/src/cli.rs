@@ -1,149 +1,179 @@
 //! The command line as a whole: global flags and nouns.
 
+#[cfg(test)]
+mod citations;
+pub(crate) mod synonyms;
+
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use api::Client;
 use api::request::Change;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
-    access, apply, bench, branch, chap, cluster, console, device, discovery, disk, doctor, event,
-    host, initiator, isns, lun, manual, portal, session, settings, setup, status, target, token,
-    trace, user,
+    access, apply, bench, branch, chap, cluster, completions, console, device, discovery, disk,
+    doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup, status,
+    target, token, trace, user,
 };
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
 use crate::prompt;
 
-/// Under which help lists the flags that every command has.
-const ALL: &str = "For all commands";
+/// Help heading of the global options.
+const GLOBAL: &str = "Global options";
 
-/// Manages a Sanctum service.
-///
-/// Exit codes: 0 done, 1 failed, 2 wrong command line, 3 service not reachable, 4 conflict with the
-/// present state (exists already, in use, changed meanwhile).
+/// The exit codes, for the help and the reference.
+pub(crate) const EXIT_CODES: [(u8, &str); 5] = [
+    (0, "Success"),
+    (1, "The command failed"),
+    (2, "Invalid command line"),
+    (3, "The service is unreachable"),
+    (
+        4,
+        "Conflict: the object already exists, is in use, or was changed concurrently",
+    ),
+];
+
+/// Manage Sanctum: iSCSI storage, failover clusters, virtual machines and branch caches
 #[derive(Debug, Parser)]
-#[command(name = "sanctum", version, max_term_width = 100)]
+#[command(name = "sanctum", version, max_term_width = 100, after_help = overview())]
 pub(crate) struct Cli {
-    /// How answers are written
+    /// Output format
     #[arg(
         long,
         global = true,
-        help_heading = ALL,
+        help_heading = GLOBAL,
         value_enum,
         default_value_t,
         value_name = "FORMAT"
     )]
     pub(crate) output: Format,
 
-    /// Socket of the service (default: api.sock in the data directory that setup proposes, else
-    /// /run/sanctum/api.sock, else that of an installed unit)
+    /// Same as --output json
+    #[arg(long, global = true, help_heading = GLOBAL)]
+    json: bool,
+
+    /// API socket of the local service (default: api.sock in the default data directory, then
+    /// /run/sanctum/api.sock, then /run/sanctum/ROLE/api.sock)
     #[arg(
         long,
         global = true,
-        help_heading = ALL,
+        help_heading = GLOBAL,
         env = "SANCTUM_SOCKET",
         value_name = "PATH"
     )]
     socket: Option<PathBuf>,
 
-    /// Another host that the command goes to, by the name that `sanctum host add` gave it; `local` is this one
-    /// (default: the one of `sanctum host use`, else this one)
+    /// Run the command on a host added with `sanctum host add`, or on `local` (default: the host selected with
+    /// `sanctum host use`, otherwise local)
     #[arg(
         long,
         global = true,
-        help_heading = ALL,
+        help_heading = GLOBAL,
         env = "SANCTUM_HOST",
         value_name = "HOST"
     )]
     on: Option<String>,
 
-    /// Why a change is made; kept in the settings history and the events
-    #[arg(long, global = true, help_heading = ALL, value_name = "TEXT")]
+    /// Reason for the change, recorded in the settings history and the event log
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "TEXT")]
     reason: Option<String>,
 
     #[command(subcommand)]
     noun: Noun,
 }
 
+/// The end of the top-level help.
+fn overview() -> String {
+    let codes = EXIT_CODES.map(|(code, meaning)| format!("  {code}  {meaning}"));
+    format!(
+        "Examples:\n  sanctum setup\n  sanctum status\n  \
+         sanctum lun create data --size 100G --initiator iqn.1991-05.com.microsoft:server1 --chap\n\n\
+         Exit codes:\n{}",
+        codes.join("\n")
+    )
+}
+
 #[derive(Debug, Subcommand)]
 enum Noun {
-    /// The service at a glance
+    /// Set up this host as a SAN, cluster node, witness or branch cache
+    Setup(Box<setup::Setup>),
+    /// Show the state of the service on this host
+    #[command(after_help = "Examples:\n  sanctum status\n  sanctum status --on san1 --json")]
     Status,
-    /// iSCSI targets
-    #[command(subcommand)]
-    Target(target::Command),
-    /// Devices exposed under a target
+    /// Create LUNs and map devices to targets
     #[command(subcommand)]
     Lun(lun::Command),
-    /// What backs LUNs: images, disks, RAM, ISO images
+    /// Manage iSCSI targets
+    #[command(subcommand)]
+    Target(target::Command),
+    /// Manage the storage behind LUNs: image files, block devices, RAM disks and ISO images
     #[command(subcommand)]
     Device(device::Command),
-    /// Addresses that accept connections
+    /// Manage portals: the addresses that accept iSCSI connections
     #[command(subcommand)]
     Portal(portal::Command),
-    /// Accounts that initiators and targets prove themselves with
-    #[command(subcommand)]
-    Chap(chap::Command),
-    /// Targets that this host uses
-    #[command(subcommand)]
-    Initiator(initiator::Command),
-    /// Disks of this host
-    #[command(subcommand)]
-    Disk(disk::Command),
-    /// What initiators prove before they are told which targets there are
-    #[command(subcommand)]
-    Discovery(discovery::Command),
-    /// A name server that is told of portals and targets
-    #[command(subcommand)]
-    Isns(isns::Command),
-    /// Which initiators may use a target
+    /// Manage access rules: which initiators may use a target
     #[command(subcommand)]
     Access(access::Command),
-    /// Initiators logged in now
+    /// Manage CHAP accounts
+    #[command(subcommand)]
+    Chap(chap::Command),
+    /// Configure authentication for target discovery
+    #[command(subcommand)]
+    Discovery(discovery::Command),
+    /// Register portals and targets with an iSNS server
+    #[command(subcommand)]
+    Isns(isns::Command),
+    /// List and disconnect iSCSI sessions
     #[command(subcommand)]
     Session(session::Command),
-    /// The settings document: everything above in one file
+    /// Connect this host to iSCSI targets
     #[command(subcommand)]
-    Settings(settings::Command),
-    /// Fixes settings on many hosts at once: a policy, which they keep to
-    Apply(apply::Apply),
-    /// What happened
+    Initiator(initiator::Command),
+    /// Manage the disks of this host
     #[command(subcommand)]
-    Event(event::Command),
-    /// The failover cluster that this host is a node of
+    Disk(disk::Command),
+    /// Manage the failover cluster: nodes, witness, cluster disks and roles
     #[command(subcommand)]
     Cluster(Box<cluster::Command>),
-    /// Virtual machines of that cluster: they move while they run
+    /// Manage and live-migrate the cluster's virtual machines
     #[command(subcommand)]
     Vm(Box<cluster::vm::Command>),
-    /// The branch cache: each block crosses the slow link once
+    /// Manage the branch cache (BranchCache)
     #[command(subcommand)]
     Branch(Box<branch::Command>),
-    /// People who may use the console and the API over the network
+    /// Show the event log
+    #[command(subcommand)]
+    Event(event::Command),
+    /// Show, export, apply and roll back the settings
+    #[command(subcommand, visible_alias = "config")]
+    Settings(settings::Command),
+    /// Apply a settings policy to several hosts
+    Apply(apply::Apply),
+    /// Manage users of the web console and the API
     #[command(subcommand)]
     User(user::Command),
-    /// Programs that may use the API over the network
+    /// Manage API tokens
     #[command(subcommand)]
     Token(token::Command),
-    /// What others know this host by and may ask of it; other hosts that are managed from here
+    /// Configure this host's management addresses, and manage remote hosts
     #[command(subcommand)]
     Host(host::Command),
-    /// The web console on this machine, for the hosts that are known here
+    /// Serve the web console locally, for this host and the remote hosts
     Console(console::Console),
-    /// Prints what a shell needs to complete commands
-    Completions(manual::Completions),
-    /// Writes manual pages, one for each command
-    Manual(manual::Manual),
-    /// Measures a LUN of any iSCSI target
-    Bench(Box<bench::Measure>),
-    /// Decodes iSCSI and SCSI of a capture file, or of an interface as it passes
-    Trace(Box<trace::Trace>),
-    /// Checks whether this host is ready for a role, and mends what can be mended
+    /// Check that this host is ready for its role, and fix problems
     Doctor(Box<doctor::Doctor>),
-    /// Makes a data directory with a usable default
-    Setup(Box<setup::Setup>),
+    /// Decode iSCSI and SCSI traffic from a capture file or a network interface
+    Trace(Box<trace::Trace>),
+    /// Benchmark a LUN of any iSCSI target
+    Bench(Box<bench::Measure>),
+    /// Print a shell completion script
+    Completions(completions::Completions),
+    /// Write man pages or the command reference
+    Manual(manual::Manual),
 }
 
 impl Noun {
@@ -182,7 +212,35 @@ pub(crate) struct Context {
     pub(crate) output: Output,
 }
 
+/// The command tree with its synonyms.
+pub(crate) fn command() -> Command {
+    synonyms::add(Cli::command())
+}
+
+/// Whether the matched subcommand defines its own `--json`, which formats its report but not its errors.
+fn has_own_json(command: &Command, matches: &ArgMatches) -> bool {
+    let Some((name, matches)) = matches.subcommand() else {
+        let mut arguments = command.get_arguments();
+        return arguments.any(|arg| arg.get_id() == "json" && !arg.is_global_set());
+    };
+    let subcommand = command.find_subcommand(name);
+    subcommand.is_some_and(|subcommand| has_own_json(subcommand, matches))
+}
+
 impl Cli {
+    /// Parses a command line, including the program name.
+    pub(crate) fn from_words(
+        words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        let mut command = command();
+        let matches = command.try_get_matches_from_mut(words)?;
+        let mut cli = Self::from_arg_matches(&matches)?;
+        if cli.json && !has_own_json(&command, &matches) {
+            cli.output = Format::Json;
+        }
+        Ok(cli)
+    }
+
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let output = Output {
@@ -222,7 +280,7 @@ impl Cli {
             Noun::Apply(apply) => Box::pin(apply.run(&context)).await,
             Noun::Event(command) => command.run(&context).await,
             Noun::Console(console) => Box::pin(console.run(self.socket)).await,
-            Noun::Completions(completions) => completions.run(Self::command()),
+            Noun::Completions(completions) => completions.run(),
             Noun::Manual(manual) => manual.run(Self::command()),
             Noun::Bench(measure) => measure.run(output).await,
             Noun::Trace(trace) => trace.run(output).await,
@@ -233,7 +291,7 @@ impl Cli {
 }
 
 /// Whom the command goes to: a host that was named, a socket that was, the host in use, or this one.
-fn client(
+pub(crate) fn client(
     on: Option<String>,
     socket: Option<&Path>,
     usual: impl FnOnce() -> PathBuf,
@@ -264,37 +322,56 @@ mod tests {
 
     #[test]
     fn the_definition_holds_together() {
-        Cli::command().debug_assert();
+        command().debug_assert();
+    }
+
+    fn parsed(line: &str) -> Cli {
+        let words = std::iter::once("sanctum").chain(line.split_whitespace());
+        Cli::from_words(words).unwrap_or_else(|error| panic!("`{line}`: {error}"))
     }
 
     #[test]
-    fn commands_of_the_documents_parse() {
-        // Every line of a `console` block in the documents that begins with `$ sanctum` is tried.
-        let pages = [
-            include_str!("../../../../docs/cli.md"),
-            include_str!("../../../../docs/settings.md"),
-            include_str!("../../../../docs/security.md"),
-            include_str!("../../../../docs/sizing.md"),
-            include_str!("../../../../docs/trace.md"),
-            include_str!("../../../../docs/doctor.md"),
-            include_str!("../../../../docs/cluster.md"),
-            include_str!("../../../../docs/console.md"),
-            include_str!("../../../../docs/api.md"),
-            include_str!("../../../../docs/branch.md"),
-        ];
-        let mut tried = 0;
-        for line in pages.iter().flat_map(|page| page.lines()) {
-            let Some(command) = line.strip_prefix("$ sanctum ") else {
-                continue;
-            };
-            let command = command.split(" | ").next().unwrap_or(command);
-            let words = std::iter::once("sanctum").chain(command.split_whitespace());
-            if let Err(error) = Cli::try_parse_from(words) {
-                panic!("`{line}`: {error}");
-            }
-            tried += 1;
+    fn synonyms_resolve_to_the_same_command() {
+        for (habit, name) in [
+            ("targets ls", "target list"),
+            ("target info a", "target show a"),
+            ("target rm a", "target delete a"),
+            ("target modify a --alias b", "target set a --alias b"),
+            ("lun del a 0", "lun remove a 0"),
+            (
+                "devices new ram a --size 1M",
+                "device create ram a --size 1M",
+            ),
+            ("device grow a 1G", "device resize a 1G"),
+            ("config get", "settings show"),
+            ("cluster nodes ls", "cluster node list"),
+            ("vms ls", "vm list"),
+        ] {
+            let noun = |line| format!("{:?}", parsed(line).noun);
+            assert_eq!(noun(habit), noun(name));
         }
-        assert!(tried >= 20, "only {tried} commands found in the documents");
+        // `branch get` downloads a file; it is not a synonym of `show`.
+        assert!(Cli::from_words(["sanctum", "branch", "info", "http://a/b"]).is_err());
+    }
+
+    #[test]
+    fn json_is_global_except_where_a_command_has_its_own() {
+        for line in [
+            "--json status",
+            "target list --json",
+            "status --output JSON",
+        ] {
+            assert_eq!(parsed(line).output, Format::Json, "{line}");
+        }
+        for line in [
+            "doctor --json",
+            "--json doctor",
+            "cluster report show 1 --json",
+        ] {
+            let cli = parsed(line);
+            assert_eq!(cli.output, Format::Table, "{line}");
+            assert!(format!("{:?}", cli.noun).contains("json: true"), "{line}");
+        }
     }
 
     /// Those of `sanctum branch`.
@@ -343,6 +420,9 @@ mod tests {
             "status --output yaml",
             "device update d --removable perhaps",
             "lun update t 0",
+            "lun create a --size 1G",
+            "lun create a --size 1G --initiator iqn.2026-11.a:b --secret-stdin",
+            "event list --since yesterday",
             "device queue d --depth 4",
             "device create image a --size 1G --preallocate",
             "portal add p 127.0.0.1 --disabled",
@@ -389,7 +469,7 @@ mod tests {
         .chain(BAD_OF_MACHINES)
         {
             let words = std::iter::once("sanctum").chain(line.split_whitespace());
-            assert!(Cli::try_parse_from(words).is_err(), "`{line}` was taken");
+            assert!(Cli::from_words(words).is_err(), "`{line}` was taken");
         }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod bench;
 pub(crate) mod branch;
 pub(crate) mod chap;
 pub(crate) mod cluster;
+pub(crate) mod completions;
 pub(crate) mod console;
 pub(crate) mod device;
 pub(crate) mod discovery;
@@ -35,7 +36,7 @@ use crate::failure::Failure;
 
 /// Reports that the user declined a question.
 fn nothing_done(context: &Context) -> Result<(), Failure> {
-    context.output.done(&(), "nothing was done")
+    context.output.done(&(), "nothing was changed")
 }
 
 /// `1 session`, `2 sessions`.

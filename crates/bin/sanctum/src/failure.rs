@@ -125,15 +125,14 @@ impl From<ClientError> for Failure {
                 problem: Problem::new(Code::Internal, error.to_string())
                     .causes(&error)
                     .next(
-                        "a change may have been made or not: look with `sanctum settings history` \
-                     before repeating it",
+                        "the change may or may not have been applied; check `sanctum settings history` before you retry",
                     ),
                 exit: Exit::Failed,
             },
             ClientError::Setup(_) => Self {
                 problem: Problem::new(Code::Internal, error.to_string())
                     .causes(&error)
-                    .next("nothing was sent; check this host's limits of open files and memory"),
+                    .next("no request was sent; check the open-file and memory limits of this host"),
                 exit: Exit::Failed,
             },
         }
@@ -143,26 +142,31 @@ impl From<ClientError> for Failure {
 /// What to do about a file, terminal or pipe of this side.
 const fn remedy(kind: io::ErrorKind) -> &'static str {
     match kind {
-        io::ErrorKind::NotFound => "check the path: there is nothing there",
-        io::ErrorKind::PermissionDenied => "check who may use it, or use sudo",
-        io::ErrorKind::AlreadyExists => "choose another name: what is there is never written over",
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free space and repeat",
-        _ => "check the file, terminal or pipe at this end and repeat",
+        io::ErrorKind::NotFound => "check that the path exists",
+        io::ErrorKind::PermissionDenied => "check the file's permissions, or use sudo",
+        io::ErrorKind::AlreadyExists => {
+            "choose another name; an existing file is never overwritten"
+        }
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "free some disk space and try again"
+        }
+        _ => "check the local file, terminal or pipe and try again",
     }
 }
 
 fn unreachable(place: &Place, kind: io::ErrorKind) -> String {
     match (place, kind) {
         (Place::Host(host), _) => format!(
-            "see on that host where it is reached: sanctum host show. Where it has another key now, and you know \
-             why, make it known again: sanctum host add NAME {host}"
+            "check the address with `sanctum host show` on that host. If its key has changed for a known reason, \
+             add the host again with `sanctum host add NAME {host}`"
         ),
         (Place::Socket(socket), io::ErrorKind::PermissionDenied) => format!(
             "only root, the service's user and members of its group may use {}: join the group, \
              or use sudo",
             socket.display()
         ),
-        _ => "start the service (sanctumd run --data-dir DIR), or name its socket with --socket or SANCTUM_SOCKET"
+        _ => "start the service with systemctl or `sanctumd run --data-dir DIR`, or give its socket with --socket or \
+              SANCTUM_SOCKET"
             .to_owned(),
     }
 }

@@ -60,9 +60,14 @@ impl Known {
             (Some(key), _) => KnownBy::Key(*key),
             (None, Some(file)) => KnownBy::Authorities(file.clone()),
             (None, None) => {
-                let what = format!("nothing is known of {} but its address", self.address);
+                let what = format!(
+                    "cannot verify host {}: no fingerprint or CA file is stored",
+                    self.address
+                );
                 let problem = Problem::new(Code::Refused, what);
-                return Err(problem.next("make it known again: sanctum host add").into());
+                return Err(problem
+                    .next("add the host again with `sanctum host add`")
+                    .into());
             }
         };
         Ok(Client::remote(
@@ -82,7 +87,7 @@ impl Hosts {
     fn load_from(file: &Path) -> Result<Self, Failure> {
         let failed = |error: &io::Error| {
             Failure::local(
-                format!("cannot read the hosts in {}", file.display()),
+                format!("cannot read the host list {}", file.display()),
                 error,
             )
         };
@@ -96,9 +101,12 @@ impl Hosts {
             .permissions()
             .mode();
         if mode & 0o077 != 0 {
-            let what = format!("others can read {}, which has tokens in it", file.display());
+            let what = format!(
+                "{} contains API tokens and is accessible to other users",
+                file.display()
+            );
             let next = format!(
-                "chmod 600 {}, and make new tokens where somebody may have read them",
+                "run `chmod 600 {}`, and replace any token that may have been read",
                 api::quoted(file)
             );
             return Err(Problem::new(Code::Refused, what).next(next).into());
@@ -106,11 +114,11 @@ impl Hosts {
         let text = user_text::read(opened, limits::HOSTS_BYTES_MAX)
             .map_err(|error| input::unreadable(&file.display().to_string(), error))?;
         toml::from_str(&text).map_err(|error| {
-            let what = format!("{} cannot be used", file.display());
+            let what = format!("the host list {} is invalid", file.display());
             // The whole message would repeat the line, which may hold a token.
             let problem = Problem::new(Code::InvalidSettings, what).detail(error.message());
             problem
-                .next("correct it, or remove it and make the hosts known again")
+                .next("correct the file, or delete it and add the hosts again with `sanctum host add`")
                 .into()
         })
     }
@@ -118,8 +126,8 @@ impl Hosts {
     /// Writes them, all or nothing.
     pub(crate) fn save(&self) -> Result<(), Failure> {
         let file = place().ok_or_else(|| {
-            let what = "this user has no home directory to keep hosts in";
-            Failure::usage(what, "name one: set HOME or XDG_CONFIG_HOME")
+            let what = "cannot save the host list: this user has no home directory";
+            Failure::usage(what, "set HOME or XDG_CONFIG_HOME")
         })?;
         self.save_to(&file)
     }
@@ -127,7 +135,7 @@ impl Hosts {
     fn save_to(&self, file: &Path) -> Result<(), Failure> {
         let failed = |error: &io::Error| {
             Failure::local(
-                format!("cannot write the hosts to {}", file.display()),
+                format!("cannot write the host list {}", file.display()),
                 error,
             )
         };
@@ -150,9 +158,9 @@ impl Hosts {
     /// One by its name.
     pub(crate) fn named(&self, name: &str) -> Result<&Known, Failure> {
         self.all.get(name).ok_or_else(|| {
-            let problem = Problem::new(Code::NotFound, format!("no host {name} is known"));
+            let problem = Problem::new(Code::NotFound, format!("unknown host {name}"));
             problem
-                .next("see which are: sanctum host list; make it known: sanctum host add")
+                .next("list hosts with `sanctum host list`, or add one with `sanctum host add`")
                 .into()
         })
     }
@@ -178,8 +186,8 @@ impl Hosts {
                 }
             }
             if !found {
-                let what = format!("no host and no group is called {name}");
-                let next = "see which are: sanctum host list; put hosts together: sanctum host group HOST GROUP";
+                let what = format!("unknown host or group {name}");
+                let next = "list hosts with `sanctum host list`, or define a group with `sanctum host group HOST GROUP`";
                 return Err(Problem::new(Code::NotFound, what).next(next).into());
             }
         }
@@ -199,7 +207,10 @@ impl Hosts {
             return Ok(());
         }
         let other = if as_group { "host" } else { "group" };
-        let problem = Problem::new(Code::AlreadyExists, format!("a {other} is called {name}"));
+        let problem = Problem::new(
+            Code::AlreadyExists,
+            format!("a {other} named {name} already exists"),
+        );
         Err(problem.next("choose another name").into())
     }
 }

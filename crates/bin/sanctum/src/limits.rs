@@ -30,6 +30,15 @@ pub(crate) const DRAIN_SLACK: u32 = 10;
 /// Events listed when nothing else is said.
 pub(crate) const EVENTS_LISTED: usize = 30;
 
+/// How long shell completion waits for the service.
+pub(crate) const COMPLETION_TIME: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Characters in a generated CHAP secret; Windows accepts 12 to 16.
+pub(crate) const CHAP_SECRET_CHARS: usize = 16;
+
+/// Characters of a short name that are used in a generated iSCSI name.
+pub(crate) const SLUG_CHARS_MAX: usize = 40;
+
 /// Events asked for at once while following.
 pub(crate) const EVENTS_AT_ONCE: u64 = 100;
 

@@ -15,28 +15,21 @@ mod limits;
 mod output;
 mod progress;
 mod prompt;
+mod shell;
 mod unit;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
 use user_text::size;
 
 use crate::cli::Cli;
 use crate::failure::Failure;
 
-/// Lets every flag with listed values take them in any letter case.
-fn ignoring_case(command: clap::Command) -> clap::Command {
-    let command = command.mut_args(|arg| {
-        let takes_values = arg.get_action().takes_values();
-        arg.ignore_case(takes_values)
-    });
-    command.mut_subcommands(ignoring_case)
-}
-
 fn main() -> ExitCode {
-    let matches = ignoring_case(Cli::command()).get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if commands::completions::answer_shell() {
+        return ExitCode::SUCCESS;
+    }
+    let cli = Cli::from_words(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let format = cli.output;
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
@@ -51,6 +44,6 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::local("cannot start", &error))?;
+        .map_err(|error| Failure::local("cannot start the async runtime", &error))?;
     runtime.block_on(Box::pin(cli.run()))
 }

@@ -10,10 +10,10 @@ use crate::failure::Failure;
 /// How answers are written.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Tables and sentences.
+    /// Tables and text
     #[default]
     Table,
-    /// One JSON value.
+    /// JSON, for scripts
     Json,
 }
 

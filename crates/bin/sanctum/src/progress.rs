@@ -25,9 +25,9 @@ pub(crate) async fn follow(client: &Client, mut task: Task) -> Result<Task, Fail
         tokio::select! {
             next = client.task(task.id, &query) => task = next?,
             interrupt = tokio::signal::ctrl_c(), if !asked_to_cancel => {
-                interrupt.map_err(|error| Failure::local("cannot wait for ctrl-C", &error))?;
+                interrupt.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
                 asked_to_cancel = true;
-                bar.set_message("cancelling");
+                bar.set_message("canceling");
                 task = client.cancel_task(task.id).await?;
             }
         }
@@ -109,7 +109,7 @@ fn outcome(task: Task) -> Result<Task, Failure> {
         // It says what was left behind.
         TaskState::Cancelled => Err(task
             .problem
-            .unwrap_or_else(|| Problem::new(Code::Cancelled, format!("{}: cancelled", task.what)))
+            .unwrap_or_else(|| Problem::new(Code::Cancelled, format!("{}: canceled", task.what)))
             .into()),
         TaskState::Failed => Err(task
             .problem

@@ -39,8 +39,8 @@ pub(crate) fn ask<T>(
         }
     }
     Err(Failure::usage(
-        format!("no usable answer to `{question}`"),
-        "give the answers as flags; see --help",
+        format!("no valid answer to `{question}`"),
+        "pass the values as options instead; see --help",
     ))
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn yes_or_no(question: &str) -> Result<bool, Failure> {
         |answer| match answer {
             "yes" | "y" => Ok(true),
             "no" | "n" => Ok(false),
-            _ => Err("yes or no".to_owned()),
+            _ => Err("enter yes or no".to_owned()),
         },
     )
 }
@@ -60,7 +60,7 @@ pub(crate) fn yes_or_no(question: &str) -> Result<bool, Failure> {
 /// Of a command that is not easily undone: it says what it would do, and asks.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Consent {
-    /// Does it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -73,8 +73,8 @@ impl Consent {
         }
         if !interactive() {
             return Err(Failure::usage(
-                "there is no terminal to ask on, and nothing was done",
-                "add --yes",
+                "cannot ask for confirmation without a terminal; nothing was changed",
+                "add --yes to confirm",
             ));
         }
         eprintln!("{}\n", what.trim_end());
@@ -92,8 +92,8 @@ pub(crate) fn secret_from_stdin() -> Result<Secret, Failure> {
     let secret = typed(limits::SECRET_BYTES_MAX)?;
     if secret.is_empty() {
         return Err(Failure::usage(
-            "standard input holds no secret",
-            "pipe one line into it",
+            "no secret on standard input",
+            "pipe the secret in as one line",
         ));
     }
     warn_of_blanks(&secret);
@@ -113,7 +113,7 @@ pub(crate) fn secret_from_file(file: &Path) -> Result<Secret, Failure> {
     if secret.is_empty() {
         return Err(Failure::usage(
             format!("the first line of {from} is empty"),
-            "put the secret there",
+            "write the secret on the first line of the file",
         ));
     }
     Ok(Secret::new(secret))
@@ -130,8 +130,8 @@ pub(crate) fn secret(what: &str, file: Option<&Path>, flag: &str) -> Result<Secr
         Some(file) => secret_from_file(file),
         None if interactive() => hidden_once(what),
         None => Err(Failure::usage(
-            format!("the {what} cannot be asked for without a terminal"),
-            format!("put it into a file that only you can read: {flag} FILE"),
+            format!("cannot prompt for the {what} without a terminal"),
+            format!("store it in a file that only you can read, and pass {flag} FILE"),
         )),
     }
 }
@@ -144,15 +144,18 @@ pub(crate) fn hidden_once(what: &str) -> Result<Secret, Failure> {
 /// Asks for a secret twice, without showing it.
 pub(crate) fn hidden_twice(what: &str) -> Result<Secret, Failure> {
     let first = hidden(&format!("{what}: "))?;
-    let second = hidden("the same again: ")?;
+    let second = hidden("Retype to confirm: ")?;
     if first.expose() != second.expose() {
-        return Err(Failure::usage("the two secrets differ", "try again"));
+        return Err(Failure::usage(
+            "the two entries do not match",
+            "run the command again",
+        ));
     }
     Ok(first)
 }
 
 fn hidden(question: &str) -> Result<Secret, Failure> {
-    let failure = |error: &io::Error| Failure::local("cannot ask on this terminal", error);
+    let failure = |error: &io::Error| Failure::local("cannot prompt on this terminal", error);
     eprint!("{question}");
     io::stderr().flush().map_err(|error| failure(&error))?;
     let _echo = Changed::silent().map_err(|error| failure(&error))?;
@@ -197,7 +200,7 @@ impl Drop for Changed {
 fn warn_of_blanks(secret: &str) {
     if user_text::trim(secret) != secret {
         eprintln!(
-            "warning: the secret begins or ends with a blank or an invisible character, which counts as part of it"
+            "warning: the secret begins or ends with a space or an invisible character, which is part of the secret"
         );
     }
 }

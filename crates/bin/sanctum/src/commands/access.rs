@@ -11,67 +11,83 @@ use user_text::address;
 
 use crate::cli::Context;
 use crate::commands::listed;
+use crate::commands::target::names::resolve;
 use crate::commands::target::{Proof, hashes};
 use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists the rules of a target, in order
+    /// List the access rules of a target
+    ///
+    /// The first rule that matches an initiator applies. If no rule matches, access is denied.
+    #[command(after_help = "Examples:\n  sanctum access list data")]
     List {
-        /// Target by name
+        /// Target: IQN, alias or unique suffix
         target: String,
     },
-    /// Says what the rules would do with an initiator
+    /// Test whether an initiator could log in, and which LUNs it would see
+    #[command(after_help = "Examples:\n  \
+        sanctum access test data iqn.1991-05.com.microsoft:server1 --from 10.0.0.21")]
     Test {
-        /// Target by name
+        /// Target: IQN, alias or unique suffix
         target: String,
-        /// Its iSCSI name
+        /// IQN of the initiator
         initiator: String,
-        /// The address that it comes from
+        /// IP address of the initiator
         #[arg(long, value_name = "ADDRESS", value_parser = address::ip)]
         from: IpAddr,
     },
-    /// Adds a rule
+    /// Add an access rule
+    ///
+    /// The first rule that matches an initiator applies. If no rule matches, access is denied. CHAP options on a rule
+    /// replace the target's CHAP settings for the initiators that it matches.
+    #[command(after_help = "Examples:\n  \
+        sanctum access add data allow --initiator iqn.1991-05.com.microsoft:server2\n  \
+        sanctum access add data read-only --network 10.0.9.0/24 --lun 0=1 --position 1")]
     Add(Box<Add>),
-    /// Changes a rule; sessions that no rule allows any more end
-    Update(Box<Update>),
-    /// Removes a rule; sessions that no rule allows any more end
+    /// Change an access rule; sessions that are no longer allowed end
+    #[command(alias = "update")]
+    #[command(after_help = "Examples:\n  sanctum access set data 1 --network 10.0.0.0/24")]
+    Set(Box<Update>),
+    /// Remove an access rule; sessions that are no longer allowed end
+    #[command(after_help = "Examples:\n  sanctum access remove data 2")]
     Remove {
-        /// Target by name
+        /// Target: IQN, alias or unique suffix
         target: String,
-        /// Position, from 1
+        /// Rule number, as shown by `sanctum access list`
         position: usize,
     },
-    /// Moves a rule
+    /// Move an access rule to another position
+    #[command(after_help = "Examples:\n  sanctum access move data 3 1")]
     Move {
-        /// Target by name
+        /// Target: IQN, alias or unique suffix
         target: String,
-        /// Position it has, from 1
+        /// Rule number, as shown by `sanctum access list`
         position: usize,
-        /// Position it gets, from 1
+        /// New position; 1 is first
         to: usize,
     },
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// Target by name
+    /// Target: IQN, alias or unique suffix
     target: String,
-    /// What follows when the rule matches
+    /// Action to take when the rule matches
     action: Decision,
-    /// Initiator name; `*` and `?` are wildcards. Repeat it to add one rule for each name
+    /// Initiator IQN; `*` and `?` are wildcards; repeat to add one rule for each IQN
     #[arg(long, value_name = "PATTERN", default_value = "*")]
     initiator: Vec<String>,
-    /// Network that it comes from, such as 10.0.0.0/24 (default: any)
+    /// Match only initiators in this network, such as 10.0.0.0/24 (default: any)
     #[arg(long, value_name = "NETWORK", value_parser = address::network)]
     network: Option<IpNet>,
-    /// Portal by name that it comes in through (default: any)
-    #[arg(long, value_name = "NAME")]
+    /// Match only logins through this portal (default: any)
+    #[arg(long, value_name = "PORTAL")]
     portal: Option<String>,
-    /// LUN that it sees as SEEN=LUN, or just LUN; repeat for several (default: all)
+    /// Expose only this LUN, given as LUN, or as SEEN=LUN to renumber it (LUN masking); repeatable (default: all)
     #[arg(long = "lun", value_name = "SEEN=LUN", value_parser = mapping)]
     luns: Vec<LunMapping>,
-    /// Position that the rule takes, from 1 (default: last)
+    /// Position of the new rule; 1 is first (default: last)
     #[arg(long, value_name = "N")]
     position: Option<usize>,
     #[command(flatten)]
@@ -81,23 +97,23 @@ pub(crate) struct Add {
 /// What is not given stays as it is.
 #[derive(Args, Debug)]
 pub(crate) struct Update {
-    /// Target by name
+    /// Target: IQN, alias or unique suffix
     target: String,
-    /// Position, from 1
+    /// Rule number, as shown by `sanctum access list`
     position: usize,
-    /// What follows when the rule matches
+    /// Action to take when the rule matches
     #[arg(long)]
     action: Option<Decision>,
-    /// Initiator name; `*` and `?` are wildcards
+    /// Initiator IQN; `*` and `?` are wildcards
     #[arg(long, value_name = "PATTERN")]
     initiator: Option<String>,
-    /// Network that it comes from; empty: any
+    /// Match only initiators in this network; '' for any
     #[arg(long, value_name = "NETWORK", value_parser = network_or_any)]
     network: Option<AnyOr>,
-    /// Portal by name that it comes in through; empty: any
-    #[arg(long, value_name = "NAME")]
+    /// Match only logins through this portal; '' for any
+    #[arg(long, value_name = "PORTAL")]
     portal: Option<String>,
-    /// LUN that it sees as SEEN=LUN, or just LUN; repeat for several
+    /// Expose only this LUN, given as LUN, or as SEEN=LUN to renumber it (LUN masking); repeatable
     #[arg(long = "lun", value_name = "SEEN=LUN", value_parser = mapping)]
     luns: Vec<LunMapping>,
     #[command(flatten)]
@@ -107,11 +123,11 @@ pub(crate) struct Update {
 /// Actions by the names of the settings.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Decision {
-    /// Full access
+    /// Read and write access
     Allow,
     /// No access; discovery does not show the target
     Deny,
-    /// Reads only
+    /// Read-only access
     ReadOnly,
 }
 
@@ -141,7 +157,7 @@ fn mapping(text: &str) -> Result<LunMapping, String> {
     let (seen, lun) = text.split_once('=').unwrap_or((text, text));
     match (seen.parse(), lun.parse()) {
         (Ok(seen), Ok(lun)) => Ok(LunMapping { seen, lun }),
-        _ => Err("a LUN number, or SEEN=LUN".to_owned()),
+        _ => Err("expected a LUN number or SEEN=LUN".to_owned()),
     }
 }
 
@@ -150,6 +166,7 @@ impl Command {
         let client = &context.client;
         match self {
             Self::List { target } => {
+                let target = resolve(context, &target).await?;
                 let rules = client.rules(&target).await?;
                 let rows = rules
                     .iter()
@@ -162,18 +179,20 @@ impl Command {
                 initiator,
                 from,
             } => {
+                let target = resolve(context, &target).await?;
                 let visitor = Visitor {
                     initiator,
                     address: from,
                 };
                 let decisions = client.decisions(&target, &visitor).await?;
                 let rows = decisions.iter().map(decided).collect();
-                let header = ["portal", "answer", "because of", "luns"];
+                let header = ["portal", "result", "matched", "luns"];
                 context.output.list(&decisions, &header, rows)
             }
             Self::Add(add) => add.run(context).await,
-            Self::Update(update) => update.run(context).await,
+            Self::Set(update) => update.run(context).await,
             Self::Remove { target, position } => {
+                let target = resolve(context, &target).await?;
                 let applied = client.remove_rule(&target, position).await?;
                 context
                     .output
@@ -184,12 +203,13 @@ impl Command {
                 position,
                 to,
             } => {
+                let target = resolve(context, &target).await?;
                 let applied = client
                     .move_rule(&target, position, &MoveRule { to })
                     .await?;
                 context.output.done(
                     &applied,
-                    &format!("rule {position} of {target} is rule {to} now"),
+                    &format!("rule {position} of {target} moved to position {to}"),
                 )
             }
         }
@@ -199,20 +219,20 @@ impl Command {
 fn decided(decision: &api::view::Decision) -> Vec<String> {
     let accounts = decision.accounts.join(" or ");
     let answer = match &decision.obstacle {
-        _ if !decision.allowed => "not let in".to_owned(),
+        _ if !decision.allowed => "denied".to_owned(),
         Some(obstacle) => format!("allowed, but {obstacle}"),
-        None if accounts.is_empty() => "let in".to_owned(),
-        None => format!("let in, once it proves to be {accounts}"),
+        None if accounts.is_empty() => "allowed".to_owned(),
+        None => format!("allowed with CHAP as {accounts}"),
     };
     let rule = decision.rule.map(|rule| format!("rule {rule}"));
     let luns = decision.luns.iter().map(|lun| match lun.read_only {
-        true => format!("{} (read only)", lun.seen),
+        true => format!("{} (read-only)", lun.seen),
         false => lun.seen.to_string(),
     });
     vec![
         decision.portal.clone(),
         answer,
-        rule.unwrap_or_else(|| "no rule matches".to_owned()),
+        rule.unwrap_or_else(|| "no rule".to_owned()),
         listed(&luns.collect::<Vec<_>>(), "none"),
     ]
 }
@@ -231,22 +251,26 @@ impl Add {
             position: self.position,
             rule,
         };
-        let applied = context.client.add_rule(&self.target, &new).await?;
-        let sentence = format!("rule added to {}: {}", self.target, new.rule);
+        let target = resolve(context, &self.target).await?;
+        let applied = context.client.add_rule(&target, &new).await?;
+        let sentence = format!("rule added to {target}: {}", new.rule);
         context.output.done(&applied, &sentence)
     }
 }
 
 impl Update {
     async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (target, position) = (&self.target, self.position);
+        let (target, position) = (&resolve(context, &self.target).await?, self.position);
         // Rules are named by position, so the change is refused if the settings change in between.
         let generation = context.client.settings().await?.generation;
         let rules = context.client.rules(target).await?;
         let found = rules.into_iter().find(|view| view.position == position);
         let old = found.map(|view| view.rule).ok_or_else(|| {
             let what = format!("target {target} has no access rule {position}");
-            Failure::usage(what, format!("list them: sanctum access list {target}"))
+            Failure::usage(
+                what,
+                format!("list the rules with `sanctum access list {target}`"),
+            )
         })?;
         let rule = AccessRule {
             initiator: self.initiator.unwrap_or(old.initiator),
@@ -262,7 +286,7 @@ impl Update {
         let applied = client.set_rule(target, position, &rule).await?;
         context.output.done(
             &applied,
-            &format!("rule {position} of {target} changed: {rule}"),
+            &format!("rule {position} of {target} updated: {rule}"),
         )
     }
 }
@@ -277,7 +301,7 @@ pub(crate) const HEADER: [&str; 9] = [
     "luns",
     "chap",
     "mutual",
-    "hashes",
+    "algorithms",
 ];
 
 /// A rule as a row of these columns.
@@ -289,10 +313,10 @@ pub(crate) fn row(position: usize, rule: &AccessRule) -> Vec<String> {
             .collect();
         listed(&luns, "none")
     });
-    let mut proof = vec!["as the target".to_owned(); 3];
+    let mut proof = vec!["inherited".to_owned(); 3];
     if let Some(own) = &rule.authentication {
         proof = vec![
-            listed(&own.accounts, "no proof asked"),
+            listed(&own.accounts, "not required"),
             mutual(own),
             hashes(&own.algorithms),
         ];

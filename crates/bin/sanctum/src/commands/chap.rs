@@ -12,25 +12,38 @@ use crate::prompt;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists accounts; secrets are not shown
+    /// List CHAP accounts; secrets are not shown
+    #[command(after_help = "Examples:\n  sanctum chap list")]
     List,
-    /// Adds an account
-    Add {
-        /// Name that the initiator (or the target) gives
+    /// Create a CHAP account
+    ///
+    /// Prompts for the secret unless --secret-stdin or --generate is given. Windows initiators accept secrets of 12 to
+    /// 16 characters.
+    #[command(alias = "add")]
+    #[command(after_help = "Examples:\n  \
+        sanctum chap create server1\n  \
+        sanctum chap create server1 --secret-stdin < secret.txt")]
+    Create {
+        /// CHAP user name
+        #[arg(value_name = "NAME")]
         user: String,
         #[command(flatten)]
         source: Source,
     },
-    /// Sets a new secret; sessions that are open stay
-    SetSecret {
-        /// Name of the account
+    /// Change the secret of a CHAP account; open sessions stay connected
+    #[command(alias = "set-secret")]
+    #[command(after_help = "Examples:\n  sanctum chap set server1")]
+    Set {
+        /// CHAP user name
         user: String,
         #[command(flatten)]
         source: Source,
     },
-    /// Removes an account and its secret
-    Remove {
-        /// Name of the account
+    /// Delete a CHAP account and its secret
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum chap delete server1")]
+    Delete {
+        /// CHAP user name
         user: String,
     },
 }
@@ -38,10 +51,10 @@ pub(crate) enum Command {
 /// Where the secret comes from. Never from the command line, which every user of the host can read.
 #[derive(Args, Debug)]
 pub(crate) struct Source {
-    /// Reads the secret from the first line of standard input (default: asks on the terminal)
+    /// Read the secret from the first line of standard input instead of prompting
     #[arg(long, conflicts_with = "generate")]
     secret_stdin: bool,
-    /// Lets the service make up a secret and keep it in its secrets file
+    /// Generate a random secret; read it from the service's secrets file
     #[arg(long)]
     generate: bool,
 }
@@ -58,8 +71,8 @@ impl Source {
             return prompt::hidden_twice(&format!("CHAP secret of {user}")).map(Some);
         }
         Err(Failure::usage(
-            "there is no terminal to ask for the secret on",
-            "pipe it in with --secret-stdin, or let the service make one up with --generate",
+            "cannot prompt for the CHAP secret without a terminal",
+            "pipe the secret in with --secret-stdin, or use --generate",
         ))
     }
 }
@@ -69,7 +82,7 @@ impl Command {
         let client = &context.client;
         match self {
             Self::List => list(context).await,
-            Self::Add { user, source } => {
+            Self::Create { user, source } => {
                 let secret = source.secret(&user)?;
                 let stored = client
                     .add_account(&NewAccount {
@@ -77,20 +90,21 @@ impl Command {
                         secret,
                     })
                     .await?;
-                let sentence = format!("account {user} added; {}", place(&stored));
+                let sentence = format!("CHAP account {user} created; {}", place(&stored));
                 context.output.done(&stored, &sentence)
             }
-            Self::SetSecret { user, source } => {
+            Self::Set { user, source } => {
                 let secret = source.secret(&user)?;
                 let stored = client.set_secret(&user, &NewSecret { secret }).await?;
-                let sentence = format!("account {user} has a new secret; {}", place(&stored));
+                let sentence = format!("CHAP account {user} updated; {}", place(&stored));
                 context.output.done(&stored, &sentence)
             }
-            Self::Remove { user } => {
+            Self::Delete { user } => {
                 let applied = client.remove_account(&user).await?;
-                context
-                    .output
-                    .done(&applied, &format!("account {user} removed with its secret"))
+                context.output.done(
+                    &applied,
+                    &format!("CHAP account {user} and its secret deleted"),
+                )
             }
         }
     }
@@ -98,9 +112,9 @@ impl Command {
 
 fn place(stored: &SecretStored) -> String {
     let how = if stored.generated {
-        "generated, and kept"
+        "generated secret"
     } else {
-        "kept"
+        "secret"
     };
     let advice = stored
         .advice
@@ -108,7 +122,7 @@ fn place(stored: &SecretStored) -> String {
         .map(|advice| format!("\nnote: {advice}"))
         .unwrap_or_default();
     format!(
-        "its secret is {how} as `{}` in {}{advice}",
+        "the {how} is stored as `{}` in {}{advice}",
         stored.secret,
         stored.file.display()
     )
@@ -123,11 +137,13 @@ async fn list(context: &Context) -> Result<(), Failure> {
                 account.user.clone(),
                 account.secret.clone(),
                 yes_no(account.secret_stored),
-                listed(&account.used_by, "nothing"),
+                listed(&account.used_by, "unused"),
             ]
         })
         .collect();
-    context
-        .output
-        .list(&accounts, &["user", "secret", "stored", "used by"], rows)
+    context.output.list(
+        &accounts,
+        &["user", "secret name", "stored", "used by"],
+        rows,
+    )
 }

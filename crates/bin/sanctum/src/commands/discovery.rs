@@ -10,39 +10,45 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows what is asked for
+    /// Show the authentication settings for discovery
+    #[command(after_help = "Examples:\n  sanctum discovery show")]
     Show,
-    /// Asks initiators for CHAP before they are told targets; replaces what was asked for
-    Require {
+    /// Require CHAP for discovery; replaces the previous settings
+    #[command(alias = "require")]
+    #[command(after_help = "Examples:\n  sanctum discovery set --chap server1 --chap server2")]
+    Set {
         #[command(flatten)]
         proof: Proof,
     },
-    /// Asks no proof; access rules still decide which targets an initiator is told
-    Open,
+    /// Allow discovery without CHAP; access rules still limit the targets that an initiator sees
+    #[command(alias = "open")]
+    #[command(after_help = "Examples:\n  sanctum discovery clear")]
+    Clear,
 }
 
 impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Self::Show => show(context).await,
-            Self::Require { proof } => {
+            Self::Set { proof } => {
                 let proof = Authentication::from(proof);
                 if proof.accounts.is_empty() {
                     return Err(Failure::usage(
-                        "no account is named that initiators could use",
-                        "name one with --chap USER (sanctum chap list), or ask no proof: \
-                         sanctum discovery open",
+                        "cannot require CHAP for discovery: no account was given",
+                        "add --chap USER, or turn authentication off with `sanctum discovery clear`",
                     ));
                 }
                 let applied = context.client.set_discovery(&proof).await?;
                 let users = proof.accounts.join(", ");
-                let sentence = format!("discovery asks for CHAP: {users}");
+                let sentence = format!("discovery now requires CHAP (accounts: {users})");
                 context.output.done(&applied, &sentence)
             }
-            Self::Open => {
+            Self::Clear => {
                 let open = Authentication::default();
                 let applied = context.client.set_discovery(&open).await?;
-                context.output.done(&applied, "discovery asks no proof")
+                context
+                    .output
+                    .done(&applied, "discovery no longer requires CHAP")
             }
         }
     }
@@ -51,13 +57,13 @@ impl Command {
 async fn show(context: &Context) -> Result<(), Failure> {
     let proof = context.client.discovery().await?;
     let fields = vec![
-        ("chap", listed(&proof.accounts, "no proof asked")),
+        ("chap", listed(&proof.accounts, "not required")),
         (
             "mutual",
             proof.mutual.clone().unwrap_or_else(|| "no".to_owned()),
         ),
         ("mutual required", yes_no(proof.mutual_required)),
-        ("hashes", hashes(&proof.algorithms)),
+        ("algorithms", hashes(&proof.algorithms)),
     ];
     context.output.one(&proof, fields)
 }

@@ -3,6 +3,9 @@
 use api::request::EventQuery;
 use clap::{Args, Subcommand, ValueEnum};
 use events::Event;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{Span, SpanRelativeTo, Timestamp};
 
 use crate::cli::Context;
 use crate::failure::Failure;
@@ -11,17 +14,22 @@ use crate::output::{self, Format, visible};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists events, newest last
+    /// List events, newest last
+    #[command(after_help = "Examples:\n  \
+        sanctum event list --since 2h\n  \
+        sanctum event list --severity warning --since 2026-12-01\n  \
+        sanctum event list --changes")]
     List {
-        /// At most so many
-        #[arg(long, value_name = "N", default_value_t = limits::EVENTS_LISTED)]
-        limit: usize,
+        /// Maximum number of events (default: 30, or all with --since)
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
         #[command(flatten)]
         which: Which,
     },
-    /// Shows events as they happen, a line each, until ctrl-C
+    /// Print events as they occur, until Ctrl-C
+    #[command(after_help = "Examples:\n  sanctum event follow --since 10m --severity warning")]
     Follow {
-        /// Ends after so many
+        /// Exit after this many events
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         limit: Option<u64>,
         #[command(flatten)]
@@ -32,19 +40,23 @@ pub(crate) enum Command {
 /// Which events.
 #[derive(Args, Debug)]
 pub(crate) struct Which {
-    /// Only events after this number
+    /// Only events since this time: a duration (30m, 2h, 7d), a local date or time (2026-12-01, 2026-12-01T08:00),
+    /// or an RFC 3339 time
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| since(text, Timestamp::now()))]
+    since: Option<Timestamp>,
+    /// Only events after this event number
     #[arg(long, value_name = "N")]
     after: Option<u64>,
-    /// Only this severity and worse
+    /// Only events of this severity or higher
     #[arg(long, value_enum)]
     severity: Option<Severity>,
-    /// Only events of this code
+    /// Only events with this code, such as login-refused
     #[arg(long)]
     code: Option<String>,
-    /// Only events about this target, device, portal ...
+    /// Only events with this subject, as shown in the SUBJECT column
     #[arg(long)]
     subject: Option<String>,
-    /// Only what somebody did, and what it has changed
+    /// Only administrative actions, with their changes to the settings (audit log)
     #[arg(long)]
     changes: bool,
 }
@@ -65,13 +77,13 @@ impl From<Which> for EventQuery {
 /// Severities by the names of the events.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Severity {
-    /// Worth knowing
+    /// Normal operation
     Info,
-    /// Not as it should be; service goes on
+    /// Needs attention; service continues
     Warning,
-    /// Something failed
+    /// An operation or component failed
     Error,
-    /// Data or service is at stake
+    /// Data or availability is at risk
     Critical,
 }
 
@@ -91,9 +103,7 @@ impl Command {
         match self {
             Self::List { limit, which } => {
                 let changes = which.changes;
-                let mut query = EventQuery::from(which);
-                query.limit = Some(limit);
-                let events = context.client.events(&query).await?;
+                let events = select(context, which, limit).await?;
                 if changes && context.output.format == Format::Table {
                     let changes: Vec<String> = events.iter().map(change).collect();
                     return output::text(&changes.join("\n"));
@@ -103,7 +113,7 @@ impl Command {
                 context.output.list(&events, &header, rows)
             }
             Self::Follow { limit, which } => {
-                let following = follow(context, which.into(), limit);
+                let following = follow(context, which, limit);
                 tokio::select! {
                     ended = Box::pin(following) => ended,
                     // Ctrl-C is how a person ends this.
@@ -112,6 +122,73 @@ impl Command {
             }
         }
     }
+}
+
+/// Parses the value of `--since`.
+fn since(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let local = |_| {
+        Ok::<_, jiff::Error>(
+            text.parse::<DateTime>()?
+                .to_zoned(TimeZone::system())?
+                .timestamp(),
+        )
+    };
+    let ago = |_| {
+        let span = text.parse::<Span>()?.abs();
+        now.checked_sub(span.to_duration(SpanRelativeTo::days_are_24_hours())?)
+    };
+    let time = text.parse::<Timestamp>().or_else(local).or_else(ago);
+    time.map_err(|_| {
+        "expected a duration (30m, 2h, 7d), a date (2026-12-01) or an RFC 3339 time".to_owned()
+    })
+}
+
+/// The events that `event list` shows: the first `limit` with `--after`, otherwise the last.
+async fn select(
+    context: &Context,
+    which: Which,
+    limit: Option<usize>,
+) -> Result<Vec<Event>, Failure> {
+    let since = which.since;
+    let mut query = EventQuery::from(which);
+    let Some(since) = since else {
+        query.limit = limit.or(Some(limits::EVENTS_LISTED));
+        return Ok(context.client.events(&query).await?);
+    };
+    let from_the_start = query.since_id.is_some();
+    let mut events = all(context, query).await?;
+    events.retain(|event| event.time >= since);
+    let limit = limit.unwrap_or(usize::MAX);
+    if !from_the_start {
+        events.drain(..events.len().saturating_sub(limit));
+    }
+    events.truncate(limit);
+    Ok(events)
+}
+
+/// Fetches all matching events, oldest first, page by page.
+async fn all(context: &Context, mut query: EventQuery) -> Result<Vec<Event>, Failure> {
+    query.since_id.get_or_insert(0);
+    query.limit = Some(api::limits::EVENTS_PER_PAGE_MAX);
+    let mut events = Vec::new();
+    loop {
+        let page = context.client.events(&query).await?;
+        let is_last = page.len() < api::limits::EVENTS_PER_PAGE_MAX;
+        query.since_id = page.last().map(|event| event.id);
+        events.extend(page);
+        if is_last {
+            return Ok(events);
+        }
+    }
+}
+
+/// The number of the event that precedes the first one at or after `since`.
+async fn last_before(context: &Context, since: Timestamp) -> Result<u64, Failure> {
+    let events = all(context, EventQuery::default()).await?;
+    Ok(match events.iter().find(|event| event.time >= since) {
+        Some(first) => first.id.saturating_sub(1),
+        None => events.last().map_or(0, |event| event.id),
+    })
 }
 
 /// What somebody did, and below it what that has changed, line by line.
@@ -142,22 +219,24 @@ fn cells(event: &Event) -> Vec<String> {
 }
 
 /// Asks for the next events again and again; each answer comes within a bound.
-async fn follow(
-    context: &Context,
-    mut query: EventQuery,
-    limit: Option<u64>,
-) -> Result<(), Failure> {
+async fn follow(context: &Context, which: Which, limit: Option<u64>) -> Result<(), Failure> {
+    let since = which.since;
+    let mut query = EventQuery::from(which);
+    if let (Some(since), None) = (since, query.since_id) {
+        query.since_id = Some(last_before(context, since).await?);
+    }
+    let is_recent = |event: &&Event| since.is_none_or(|since| event.time >= since);
     let mut left = limit.unwrap_or(u64::MAX);
     while left > 0 {
         query.limit = usize::try_from(left.min(limits::EVENTS_AT_ONCE)).ok();
         let next = context.client.next_events(&query).await?;
         if next.missed > 0 {
             eprintln!(
-                "{} events were overwritten before they could be shown",
+                "warning: {} events were dropped from the log before they could be shown",
                 next.missed
             );
         }
-        for event in &next.events {
+        for event in next.events.iter().filter(is_recent) {
             left -= 1;
             let line = match context.output.format {
                 Format::Json => serde_json::to_string(event)
@@ -177,6 +256,26 @@ async fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn since_takes_durations_dates_and_times() {
+        let now: Timestamp = "2026-12-21T12:00:00Z".parse().unwrap();
+        for (text, time) in [
+            ("30m", "2026-12-21T11:30:00Z"),
+            ("2h", "2026-12-21T10:00:00Z"),
+            ("7d", "2026-12-14T12:00:00Z"),
+            ("2026-12-01T08:00:00+01:00", "2026-12-01T07:00:00Z"),
+        ] {
+            assert_eq!(since(text, now).unwrap().to_string(), time);
+        }
+        let midnight = since("2026-12-01", now)
+            .unwrap()
+            .to_zoned(TimeZone::system());
+        assert_eq!(midnight.datetime().to_string(), "2026-12-01T00:00:00");
+        for text in ["", "5", "yesterday", "2026-13-01", "99999999d"] {
+            assert!(since(text, now).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn a_change_shows_its_lines() {

@@ -14,19 +14,23 @@ const PORT: u16 = 3205;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Shows which server is told, and whether it knows all
+    /// Show the iSNS server and the registration state
+    #[command(after_help = "Examples:\n  sanctum isns show")]
     Show,
-    /// Tells a server of all portals and targets, and of their changes from now on
+    /// Register all portals and targets with an iSNS server, and keep the registration current
+    #[command(after_help = "Examples:\n  sanctum isns set 10.0.0.9")]
     Set {
-        /// ADDRESS or ADDRESS:PORT
+        /// IP address of the server, with an optional port (default port: 3205)
         #[arg(value_parser = server)]
         server: SocketAddr,
-        /// What this host is called there (default: its host name); no other host may have the same
+        /// Entity identifier of this host; must be unique on the server (default: the host name)
         #[arg(long, value_name = "NAME")]
         entity: Option<String>,
     },
-    /// Has the server forget this host, and tells none any more
-    Off,
+    /// Deregister this host and stop using iSNS
+    #[command(alias = "off")]
+    #[command(after_help = "Examples:\n  sanctum isns disable")]
+    Disable,
 }
 
 fn server(text: &str) -> Result<SocketAddr, String> {
@@ -40,13 +44,13 @@ impl Command {
             Self::Set { server, entity } => {
                 let applied = context.client.set_isns(&Isns { server, entity }).await?;
                 let sentence = format!(
-                    "the iSNS server at {server} is told of portals and targets\nnext: sanctum isns show"
+                    "iSNS server set to {server}\nnext: check the registration with `sanctum isns show`"
                 );
                 context.output.done(&applied, &sentence)
             }
-            Self::Off => {
+            Self::Disable => {
                 let applied = context.client.remove_isns().await?;
-                context.output.done(&applied, "no iSNS server is told")
+                context.output.done(&applied, "iSNS disabled")
             }
         }
     }
@@ -60,11 +64,11 @@ async fn show(context: &Context) -> Result<(), Failure> {
             let state = match (&isns.reason, isns.registered) {
                 (Some(reason), _) => format!("not registered: {reason}"),
                 (None, true) => "registered".to_owned(),
-                (None, false) => "about to be told".to_owned(),
+                (None, false) => "registration pending".to_owned(),
             };
             vec![
                 ("server", isns.server.to_string()),
-                ("this host", isns.entity.clone()),
+                ("entity", isns.entity.clone()),
                 ("state", state),
             ]
         }

@@ -1,49 +1,71 @@
 //! `sanctum lun`: devices exposed under a target.
 
+mod connect;
+mod create;
+mod existing;
+mod steps;
+
 use api::request::{LunChange, NewLun};
 use clap::{ArgAction, Subcommand};
 use serde::Serialize;
 
 use crate::cli::Context;
 use crate::commands::removal::LunRemoval;
+use crate::commands::target::names::resolve;
 use crate::commands::{nothing_done, yes_no};
 use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists LUNs
+    /// List LUNs
+    #[command(after_help = "Examples:\n  sanctum lun list\n  sanctum lun list data")]
     List {
-        /// Only of this target
+        /// Show only this target: IQN, alias or unique suffix
         target: Option<String>,
     },
-    /// Adds a device to a target
+    /// Create a LUN for the given initiators and show how to connect
+    ///
+    /// Creates an image device, a target, access rules and, with --chap, a CHAP account. If a step fails or you
+    /// press Ctrl-C, the earlier steps are undone.
+    #[command(after_help = "Examples:\n  \
+        sanctum lun create data --size 100G --initiator iqn.1991-05.com.microsoft:server1 --chap\n  \
+        sanctum lun create vms --size 2T --initiator iqn.2026-11.lan:a --initiator iqn.2026-11.lan:b\n  \
+        sanctum lun create logs --size 20G --initiator iqn.1991-05.com.microsoft:server1 --target data")]
+    Create(Box<create::Create>),
+    /// Add an existing device to a target as a LUN
+    #[command(after_help = "Examples:\n  \
+        sanctum lun add data disk1\n  \
+        sanctum lun add data installer --number 5 --read-only true")]
     Add {
-        /// Target by name
+        /// Target: IQN, alias or unique suffix
         target: String,
-        /// Device by name
+        /// Device name
         device: String,
-        /// Number (default: the lowest free one)
+        /// LUN number (default: the lowest free number)
         #[arg(long, value_name = "N")]
         number: Option<u16>,
-        /// Nobody writes through this LUN (true), or those that may (false)
+        /// Reject writes from all initiators
         #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
         read_only: bool,
     },
-    /// Changes a LUN
-    Update {
-        /// Target by name
+    /// Make a LUN read-only or writable
+    #[command(alias = "update")]
+    #[command(after_help = "Examples:\n  sanctum lun set data 0 --read-only true")]
+    Set {
+        /// Target: IQN, alias or unique suffix
         target: String,
-        /// Number of the LUN
+        /// LUN number
         number: u16,
-        /// Nobody writes through this LUN (true), or those that may (false)
+        /// Reject writes from all initiators
         #[arg(long, value_name = "BOOL", action = ArgAction::Set)]
         read_only: bool,
     },
-    /// Removes a LUN; its device and the sessions of the target stay
+    /// Remove a LUN from its target; the device and its data are kept
+    #[command(after_help = "Examples:\n  sanctum lun remove data 1")]
     Remove {
-        /// Target by name
+        /// Target: IQN, alias or unique suffix
         target: String,
-        /// Number of the LUN
+        /// LUN number
         number: u16,
         #[command(flatten)]
         removal: LunRemoval,
@@ -63,30 +85,36 @@ impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Self::List { target } => list(context, target).await,
+            Self::Create(create) => Box::pin(create.run(context)).await,
             Self::Add {
                 target,
                 device,
                 number,
                 read_only,
             } => {
+                let target = resolve(context, &target).await?;
                 let lun = NewLun {
                     device,
                     number,
                     read_only,
                 };
                 let added = context.client.add_lun(&target, &lun).await?;
-                let sentence = format!("device {} is LUN {} of {target}", lun.device, added.number);
+                let sentence = format!(
+                    "device {} added as LUN {} of {target}",
+                    lun.device, added.number
+                );
                 context.output.done(&added, &sentence)
             }
-            Self::Update {
+            Self::Set {
                 target,
                 number,
                 read_only,
             } => {
+                let target = resolve(context, &target).await?;
                 let to = LunChange { read_only };
                 let applied = context.client.change_lun(&target, number, &to).await?;
                 let how = if read_only { "read-only" } else { "writable" };
-                let sentence = format!("LUN {number} of {target} is {how}");
+                let sentence = format!("LUN {number} of {target} is now {how}");
                 context.output.done(&applied, &sentence)
             }
             Self::Remove {
@@ -94,6 +122,7 @@ impl Command {
                 number,
                 removal,
             } => {
+                let target = resolve(context, &target).await?;
                 let view = context.client.target(&target).await?;
                 let mut luns = view.target.luns.clone();
                 luns.retain(|lun| lun.number == number);
@@ -113,7 +142,10 @@ impl Command {
 
 async fn list(context: &Context, target: Option<String>) -> Result<(), Failure> {
     let targets = match target {
-        Some(name) => vec![context.client.target(&name).await?],
+        Some(name) => {
+            let name = resolve(context, &name).await?;
+            vec![context.client.target(&name).await?]
+        }
         None => context.client.targets().await?,
     };
     let luns: Vec<Row> = targets

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use api::config::{Drain, Portal};
 use api::request::PortalChange;
+use api::view::PortalView;
+use api::{Code, Problem};
 use clap::{ArgAction, Subcommand};
 
 pub(crate) use user_text::address::socket as address_or;
@@ -19,19 +21,31 @@ pub(crate) const PORT: u16 = 3260;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists portals
+    /// List portals
+    #[command(after_help = "Examples:\n  sanctum portal list")]
     List,
-    /// Adds a portal and listens on it
-    Add {
-        /// Name
+    /// Show a portal
+    #[command(after_help = "Examples:\n  sanctum portal show portal0")]
+    Show {
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
-        /// ADDRESS or ADDRESS:PORT; an IPv6 address with a port stands in brackets
+    },
+    /// Create a portal and listen on it
+    #[command(alias = "add")]
+    #[command(after_help = "Examples:\n  \
+        sanctum portal create storage1 10.0.1.10\n  \
+        sanctum portal create storage2 10.0.2.10:3260 --group 2")]
+    Create {
+        /// Name of the new portal
+        name: String,
+        /// IP address with an optional port (default port: 3260); put an IPv6 address in brackets to add a port
         #[arg(value_parser = address)]
         address: SocketAddr,
-        /// Address that discovery advertises instead, such as the outer address behind NAT
+        /// Address to advertise in discovery instead, such as the public address behind NAT
         #[arg(long, value_name = "ADDRESS", value_parser = address)]
         advertise: Option<SocketAddr>,
-        /// Binds to one network interface
+        /// Bind to this network interface
         #[arg(long, value_name = "NAME")]
         interface: Option<String>,
         /// Portal group tag, 1 to 65535
@@ -42,45 +56,61 @@ pub(crate) enum Command {
             value_parser = clap::value_parser!(u16).range(1..)
         )]
         group: u16,
-        /// Listens on it (true) or only adds it (false)
+        /// Start listening immediately
         #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
         enabled: bool,
     },
-    /// Changes the address of a portal, or the address that discovery advertises for it
+    /// Change the address of a portal, or the address that discovery advertises
+    #[command(alias = "update")]
+    #[command(after_help = "Examples:\n  \
+        sanctum portal set portal0 --address 10.0.1.10\n  \
+        sanctum portal set portal0 --advertise 203.0.113.5")]
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
-    Update {
-        /// Name
+    Set {
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
-        /// New ADDRESS or ADDRESS:PORT; sessions at the old address end
+        /// New IP address with an optional port; sessions on the old address end
         #[arg(long, value_parser = address, group = "change")]
         address: Option<SocketAddr>,
-        /// Address that discovery advertises instead; empty: the portal's own
+        /// Address to advertise in discovery; '' for the portal's own address
         #[arg(long, value_name = "ADDRESS", group = "change")]
         advertise: Option<String>,
     },
-    /// Removes a portal; sessions through it end
-    Remove {
-        /// Name
+    /// Delete a portal and end its sessions
+    #[command(alias = "remove")]
+    #[command(after_help = "Examples:\n  sanctum portal delete storage2")]
+    Delete {
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
     },
-    /// Listens on a portal
+    /// Start listening on a portal
+    #[command(after_help = "Examples:\n  sanctum portal enable storage2")]
     Enable {
-        /// Name
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
     },
-    /// Stops listening on a portal; sessions through it end
+    /// Stop listening on a portal and end its sessions
+    #[command(after_help = "Examples:\n  sanctum portal disable storage2")]
     Disable {
-        /// Name
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
     },
-    /// Takes no new sessions on a portal, and asks the initiators that are there to log out
+    /// Drain a portal for maintenance: refuse new sessions and ask initiators to log out
+    #[command(after_help = "Examples:\n  \
+        sanctum portal drain storage1\n  \
+        sanctum portal drain storage1 --to 10.0.2.10 --within 60")]
     Drain {
-        /// Name
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
-        /// Where initiators are sent meanwhile (default: they are refused, and go on over their other paths)
+        /// Redirect logins to this address (default: refuse them, so initiators use their other paths)
         #[arg(long, value_name = "ADDRESS", value_parser = address)]
         to: Option<SocketAddr>,
-        /// Seconds that initiators have to log out; then they are dropped
+        /// Seconds that initiators have to log out before they are disconnected
         #[arg(
             long,
             value_name = "SECONDS",
@@ -88,13 +118,15 @@ pub(crate) enum Command {
             value_parser = clap::value_parser!(u16).range(1..=3600)
         )]
         within: u16,
-        /// Waits until nobody is there any more
+        /// Wait until all sessions have ended
         #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
         wait: bool,
     },
-    /// Takes sessions again on a portal that was drained
+    /// Accept sessions again on a drained portal
+    #[command(after_help = "Examples:\n  sanctum portal resume storage1")]
     Resume {
-        /// Name
+        /// Portal name
+        #[arg(value_name = "PORTAL")]
         name: String,
     },
 }
@@ -109,7 +141,8 @@ impl Command {
         let client = &context.client;
         match self {
             Self::List => list(context).await,
-            Self::Add {
+            Self::Show { name } => show(context, &name).await,
+            Self::Create {
                 name,
                 address,
                 advertise,
@@ -125,11 +158,11 @@ impl Command {
                     ..Portal::new(name, address)
                 };
                 let applied = client.add_portal(&portal).await?;
-                let listens = if enabled { "listens on" } else { "added" };
-                let sentence = format!("portal {} {listens} {address}", portal.name);
+                let listens = if enabled { "listening" } else { "disabled" };
+                let sentence = format!("portal {} created on {address} ({listens})", portal.name);
                 context.output.done(&applied, &sentence)
             }
-            Self::Update {
+            Self::Set {
                 name,
                 address,
                 advertise,
@@ -139,13 +172,13 @@ impl Command {
                     address,
                     advertise,
                 };
-                change(context, &name, &to, "changed").await
+                change(context, &name, &to, "updated").await
             }
-            Self::Remove { name } => {
+            Self::Delete { name } => {
                 let applied = client.remove_portal(&name).await?;
                 context
                     .output
-                    .done(&applied, &format!("portal {name} removed"))
+                    .done(&applied, &format!("portal {name} deleted"))
             }
             Self::Enable { name } => change(context, &name, &enabled(true), "enabled").await,
             Self::Disable { name } => change(context, &name, &enabled(false), "disabled").await,
@@ -162,7 +195,7 @@ impl Command {
                 let applied = client.resume_portal(&name).await?;
                 context
                     .output
-                    .done(&applied, &format!("portal {name} takes sessions"))
+                    .done(&applied, &format!("portal {name} accepts sessions again"))
             }
         }
     }
@@ -194,10 +227,10 @@ async fn drain(context: &Context, name: &str, drain: Drain, wait: bool) -> Resul
         false => sessions(context, name).await?,
     };
     let left = match left {
-        0 => "and has none".to_owned(),
-        left => format!("and has {}", count(left, "session")),
+        0 => "no sessions".to_owned(),
+        left => count(left, "session"),
     };
-    let sentence = format!("portal {name} takes no new sessions, {left}");
+    let sentence = format!("portal {name} refuses new sessions and has {left} open");
     context.output.done(&applied, &sentence)
 }
 
@@ -221,40 +254,53 @@ async fn emptied(context: &Context, portal: &str, seconds: u16) -> Result<usize,
     }
 }
 
+const HEADER: [&str; 6] = [
+    "name",
+    "address",
+    "interface",
+    "group",
+    "state",
+    "connections",
+];
+
+fn row(view: &PortalView) -> Vec<String> {
+    let portal = &view.portal;
+    let state = match (portal.enabled, view.listening) {
+        (false, _) => "disabled",
+        (true, true) if portal.drain.is_some() => "drained",
+        (true, true) => "listening",
+        (true, false) => "not listening",
+    };
+    vec![
+        portal.name.clone(),
+        match portal.advertise {
+            Some(outer) => format!("{} (advertised as {outer})", portal.socket_address()),
+            None => portal.socket_address().to_string(),
+        },
+        portal.interface.clone().unwrap_or_else(|| "any".to_owned()),
+        portal.group.to_string(),
+        state.to_owned(),
+        view.connections.to_string(),
+    ]
+}
+
 async fn list(context: &Context) -> Result<(), Failure> {
     let portals = context.client.portals().await?;
-    let rows = portals
-        .iter()
-        .map(|view| {
-            let portal = &view.portal;
-            let state = match (portal.enabled, view.listening) {
-                (false, _) => "disabled",
-                (true, true) if portal.drain.is_some() => "drained",
-                (true, true) => "listening",
-                (true, false) => "not listening",
-            };
-            vec![
-                portal.name.clone(),
-                match portal.advertise {
-                    Some(outer) => format!("{} (advertised as {outer})", portal.socket_address()),
-                    None => portal.socket_address().to_string(),
-                },
-                portal.interface.clone().unwrap_or_default(),
-                portal.group.to_string(),
-                state.to_owned(),
-                view.connections.to_string(),
-            ]
-        })
-        .collect();
-    let header = [
-        "name",
-        "address",
-        "interface",
-        "group",
-        "state",
-        "connections",
-    ];
-    context.output.list(&portals, &header, rows)
+    let rows = portals.iter().map(row).collect();
+    context.output.list(&portals, &HEADER, rows)
+}
+
+async fn show(context: &Context, name: &str) -> Result<(), Failure> {
+    let portals = context.client.portals().await?;
+    let Some(view) = portals.iter().find(|view| view.portal.name == name) else {
+        let problem = Problem::new(Code::NotFound, format!("portal {name} does not exist"));
+        return Err(problem
+            .next("list portals with `sanctum portal list`")
+            .into());
+    };
+    context
+        .output
+        .one(view, HEADER.into_iter().zip(row(view)).collect())
 }
 
 #[cfg(test)]

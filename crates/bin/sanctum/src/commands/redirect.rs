@@ -16,11 +16,11 @@ pub(crate) struct Way {
 
 #[derive(Args, Debug)]
 pub(crate) struct Redirects {
-    /// Address where initiators are sent when they log in, by all portals or by one; repeat for several; empty for
-    /// nowhere
+    /// Redirect logins temporarily to this address, from all portals or from one; repeatable; '' removes all
+    /// redirects
     #[arg(long = "redirect", value_name = "[PORTAL=]ADDRESS", value_parser = way)]
     now: Option<Vec<Option<Way>>>,
-    /// The same, and initiators are to remember it
+    /// Like --redirect, but permanent: initiators remember the new address
     #[arg(long = "moved-to", value_name = "[PORTAL=]ADDRESS", value_parser = way)]
     ever: Option<Vec<Option<Way>>>,
 }
@@ -62,7 +62,11 @@ impl Redirects {
 pub(crate) fn shown(redirects: &[Redirect]) -> String {
     let line = |redirect: &Redirect| {
         let from = redirect.portal.as_deref().unwrap_or("all portals");
-        let for_good = if redirect.permanent { " for good" } else { "" };
+        let for_good = if redirect.permanent {
+            " (permanent)"
+        } else {
+            ""
+        };
         format!("{from} to {}{for_good}", redirect.to)
     };
     let lines: Vec<String> = redirects.iter().map(line).collect();
@@ -102,7 +106,7 @@ mod tests {
         let both = given(Some(&["10.0.0.2"]), Some(&["a=10.0.0.3"])).unwrap();
         assert_eq!(
             both,
-            "a to 10.0.0.3:3260 for good, all portals to 10.0.0.2:3260"
+            "a to 10.0.0.3:3260 (permanent), all portals to 10.0.0.2:3260"
         );
     }
 }

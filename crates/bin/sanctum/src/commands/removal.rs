@@ -13,7 +13,7 @@ use crate::prompt::Consent;
 /// Options of the commands that remove LUNs.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct LunRemoval {
-    /// Also removes a LUN that a failover cluster uses
+    /// Proceed even if a failover cluster uses a LUN
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -36,8 +36,9 @@ impl LunRemoval {
             let mut clustered = live.filter(|live| live.cluster.is_some());
             let used = clustered.find_map(|live| luns.iter().find(|lun| lun.device == live.name));
             if let Some(Lun { number, device, .. }) = used {
-                let what =
-                    format!("a failover cluster uses LUN {number} of {name} (device {device})");
+                let what = format!(
+                    "cannot remove LUN {number} of {name} (device {device}): a failover cluster uses it"
+                );
                 let next = format!(
                     "run `sanctum cluster disk remove` on a node, then `sanctum device release {device}` here; or add --force"
                 );

@@ -9,11 +9,14 @@ use crate::size;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists sessions
+    /// List the sessions of logged-in initiators
+    #[command(after_help = "Examples:\n  sanctum session list")]
     List,
-    /// Ends a session; the initiator may log in again where the access rules let it
-    Drop {
-        /// Its handle, the first column of the listing
+    /// Disconnect a session; the initiator can log in again if the access rules allow it
+    #[command(alias = "drop")]
+    #[command(after_help = "Examples:\n  sanctum session disconnect 3")]
+    Disconnect {
+        /// Session ID: the TSIH column of `sanctum session list`
         tsih: u16,
     },
 }
@@ -22,9 +25,11 @@ impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Self::List => list(context).await,
-            Self::Drop { tsih } => {
+            Self::Disconnect { tsih } => {
                 context.client.drop_session(tsih).await?;
-                context.output.done(&(), &format!("session {tsih} ended"))
+                context
+                    .output
+                    .done(&(), &format!("session {tsih} disconnected"))
             }
         }
     }
@@ -43,7 +48,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
             };
             let connections = match session.error_recovery_level {
                 0 => session.connections.to_string(),
-                level => format!("{}, level {level}", session.connections),
+                level => format!("{} (ERL {level})", session.connections),
             };
             vec![
                 session.tsih.to_string(),
@@ -64,7 +69,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
     let header = [
         "tsih",
         "initiator",
-        "from",
+        "address",
         "target",
         "portal",
         "chap",

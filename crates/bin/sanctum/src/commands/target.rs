@@ -1,5 +1,7 @@
 //! `sanctum target`: iSCSI targets.
 
+pub(crate) mod names;
+
 use api::config::{AccessState, Authentication, ChapAlgorithm, PortalGroup, Target};
 use api::request::TargetChange;
 use api::view::TargetView;
@@ -15,33 +17,44 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Lists targets
+    /// List targets
+    #[command(after_help = "Examples:\n  sanctum target list")]
     List,
-    /// Shows a target with its LUNs and access rules
+    /// Show a target with its LUNs and access rules
+    #[command(after_help = "Examples:\n  \
+        sanctum target show data\n  \
+        sanctum target show iqn.2026-11.com.example:data")]
     Show {
-        /// iSCSI name
+        /// Target: IQN, alias or unique suffix
+        #[arg(value_name = "TARGET")]
         name: String,
     },
-    /// Adds a target; nobody may use it until an access rule allows it
+    /// Create a target
+    ///
+    /// A new target has no LUNs and denies all initiators. To create a target together with a LUN and access rules,
+    /// use `sanctum lun create`.
+    #[command(after_help = "Examples:\n  \
+        sanctum target create data\n  \
+        sanctum target create iqn.2026-11.com.example:vms --alias vms --chap hosts")]
     Create {
-        /// iSCSI name, such as iqn.2026-11.com.example:disks
+        /// IQN, or a short name that becomes the alias and the end of a generated IQN
         name: String,
-        /// A word for people
+        /// Short name to use in commands and to show to initiators
         #[arg(long)]
         alias: Option<String>,
-        /// Several initiators at once (true, for clusters) or one (false)
+        /// Allow several initiators to log in at once, as clusters need
         #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
         allow_multiple: bool,
-        /// TCP connections that one session may have, 1 to 16 (MC/S)
+        /// Maximum TCP connections per session (MC/S), 1 to 16
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         max_connections: u16,
-        /// Highest error recovery level for initiators that ask for one, 0 to 2
+        /// Highest error recovery level to negotiate, 0 to 2
         #[arg(long, value_name = "LEVEL", default_value_t = 0)]
         error_recovery_level: u8,
-        /// Portal by name that it answers on; repeat for several (default: all)
-        #[arg(long = "portal", value_name = "NAME")]
+        /// Serve the target only on this portal; repeatable (default: all portals)
+        #[arg(long = "portal", value_name = "PORTAL")]
         portals: Vec<String>,
-        /// Whether initiators may change the access states of portal groups
+        /// Allow initiators to change ALUA access states (explicit ALUA)
         #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
         explicit_alua: bool,
         #[command(flatten)]
@@ -49,24 +62,35 @@ pub(crate) enum Command {
         #[command(flatten)]
         proof: Proof,
     },
-    /// Changes a target; what is not given stays
-    Update(Box<Update>),
-    /// Says how initiators are to use the target through one portal group (ALUA)
-    Group {
-        /// iSCSI name
+    /// Change the settings of a target
+    #[command(alias = "update")]
+    #[command(after_help = "Examples:\n  \
+        sanctum target set data --chap server1\n  \
+        sanctum target set data --portal storage1 --portal storage2\n  \
+        sanctum target set data --chap ''")]
+    Set(Box<Update>),
+    /// Set the ALUA access state of a portal group
+    #[command(alias = "group")]
+    #[command(after_help = "Examples:\n  sanctum target alua data 2 standby")]
+    Alua {
+        /// Target: IQN, alias or unique suffix
+        #[arg(value_name = "TARGET")]
         name: String,
-        /// Tag of the portal group
+        /// Portal group tag
+        #[arg(value_name = "GROUP")]
         tag: u16,
         /// Access state
         #[arg(value_enum)]
         state: State,
-        /// To be preferred to other groups of the same state
+        /// Mark the group as preferred among groups in the same state
         #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
         preferred: bool,
     },
-    /// Removes a target; its sessions end, its devices stay
+    /// Delete a target and end its sessions; its devices and their data are kept
+    #[command(after_help = "Examples:\n  sanctum target delete data")]
     Delete {
-        /// iSCSI name
+        /// Target: IQN, alias or unique suffix
+        #[arg(value_name = "TARGET")]
         name: String,
         #[command(flatten)]
         removal: LunRemoval,
@@ -76,17 +100,17 @@ pub(crate) enum Command {
 /// Access states by the names of the settings.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum State {
-    /// The way to go
+    /// Preferred path for I/O
     ActiveOptimized,
-    /// Works, and is taken when there is no better one
+    /// Used when no optimized path is available
     ActiveNonOptimized,
-    /// Takes no reads and writes until it becomes active
+    /// Rejects reads and writes until it becomes active
     Standby,
-    /// Not to be used: initiators go elsewhere
+    /// Unusable; initiators switch to another path
     Unavailable,
     /// Out of service
     Offline,
-    /// About to change: initiators wait
+    /// Changing state; initiators wait and retry
     Transitioning,
 }
 
@@ -106,16 +130,16 @@ impl From<State> for AccessState {
 /// What an initiator has to prove.
 #[derive(Args, Debug)]
 pub(crate) struct Proof {
-    /// CHAP account that initiators may use; repeat for several (default: no proof asked)
+    /// CHAP account that initiators must log in with; repeat to accept several
     #[arg(long = "chap", value_name = "USER")]
     accounts: Vec<String>,
-    /// CHAP account that the target proves itself with
+    /// CHAP account that the target authenticates with (mutual CHAP)
     #[arg(long, value_name = "USER")]
     mutual: Option<String>,
-    /// Whether initiators must ask for the target's proof
+    /// Refuse initiators that do not use mutual CHAP
     #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
     mutual_required: bool,
-    /// CHAP hash that is allowed; repeat for several (default: all)
+    /// Allowed CHAP algorithm: md5, sha1, sha256 or sha3-256; repeatable (default: all)
     #[arg(long = "algorithm", value_name = "HASH", value_parser = algorithm)]
     algorithms: Vec<ChapAlgorithm>,
 }
@@ -143,38 +167,39 @@ impl From<Proof> for Authentication {
 
 #[derive(Args, Debug)]
 pub(crate) struct Update {
-    /// iSCSI name
+    /// Target: IQN, alias or unique suffix
+    #[arg(value_name = "TARGET")]
     name: String,
-    /// New alias; empty removes it
+    /// New alias; '' removes it
     #[arg(long)]
     alias: Option<String>,
-    /// Several initiators at once (true) or one (false)
+    /// Allow several initiators to log in at once, as clusters need
     #[arg(long, value_name = "BOOL")]
     allow_multiple: Option<bool>,
-    /// TCP connections that one session may have, 1 to 16 (MC/S); counts from the next login
+    /// Maximum TCP connections per session (MC/S), 1 to 16; applies from the next login
     #[arg(long, value_name = "COUNT")]
     max_connections: Option<u16>,
-    /// Highest error recovery level, 0 to 2; counts from the next login
+    /// Highest error recovery level to negotiate, 0 to 2; applies from the next login
     #[arg(long, value_name = "LEVEL")]
     error_recovery_level: Option<u8>,
-    /// Portal by name; repeat for several; empty means all
-    #[arg(long = "portal", value_name = "NAME")]
+    /// Serve the target only on this portal; repeatable; '' for all portals
+    #[arg(long = "portal", value_name = "PORTAL")]
     portals: Option<Vec<String>>,
-    /// CHAP account that initiators may use; repeat for several; empty asks no proof
+    /// CHAP account that initiators must log in with; repeat to accept several; '' turns CHAP off
     #[arg(long = "chap", value_name = "USER")]
     accounts: Option<Vec<String>>,
-    /// CHAP account that the target proves itself with; empty removes it
+    /// CHAP account that the target authenticates with (mutual CHAP); '' removes it
     #[arg(long, value_name = "USER")]
     mutual: Option<String>,
-    /// Whether initiators must ask for the target's proof
+    /// Refuse initiators that do not use mutual CHAP
     #[arg(long, value_name = "BOOL")]
     mutual_required: Option<bool>,
-    /// CHAP hash that is allowed; repeat for several; empty means all
+    /// Allowed CHAP algorithm: md5, sha1, sha256 or sha3-256; repeatable; '' for all
     #[arg(long = "algorithm", value_name = "HASH", value_parser = algorithm_or_empty)]
     algorithms: Option<Vec<Option<ChapAlgorithm>>>,
     #[command(flatten)]
     redirects: Redirects,
-    /// Whether initiators may change the access states of portal groups
+    /// Allow initiators to change ALUA access states (explicit ALUA)
     #[arg(long, value_name = "BOOL")]
     explicit_alua: Option<bool>,
 }
@@ -195,11 +220,11 @@ fn algorithm_or_empty(text: &str) -> Result<Option<ChapAlgorithm>, String> {
 /// The hashes under the names that the settings use.
 fn algorithm(text: &str) -> Result<ChapAlgorithm, String> {
     serde_json::from_value(serde_json::Value::String(text.to_lowercase()))
-        .map_err(|_| "one of md5, sha1, sha256, sha3-256".to_owned())
+        .map_err(|_| "expected md5, sha1, sha256 or sha3-256".to_owned())
 }
 
 /// The name that the settings have for it.
-fn word(value: impl Serialize) -> String {
+pub(super) fn word(value: impl Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(name)) => name,
         _ => String::new(),
@@ -214,10 +239,10 @@ fn groups(target: &Target) -> String {
     };
     let mut lines: Vec<String> = target.groups.iter().map(told).collect();
     if lines.is_empty() {
-        lines.push("all alike".to_owned());
+        lines.push("all groups active-optimized".to_owned());
     }
     if target.explicit_alua {
-        lines.push("initiators may change this".to_owned());
+        lines.push("initiators may change the states (explicit ALUA)".to_owned());
     }
     lines.join("\n")
 }
@@ -233,6 +258,7 @@ impl Command {
         match self {
             Self::List => list(context).await,
             Self::Show { name } => {
+                let name = names::resolve(context, &name).await?;
                 let target = context.client.target(&name).await?;
                 if context.output.format == output::Format::Json {
                     return context.output.one(&target, Vec::new());
@@ -261,18 +287,10 @@ impl Command {
                     explicit_alua,
                     ..Target::new(name)
                 };
-                let applied = context.client.add_target(&target).await?;
-                let name = &target.name;
-                context.output.done(
-                    &applied,
-                    &format!(
-                        "target {name} added\nnext: sanctum lun add {name} DEVICE\n\
-                         \x20     sanctum access add {name} allow --initiator NAME"
-                    ),
-                )
+                create(context, target).await
             }
-            Self::Update(update) => update.run(context).await,
-            Self::Group {
+            Self::Set(update) => update.run(context).await,
+            Self::Alua {
                 name,
                 tag,
                 state,
@@ -291,7 +309,23 @@ impl Command {
     }
 }
 
+async fn create(context: &Context, mut target: Target) -> Result<(), Failure> {
+    if names::is_short(&target.name) {
+        let iqn = names::generate(&target.name, &context.client.targets().await?)?;
+        let short = std::mem::replace(&mut target.name, iqn);
+        target.alias.get_or_insert(short);
+    }
+    let applied = context.client.add_target(&target).await?;
+    let name = &target.name;
+    let done = format!(
+        "target {name} created\nnext: add a LUN with `sanctum lun add {name} DEVICE`,\n\
+         \x20     then allow an initiator with `sanctum access add {name} allow --initiator IQN`"
+    );
+    context.output.done(&applied, &done)
+}
+
 async fn delete(context: &Context, name: &str, removal: LunRemoval) -> Result<(), Failure> {
+    let name = &names::resolve(context, name).await?;
     let view = context.client.target(name).await?;
     let confirmed = removal.confirm(context, &view, &view.target.luns, "Delete the target?");
     if !confirmed.await? {
@@ -300,17 +334,18 @@ async fn delete(context: &Context, name: &str, removal: LunRemoval) -> Result<()
     let applied = context.client.remove_target(name).await?;
     context
         .output
-        .done(&applied, &format!("target {name} removed"))
+        .done(&applied, &format!("target {name} deleted"))
 }
 
 async fn change_group(context: &Context, name: &str, group: PortalGroup) -> Result<(), Failure> {
+    let name = &names::resolve(context, name).await?;
     let change = TargetChange {
         group: Some(group),
         ..TargetChange::default()
     };
     let applied = context.client.change_target(name, &change).await?;
     let (tag, state) = (group.tag, word(group.state));
-    let done = format!("portal group {tag} of {name} is {state} now");
+    let done = format!("portal group {tag} of {name} is now {state}");
     context.output.done(&applied, &done)
 }
 
@@ -335,13 +370,14 @@ impl Update {
         if change == TargetChange::default() {
             return Err(Failure::usage(
                 "nothing to change",
-                "see sanctum target update --help",
+                "give at least one option; see `sanctum target set --help`",
             ));
         }
-        let applied = context.client.change_target(&self.name, &change).await?;
+        let name = names::resolve(context, &self.name).await?;
+        let applied = context.client.change_target(&name, &change).await?;
         context
             .output
-            .done(&applied, &format!("target {} changed", self.name))
+            .done(&applied, &format!("target {name} updated"))
     }
 }
 
@@ -356,7 +392,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
                 target.alias.clone().unwrap_or_default(),
                 target.luns.len().to_string(),
                 listed(&target.portals, "all"),
-                listed(&target.authentication.accounts, "none asked"),
+                listed(&target.authentication.accounts, "none"),
                 target.access.len().to_string(),
                 view.sessions.to_string(),
             ]
@@ -374,16 +410,16 @@ fn show(view: &TargetView) -> String {
     let mut text = output::block(vec![
         ("name", target.name.clone()),
         ("alias", target.alias.clone().unwrap_or_default()),
-        ("several initiators", yes_no(target.allow_multiple)),
-        ("connections a session", target.max_connections.to_string()),
+        ("multiple initiators", yes_no(target.allow_multiple)),
+        ("max connections", target.max_connections.to_string()),
         (
             "error recovery level",
             target.error_recovery_level.to_string(),
         ),
         ("portals", listed(&target.portals, "all")),
-        ("sends initiators", redirect::shown(&target.redirects)),
-        ("paths", groups(target)),
-        ("chap", listed(&authentication.accounts, "no proof asked")),
+        ("redirects", redirect::shown(&target.redirects)),
+        ("alua", groups(target)),
+        ("chap", listed(&authentication.accounts, "not required")),
         (
             "mutual",
             authentication
@@ -392,7 +428,7 @@ fn show(view: &TargetView) -> String {
                 .unwrap_or_else(|| "no".to_owned()),
         ),
         ("mutual required", yes_no(authentication.mutual_required)),
-        ("hashes", hashes(&authentication.algorithms)),
+        ("algorithms", hashes(&authentication.algorithms)),
         ("sessions", view.sessions.to_string()),
     ]);
     let luns = target

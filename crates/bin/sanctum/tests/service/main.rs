@@ -3,10 +3,13 @@
 mod branch;
 mod branch_told;
 mod cluster;
+mod completion;
 mod encodings;
 mod fake;
 mod faults;
 mod harness;
+mod lun_create;
+mod names;
 mod nouns;
 mod paths;
 mod peers;

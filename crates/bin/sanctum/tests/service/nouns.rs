@@ -129,7 +129,7 @@ fn discovery_can_ask_for_proof() {
     assert_eq!(service.json("discovery show")["accounts"], json!(null));
     service
         .run("discovery require")
-        .fails(2, &["--chap USER", "sanctum discovery open"]);
+        .fails(2, &["--chap USER", "sanctum discovery clear"]);
     service
         .run("discovery require --chap nobody")
         .fails(1, &["iscsi.discovery", "nobody"]);
@@ -154,7 +154,7 @@ fn discovery_can_ask_for_proof() {
             .run("discovery show")
             .ok()
             .out
-            .contains("no proof asked")
+            .contains("not required")
     );
 }
 
@@ -438,7 +438,7 @@ fn targets_and_access_rules() {
         .run(&format!("target create {name}"))
         .fails(4, &["exists already"]);
     service
-        .run("target create not-a-name")
+        .run("target create not.a.name")
         .fails(1, &["an iSCSI name looks like", "iscsi.target[2].name"]);
     service
         .run(&format!("target update {name} --chap nobody"))
@@ -493,7 +493,7 @@ fn what_a_rule_asks_for(service: &Running, name: &str) {
         .ok();
     for shown in ["access list", "target show"] {
         let shown = service.run(&format!("{shown} {name}")).ok().out;
-        let words = ["target, required", "sha256", "as the target"];
+        let words = ["target, required", "sha256", "inherited"];
         for word in words {
             assert!(shown.contains(word), "`{word}` is missing: {shown}");
         }
@@ -614,7 +614,7 @@ fn tables_are_for_people() {
     assert_eq!(
         lines.next().unwrap().split_whitespace().collect::<Vec<_>>(),
         [
-            "NAME", "KIND", "SIZE", "CACHE", "HITS", "DIRTY", "EXPOSED", "AS", "STATE"
+            "NAME", "TYPE", "SIZE", "CACHE", "HITS", "DIRTY", "EXPOSED", "AS", "STATE"
         ]
     );
     assert!(lines.next().unwrap().starts_with("disk0"));

@@ -12,7 +12,10 @@ fn a_portal_is_drained_and_takes_sessions_again() {
     let service = site.start();
     let done = service.run("portal drain portal0 --to 10.0.0.9 --within 5");
     let out = done.ok().out;
-    assert!(out.contains("takes no new sessions, and has none"), "{out}");
+    assert!(
+        out.contains("refuses new sessions and has no sessions open"),
+        "{out}"
+    );
     let drain = json!({"to": "10.0.0.9:3260", "seconds": 5});
     assert_eq!(service.json("portal list")[0]["drain"], drain);
     assert!(service.run("portal list").ok().out.contains("drained"));
