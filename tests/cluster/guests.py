@@ -49,6 +49,11 @@ SAID = "GHIJKLMNOPQRSTUV"
 _PACKET = struct.pack("<BxHHHQ", 16, 1, 0x8000, 0, 1)
 
 
+def boot_sector() -> bytes:
+    """The first sector of the guest's disk."""
+    return (_CODE.ljust(0x70, b"\0") + _PACKET).ljust(_SECTOR - 2, b"\0") + b"\x55\xaa"
+
+
 def definition(disk: str = "", *, number: int = 0, memory: int = 64, kind: str = KIND, model: str = "qemu64") -> str:
     """A role that is a machine with one network card, and with a cluster disk where one is named. `number` is its own."""
     drives = [f'[resources.system]\nkind = {{ type = "disk", disk = "{disk}" }}\n'] if disk else []
@@ -99,8 +104,7 @@ class Counter:
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.trouble = ""
         # The disk becomes one that a machine starts from.
-        sector = _CODE.ljust(0x70, b"\0") + _PACKET
-        os.pwrite(self._file, sector.ljust(_SECTOR - 2, b"\0") + b"\x55\xaa" + bytes(_SECTOR), 0)
+        os.pwrite(self._file, boot_sector() + bytes(_SECTOR), 0)
         os.fsync(self._file)
 
     def look(self) -> int:

@@ -43,7 +43,7 @@ CONFIGURATIONS = (
     Configuration("thin", "100 MiB, thin, 8 logical blocks in a physical one", Device("thin", _SIZE), lanes=4),
     Configuration(
         "slow",
-        "a disk on which a sanitize takes some seconds",
+        "a slow disk, so that SANITIZE takes a few seconds",
         Device("slow", 16 * MIB, kind="block"),
         needs=("Sanitize.Reset",),
         delay=150,
@@ -65,14 +65,14 @@ CONFIGURATIONS = (
     ),
     Configuration(
         "removable",
-        "its medium can be ejected",
+        "removable medium",
         Device("removable", _SIZE, removable=True),
         needs=("PreventAllow.*", "StartStopUnit.*", "NoMedia.*"),
         also=("Mandatory.*",),
     ),
     Configuration(
         "flat",
-        "tells of no physical blocks",
+        "reports no physical block size",
         Device("flat", _SIZE, physical_blocks=False),
         needs=("GetLBAStatus.UnmapSingle",),
         also=("GetLBAStatus.*", "Unmap.*"),
@@ -80,7 +80,7 @@ CONFIGURATIONS = (
     Configuration("blocks-4096", "blocks of 4096 bytes", Device("large", _SIZE, block_size=4096), also=_BY_BLOCK),
     Configuration(
         "spc-3",
-        "reports SPC-3, and has no commands of 32 bytes",
+        "reports SPC-3, without 32-byte commands",
         Device("older", _SIZE, more={"spc3": True}),
         # The program keeps sixteen bytes of what it is told of a CDB, and of longer ones nothing.
         needs=("ExtendedCopy.ValidTgtDescr", "ReportSupportedOpcodes.OneCommand"),
@@ -88,7 +88,7 @@ CONFIGURATIONS = (
     ),
     Configuration(
         "preallocated",
-        "all of its space is allocated",
+        "thick provisioning",
         Device("preallocated", 16 * MIB, thin=False),
         also=("Sanitize.Overwrite", "ReadCapacity16.*", "Write10.*", "WriteSame*.UnmapVPD"),
     ),
@@ -102,7 +102,7 @@ CONFIGURATIONS = (
     ),
     Configuration(
         "chap",
-        "asks for CHAP, of a user whose name looks like a number",
+        "requires CHAP, with a user name that looks like a number",
         Device("guarded", _SIZE),
         also=("Inquiry.*", "Mandatory.*", "Read10.*", "iSCSITMF.AbortTaskSimpleAsync"),
         account=Account("0x636f6e666f726d", "a-secret-of-20-bytes"),

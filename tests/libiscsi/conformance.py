@@ -2,7 +2,7 @@
 
 Each test runs in a process of its own with a time bound, several at once on one service: each lane has a target and a
 device for itself. A test that runs must pass: one that is skipped, or that says it would need something else, has the
-wrong LUN. The table in `docs/conformance.md` is written by `--update`, and has to be that of the run.
+wrong LUN. The table in `docs/reference/conformance.md` is written by `--update`, and has to be that of the run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The table in `docs/conformance.md`: each test of `iscsi-test-cu`, and where it passed."""
+"""The table in `docs/reference/conformance.md`: each test of `iscsi-test-cu`, and where it passed."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from pathlib import Path
 
 from libiscsi.configurations import CONFIGURATIONS, IMPOSSIBLE
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "conformance.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/conformance.md"
 _BEGIN, _END = "<!-- iscsi-test-cu: `pytest tests/libiscsi --update` writes this part -->\n", "<!-- end -->\n"
 
 
 def render(tests: list[str], where: dict[str, list[str]]) -> str:
     """Tests of a suite that passed in the same configurations share a line."""
-    lines = ["| LUN | what is special about it |", "|---|---|"]
+    lines = ["| LUN | Configuration |", "|---|---|"]
     lines += [f"| {entry.name} | {entry.about} |" for entry in CONFIGURATIONS]
-    lines += ["", f"{len(tests)} tests:", "", "| suite | tests | passed on |", "|---|---|---|"]
+    lines += ["", f"{len(tests)} tests:", "", "| Suite | Tests | Passed on |", "|---|---|---|"]
     rows: dict[tuple[str, str], list[str]] = {}
     for test in tests:
         suite, name = test.split(".", 1)
@@ -24,7 +24,7 @@ def render(tests: list[str], where: dict[str, list[str]]) -> str:
         rows.setdefault((suite, places or "**nowhere**"), []).append(name)
     lines += [f"| {suite} | {', '.join(names)} | {places} |" for (suite, places), names in rows.items()]
     for test, impossible in IMPOSSIBLE.items():
-        lines += ["", f"**{test}** is passed by no target. {impossible.proof}"]
+        lines += ["", f"**{test}** cannot pass on any target. {impossible.proof}"]
     return "\n".join(lines) + "\n"
 
 

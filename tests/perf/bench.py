@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Benchmarks with a report, as root:
 
-    tests/perf/bench.py branch [--only hosted] [--rounds 5] [--report docs/benchmarks]
+    tests/perf/bench.py branch [--only hosted] [--rounds 5] [--report target/reports]
     tests/perf/bench.py san [--quick] [--only "depth 1"] [--also lio=iscsi://10.0.0.7/iqn.2026-11.com.example:a/0]
 
 `cargo xtask bench` builds and installs what they need and runs this. Each part takes turns with the programs that it is
@@ -96,7 +96,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--overwrite", action="store_true", help="san: those of --also are written to: what is there is lost"
     )
-    parser.add_argument("--report", type=Path, default=ROOT / "docs/benchmarks", help="where the report goes")
+    parser.add_argument("--report", type=Path, default=ROOT / "target/reports", help="where the report goes")
     parser.add_argument("--bin-dir", type=Path, default=ROOT / "target/release", help="where the binaries are")
     return parser.parse_args()
 

@@ -269,7 +269,7 @@ def machine() -> dict[str, str]:
         if "model name" in line
     ]
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / (1 << 30)
-    changed = said("git", "status", "--porcelain", "--", ".", ":!docs/benchmarks", ":!docs/proofs")
+    changed = said("git", "status", "--porcelain")
     return {
         "date": time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime()),
         "commit": said("git", "rev-parse", "--short", "HEAD") + (" with changes" if changed else ""),

@@ -117,4 +117,4 @@ def test_up_serves_a_lun_and_keeps_it(context: Context) -> None:
     expect_equal(_identity(url), identity, "identity")
     expect_equal(cli.settings(), settings, "settings")
     expect("identical" in run("qemu-img", "compare", "-f", "raw", "-F", "raw", source, url), "contents")
-    expect("runs already" in _xtask(*_UP, "--data-dir", directory), "a third up finds it running")
+    expect("already running" in _xtask(*_UP, "--data-dir", directory), "a third up finds it running")

@@ -1,45 +1,35 @@
-"""The manual's multipath.conf, with Debian's open-iscsi and multipath-tools under systemd."""
+"""The manual's Linux examples, with Debian's open-iscsi and multipath-tools under systemd."""
 
-import re
 import time
-from pathlib import Path
 
-from harness import ports, programs, wait
-from harness.model import MIB, Device, Lun, Target
+from harness import wait
 from harness.runner import case
-from harness.sanctum import SanctumServer
+from manual import linux, pages
+from manual import site as sites
 from packages.tree import fresh, needs_root
-from units.machine import booted, furnish
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/linux.md"
-MODULES = ["dm_multipath", "dm_service_time", "crc32c_generic"]
 OUTAGE = 60
 
 
 @case(seconds=1200)
 def test_an_outage_of_a_minute_is_no_io_error(context):
     needs_root()
-    server, name = SanctumServer(context.directory / "san", programs.directory()), ports.iqn("multipath")
-    context.cleanup.callback(server.kill)
-    server.start()
-    second = ports.free_port()
-    server.cli.add_portal("second", f"{server.host}:{second}", 2)
-    server.add_target(Target(name, (Lun(1, Device("disk", 16 * MIB)),)))
-    with fresh(context) as tree:
-        furnish(tree)
-        tree.apt("install", "udev", "open-iscsi", "multipath-tools")
-        tree.place("/etc/multipath.conf").write_text(
-            re.search("```multipath.conf\n(.*?)```", MANUAL.read_text(), re.S)[1]
-        )
-        with booted(context, tree, MODULES) as guest:
-            guest.run("systemctl start multipathd iscsid", 120).good()
-            for port in (server.port, second):
-                guest.log_in(name, port, seconds=120).good()
+    with fresh(context) as tree, sites.site(context.directory) as site:
+        linux.install(tree)
+        site.follow(pages.commands("san", "Set up the SAN"))
+        site.follow(pages.starting("san", "sanctum lun create", "sanctum portal create"))
+        with linux.linux1(context, site, tree) as guest:
+            for command in pages.commands("initiators", "Linux"):
+                if "multipath-tools" in command.line:
+                    text = pages.file("initiators", "/etc/multipath.conf").encode().hex()
+                    guest.run(f"echo {text} | /opt/busybox xxd -r -p > /etc/multipath.conf").good()
+                guest.run(site.fill_in(command.line), 180).good()
             guest.until("[ $(multipath -ll | grep -c 'active ready') = 2 ]", 120)
             write = "dd if=/dev/urandom of=/dev/dm-0 bs=4096 count=4 oflag=direct conv=fsync"
             guest.run(write).good()
-            server.kill()
+            san = site.host("san1")
+            san.check("systemctl kill --signal=KILL sanctum-san && systemctl stop sanctum-san")
             command, end = guest.send(write), time.monotonic() + OUTAGE
             wait.until("the end of the outage", lambda: time.monotonic() > end, 2 * OUTAGE, step=1)
-            server.restart()
+            san.check("systemctl start sanctum-san")
             guest.finish(command, 180).good()

@@ -1,4 +1,4 @@
-"""What users of other targets complain of and no other case has: `docs/conformance.md` has the list with its answers."""
+"""What users of other targets complain of and no other case has: `docs/reference/conformance.md` has the list with its answers."""
 
 from __future__ import annotations
 

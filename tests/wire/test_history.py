@@ -1,4 +1,4 @@
-"""What is left of the security history of iSCSI targets, beside `test_security.py`: `docs/conformance.md` has the table."""
+"""What is left of the security history of iSCSI targets, beside `test_security.py`: `docs/reference/conformance.md` has the table."""
 
 from __future__ import annotations
 

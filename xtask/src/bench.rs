@@ -23,15 +23,14 @@ pub(crate) enum Bench {
 /// How.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// Only these: a part of the branch cache (hashing, hosted, proxy), or what the SAN's cases have in their names; the
-    /// page stays as it was then
+    /// Runs only this part of the branch cache (hashing, hosted, proxy), or the SAN cases whose names contain TEXT
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
     /// Runs of each program, in turn with the others (default: 5)
     #[arg(long)]
     rounds: Option<u32>,
-    /// Where the page goes
-    #[arg(long, value_name = "DIRECTORY", default_value = "docs/benchmarks")]
+    /// Directory for the report
+    #[arg(long, value_name = "DIRECTORY", default_value = "target/reports")]
     report: PathBuf,
 }
 
@@ -40,7 +39,7 @@ impl Default for Options {
         Self {
             only: Vec::new(),
             rounds: None,
-            report: "docs/benchmarks".into(),
+            report: "target/reports".into(),
         }
     }
 }
@@ -50,7 +49,7 @@ impl Default for Options {
 pub(crate) struct San {
     #[command(flatten)]
     options: Options,
-    /// The main figures, in about two minutes; the page stays as it was
+    /// The main figures, in about two minutes
     #[arg(long)]
     quick: bool,
     /// Another target, which is only read

@@ -1,4 +1,4 @@
-//! `cargo xtask`: the one build driver. Builds, runs, tests and proves Sanctum.
+//! `cargo xtask`: the one build driver. Builds, runs and tests Sanctum.
 //!
 //! Everything a person or CI does with the project goes through here: `up` starts it, `test` runs
 //! the test stages, `verify` reads only, `fix` repairs, `fuzz`, `bench` and `prove` take
@@ -41,33 +41,33 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Builds everything, starts the service with a usable default, prints how to go on
+    /// Builds Sanctum, starts a SAN on loopback, and prints how to connect
     Up(service::Up),
     /// Stops the service that `up` started
     Down(service::Down),
-    /// Shows on this machine what Sanctum does
+    /// Runs a demonstration on this machine
     #[command(subcommand)]
     Demo(demo::Demo),
     /// Runs the tests; ends with a table and `N passed, N failed, N skipped`
     Test(test::Test),
-    /// Proves the long promises and writes dated figures under docs/proofs
+    /// Runs the long tests and writes a report to target/reports
     Prove(prove::Prove),
-    /// Measures Sanctum beside other programs and writes the page with the figures
+    /// Benchmarks Sanctum against other programs and writes a report to target/reports
     #[command(subcommand)]
     Bench(bench::Bench),
-    /// Makes Debian's packages of the service and of the command line
+    /// Builds the Debian packages
     Package(package::Package),
     /// Fuzzes one target, or all of them in turn
     Fuzz(fuzz::Fuzz),
-    /// Checks without changing anything: formatting, lints, house rules
+    /// Checks without changing anything: formatting, lints, repository rules
     Verify,
-    /// Repairs what can be repaired by itself: formatting and machine-applicable lints
+    /// Formats the code, applies lint fixes and regenerates the references
     Fix,
-    /// The house rules alone
+    /// Checks only the repository rules
     Tidy,
-    /// What RFC 7143 and SPC-4 ask for: how much is kept, tested, left out
+    /// Counts the requirements of RFC 7143 and SPC-4 that are implemented and tested
     Requirements,
-    /// Installs the Debian packages that the foreign suites need (root)
+    /// Installs the Debian packages that the tests need (root)
     Packages,
 }
 

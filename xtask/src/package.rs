@@ -92,7 +92,7 @@ impl Package {
             bail!("git does not tell when the last commit was made");
         }
         Ok(format!(
-            "sanctum ({}) unstable; urgency=medium\n\n  * CHANGELOG.md of sanctumd tells what has changed.\n\n -- The Sanctum developers \
+            "sanctum ({}) unstable; urgency=medium\n\n  * See CHANGELOG.md in the sanctumd package.\n\n -- The Sanctum developers \
              <sanctum@example.invalid>  {date}\n",
             self.package_version
         ))
@@ -118,7 +118,7 @@ fn build(root: &Path, target: &Path) -> Result<PathBuf> {
 /// What `packaging/debian` takes: programs, units, pages, and what shells and `man` know of the command line.
 fn lay_out(root: &Path, tree: &Path, programs: &Path) -> Result<()> {
     copy_all(&root.join("packaging"), tree)?;
-    for folder in ["bin", "docs", "share", "completions"] {
+    for folder in ["bin", "share", "completions"] {
         fs::create_dir_all(tree.join(folder))?;
     }
     for name in PROGRAMS {
@@ -129,15 +129,7 @@ fn lay_out(root: &Path, tree: &Path, programs: &Path) -> Result<()> {
         &root.join("docs/grafana.json"),
         &tree.join("share/grafana.json"),
     )?;
-    for entry in fs::read_dir(root.join("docs"))? {
-        let path = entry?.path();
-        if let Some(name) = path
-            .file_name()
-            .filter(|_| path.extension().is_some_and(|kind| kind == "md"))
-        {
-            copy(&path, &tree.join("docs").join(name))?;
-        }
-    }
+    copy_all(&root.join("docs"), &tree.join("docs"))?;
     let client = tree.join("bin/sanctum");
     for (shell, name) in [
         ("bash", "sanctum"),

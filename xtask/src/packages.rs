@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 36] = [
+const PACKAGES: [&str; 37] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -42,6 +42,7 @@ const PACKAGES: [&str; 36] = [
     "postgresql-15",
     "prometheus",
     "samba",
+    "systemd",
     "smbclient",
     "bind9",
     "bind9-dnsutils",

@@ -13,6 +13,9 @@ use crate::workspace::{cargo, target_dir};
 /// Where its programs are, if they are there already.
 const VARIABLE: &str = "SANCTUM_PREVIOUS";
 
+/// The first release, which has no tag.
+const FIRST_RELEASE: &str = "f598dde";
+
 /// What a host runs.
 const PROGRAMS: [&str; 2] = ["sanctumd", "sanctum"];
 
@@ -46,7 +49,7 @@ pub(crate) fn programs(root: &Path) -> Result<PathBuf> {
     Ok(place)
 }
 
-/// The last release before this commit; while there is none, the last commit that figures were published of.
+/// The last tagged release before this commit, or else the first release.
 fn commit(root: &Path) -> Result<String> {
     let tag = git(root, &["describe", "--tags", "--abbrev=0", "HEAD^"]);
     let commit = match tag {
@@ -54,16 +57,10 @@ fn commit(root: &Path) -> Result<String> {
             root,
             &["rev-parse", "--short", &format!("{tag}^{{commit}}")],
         )?,
-        Err(_) => {
-            let words = ["log", "-1", "--format=%h", "HEAD^", "--", "docs/proofs"];
-            git(root, &words)?
-        }
+        Err(_) => git(root, &["rev-parse", "--verify", "--short", FIRST_RELEASE]).with_context(|| {
+            format!("this clone has no earlier release; set {VARIABLE} to a directory with its programs")
+        })?,
     };
-    if commit.is_empty() {
-        bail!(
-            "there is no build before this one; {VARIABLE} may name a directory with its programs"
-        );
-    }
     Ok(commit)
 }
 
@@ -112,7 +109,7 @@ mod tests {
     fn repository(files: &[&str]) -> PathBuf {
         let name = format!("xtask-previous-{}-{}", std::process::id(), files.len());
         let root = std::env::temp_dir().join(name);
-        fs::create_dir_all(root.join("docs/proofs")).unwrap();
+        fs::create_dir_all(&root).unwrap();
         git(&root, &["init", "--quiet"]).unwrap();
         for file in files {
             fs::write(root.join(file), file).unwrap();
@@ -136,9 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn the_last_release_is_the_build_before_else_the_last_with_figures() {
-        let root = repository(&["a", "docs/proofs/b", "c", "docs/proofs/d"]);
+    fn the_last_release_is_the_build_before() {
+        let root = repository(&["a", "b", "c", "d"]);
         let named = |name: &str| git(&root, &["rev-parse", "--short", name]).unwrap();
+        git(&root, &["branch", FIRST_RELEASE, "HEAD~2"]).unwrap();
         assert_eq!(commit(&root).unwrap(), named("HEAD~2"));
         git(&root, &["tag", "v1", "HEAD~3"]).unwrap();
         // This commit's own release is none before it.

@@ -1,4 +1,4 @@
-//! `prove`: the long test runs, with dated figures.
+//! `prove`: the long test runs.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -71,8 +71,8 @@ pub(crate) struct Prove {
     /// Requests of schemathesis for each operation of the API
     #[arg(long, default_value_t = 200)]
     examples: u32,
-    /// Where the figures go
-    #[arg(long, value_name = "DIRECTORY", default_value = "docs/proofs")]
+    /// Directory for the report
+    #[arg(long, value_name = "DIRECTORY", default_value = "target/reports")]
     report: PathBuf,
 }
 
@@ -539,18 +539,7 @@ fn machine(root: &Path, part: &str) -> String {
             .unwrap_or_default()
     };
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
-    let changed = line(
-        "git",
-        &[
-            "status",
-            "--porcelain",
-            "--",
-            ".",
-            ":!docs/proofs",
-            ":!docs/benchmarks",
-            ":!fuzz/found",
-        ],
-    );
+    let changed = line("git", &["status", "--porcelain", "--", ".", ":!fuzz/found"]);
     let changes = if changed.is_empty() {
         ""
     } else {

@@ -24,7 +24,7 @@ const STOP_MAX: Duration = Duration::from_secs(30);
 /// Options of `up`.
 #[derive(Args, Debug)]
 pub(crate) struct Up {
-    /// Where everything is kept (default: target/sanctum-up)
+    /// Data directory (default: target/sanctum-up)
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Runs the binaries in this directory, such as target/debug; without it, optimized ones are built
@@ -86,7 +86,7 @@ impl Up {
         let directory = data_dir(root, self.data_dir.as_ref())?;
         let report = init(&programs, &directory, &self.portal, self.size)?;
         let started = if answers(&programs, &report.socket) {
-            println!("the service runs already");
+            println!("the service is already running");
             false
         } else {
             start(&programs, &directory, &report.socket)?;
@@ -123,7 +123,7 @@ pub(crate) fn init(programs: &Path, directory: &Path, portal: &str, size: u64) -
             Err(_) => bail!("sanctumd init failed: {text}"),
         }
     }
-    serde_json::from_slice(&output.stdout).context("cannot read what sanctumd init says")
+    serde_json::from_slice(&output.stdout).context("cannot read the output of sanctumd init")
 }
 
 /// A Cargo profile.
@@ -247,7 +247,7 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
         let secret = directory.join("people/setup-secret");
         if secret.exists() {
             println!(
-                "           the first administrator is made with what stands in {}",
+                "           to create the first administrator, enter the setup secret from {}",
                 secret.display()
             );
         }
@@ -329,7 +329,7 @@ impl Down {
 pub(crate) fn stop(directory: &Path) -> Result<()> {
     let file = pid_file(directory);
     let Ok(pid) = fs::read_to_string(&file) else {
-        println!("nothing to stop: {} is not there", file.display());
+        println!("nothing to stop: {} does not exist", file.display());
         return Ok(());
     };
     // The process id may have gone to another program since: only a sanctumd of this directory
@@ -352,7 +352,7 @@ pub(crate) fn stop(directory: &Path) -> Result<()> {
         if ours {
             "stopped"
         } else {
-            "it was not running any more"
+            "the service was not running"
         }
     );
     Ok(())

@@ -8,6 +8,12 @@ use anyhow::{Context, Result, bail};
 
 use crate::{process, tidy};
 
+/// Generated files, each with the example program that prints it.
+const GENERATED: [(&str, &str); 2] = [
+    ("docs/openapi.json", "openapi"),
+    ("docs/reference/settings.md", "settings-reference"),
+];
+
 /// The oldest Rust that builds the workspace, as its manifest says too.
 const RUST: (u32, u32) = (1, 95);
 
@@ -74,22 +80,22 @@ pub(crate) fn fix(root: &Path) -> Result<bool> {
             return Ok(false);
         }
     }
-    let mut description = cargo();
-    description.args([
-        "run",
-        "--quiet",
-        "--locked",
-        "-p",
-        "api",
-        "--example",
-        "openapi",
-    ]);
-    let description = description.current_dir(root).output()?;
-    if !description.status.success() {
-        eprint!("{}", String::from_utf8_lossy(&description.stderr));
+    for (file, example) in GENERATED {
+        let mut command = cargo();
+        command.args(["run", "--quiet", "--locked", "--example", example]);
+        let output = command.current_dir(root).output()?;
+        if !output.status.success() {
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+            return Ok(false);
+        }
+        std::fs::write(root.join(file), output.stdout)?;
+    }
+    let mut reference = cargo();
+    reference.args(["run", "--quiet", "--locked", "--bin", "sanctum", "--"]);
+    reference.args(["manual", "--markdown", "docs/reference"]);
+    if !reference.current_dir(root).status()?.success() {
         return Ok(false);
     }
-    std::fs::write(root.join("docs/openapi.json"), description.stdout)?;
     tidy::limits::write(root)?;
     Ok(true)
 }

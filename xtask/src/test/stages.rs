@@ -16,9 +16,10 @@ use crate::tidy;
 use crate::workspace::target_dir;
 
 /// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
-pub(super) const SUITES: [&str; 19] = [
+pub(super) const SUITES: [&str; 20] = [
     "branch",
     "cluster",
+    "manual",
     "packages",
     "console",
     "hostile",

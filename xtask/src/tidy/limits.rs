@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::constants::Constants;
 use super::{Finding, Source, files, sources};
 
-const PAGE: &str = "docs/limits.md";
+const PAGE: &str = "docs/reference/limits.md";
 
 /// The crates of a target, with the headings of their limits.
 const CRATES: [(&str, &str); 6] = [
@@ -21,7 +21,7 @@ const CRATES: [(&str, &str); 6] = [
     ("disk", "Devices"),
 ];
 
-const HEAD: &str = "| Limit | Value | What it is, and what happens at it | Reached by |\n| --- | --- | --- | --- |\n";
+const HEAD: &str = "| Limit | Value | Description | Test |\n| --- | --- | --- | --- |\n";
 
 /// Rows that are missing, or not true any more, and tests that are not there.
 pub(crate) fn check(root: &Path, sources: &[Source]) -> Result<Vec<Finding>> {

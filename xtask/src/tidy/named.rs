@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use super::Finding;
 
-const PAGE: &str = "docs/conformance.md";
+const PAGE: &str = "docs/reference/conformance.md";
 /// The part of the page in which each row needs a test.
 const HISTORY: &str = "\n## Security history\n";
 

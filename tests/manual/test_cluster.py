@@ -1,0 +1,65 @@
+"""The pages about the cluster and virtual machines."""
+
+import json
+
+from cluster.guests import boot_sector
+from guest import iso
+from harness import wait
+from manual import pages
+from manual.site import PASSWORD
+
+SECONDS = 60
+
+
+def owner(site, name):
+    roles = json.loads(site.host("node1").check("sanctum cluster role list --json"))
+    return next(role.get("node") for role in roles if role["name"] == name and role["state"] == "online")
+
+
+def test_cluster(site):
+    site.follow(pages.commands("cluster", "Create a cluster"))
+    site.follow(pages.commands("cluster", "Add a cluster disk"))
+    site.follow(pages.commands("cluster", "Run PostgreSQL"))
+    assert owner(site, "db") == "node2"
+    query = "cd / && runuser -u postgres -- psql -p 5433 -Atc 'show data_directory'"
+    assert site.host("node2").check(query).strip() == "/srv/data/db"
+    client = site.host("desk")
+    client.check("pg_isready -h 10.0.1.50 -p 5433")
+
+    site.follow(pages.commands("cluster", "Share files over SMB"))
+    share = f"smbclient //10.0.1.51/files -U anna%{PASSWORD} -c"
+    client.write("letter", "written on node1")
+    client.check(f"{share} 'mkdir folder; put letter folder/letter'")
+    site.host("node1").check("sanctum cluster role move files node2")
+    assert "written on node1" in client.check(f"{share} 'get folder/letter -'")
+
+    rest = ("Roles", "Maintenance", "Timeouts and outages")
+    first = ("Create a cluster", "Add a cluster disk", "Run PostgreSQL", "Share files over SMB")
+    assert [one for name in first + rest for one in pages.commands("cluster", name)] == pages.commands("cluster")
+    outputs = site.follow(one for name in rest for one in pages.commands("cluster", name))
+    assert "relaxed" in outputs["node1# sanctum cluster show"]
+
+
+def test_vms(site):
+    site.follow(pages.commands("cluster", "Create a cluster"))
+    san = site.host("san1")
+    san.write("guest.raw", boot_sector().ljust(1 << 20, b"\0"))
+    san.check("qemu-img convert -f raw -O qcow2 guest.raw debian.qcow2")
+    iso.write(san.home / "debian.iso", "INSTALL", {"README.TXT": bytes(1 << 20)})
+    commands = pages.commands("vms")
+    (migration,) = pages.starting("vms", "sanctum vm migrate")
+    image = san.machine.srv / "luns/mail.img"
+
+    def counted():
+        """The guest's counter, and how often the guest has booted."""
+        sector = image.read_bytes()[512:520]
+        return int.from_bytes(sector[:4], "little"), int.from_bytes(sector[4:], "little")
+
+    site.follow(commands[: commands.index(migration)])
+    wait.until("the guest counts", lambda: counted()[0] > 0, SECONDS, step=0.1)
+    site.follow([migration])
+    before, _ = counted()
+    wait.until("the guest counts on", lambda: counted()[0] > before, SECONDS, step=0.1)
+    assert (owner(site, "mail"), counted()[1]) == ("node2", 1)
+    site.follow(commands[commands.index(migration) + 1 :])
+    assert owner(site, "web")
