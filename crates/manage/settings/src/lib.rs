@@ -87,6 +87,7 @@ mod reference;
 mod rollback;
 mod screen;
 mod secrets;
+mod sections;
 mod shape;
 mod storage;
 mod store;

@@ -192,7 +192,11 @@ fn type_of(path: &str, property: &Value) -> String {
 /// A doc comment as one line that fits into a table cell.
 fn description(schema: &Value) -> String {
     let text = schema["description"].as_str().unwrap_or_default();
-    let words = Vec::from_iter(text.split_whitespace());
+    let mut words = Vec::from_iter(text.split_whitespace());
+    // A final "Default: 1." only repeats the column of defaults.
+    if matches!(words[..], [.., "Default:", _]) {
+        words.truncate(words.len() - 2);
+    }
     words.join(" ").replace('|', "\\|")
 }
 

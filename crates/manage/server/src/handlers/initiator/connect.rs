@@ -303,7 +303,10 @@ mod tests {
             Ok(vec![7])
         );
         let refused = numbers(several(), Which::Only).unwrap_err();
-        assert_eq!(refused, "t has several disks: it has 0, 1, 2");
+        assert_eq!(
+            refused,
+            "target t has several disks; available LUNs: 0, 1, 2"
+        );
         let refused = numbers(several(), Which::Number(9)).unwrap_err();
         assert_eq!(
             refused,
