@@ -30,7 +30,7 @@ mount -t tmpfs tmp /tmp
 mount -t tmpfs lists /var/lib/apt/lists
 chmod 755 /var/lib/sanctum
 cd /run/units
-for target in default basic shutdown exit; do printf '[Unit]\nDefaultDependencies=no\n' > $target.target; done
+for target in default multi-user basic shutdown exit; do printf '[Unit]\nDefaultDependencies=no\n' > $target.target; done
 printf '[Service]\nStandardOutput=append:/srv/log/%%N.log\n' > service.d/log.conf
 for unit in sanctum-san sanctum-node sanctum-branch postgresql postgresql@ smbd nmbd; do
     ln -s /lib/systemd/system/$unit.service .
@@ -70,6 +70,8 @@ class Host:
         machine.start([*_ENVIRONMENT, *variables, *generators, "/lib/systemd/systemd", "--user"])
         ready = ["systemctl", "is-active", "default.target"]
         wait.until("systemd runs", lambda: machine.run(ready, check=False).returncode == 0, TIMEOUT, step=0.1)
+        # Services of other users report their start here.
+        machine.run(["chmod", "666", "/run/systemd/notify"])
 
     def words(self, line: str) -> list[str]:
         """The command line that runs a shell line on this host."""
