@@ -24,9 +24,9 @@ def test_silence_has_an_end(context: Context) -> None:
     server.cli.run("isns", "set", f"127.0.0.1:{deaf.getsockname()[1]}")
 
     def given_up() -> bool:
-        return "no answer" in (server.cli.run("isns", "show")["isns"].get("reason") or "")
+        return "no response within" in (server.cli.run("isns", "show")["isns"].get("reason") or "")
 
     wait.until("the name server given up", given_up, 30, step=0.5)
     expect(login.at_end(30), "the login is ended")
-    wait.until("the command in the log", lambda: "a command does not end" in server.log.read_text(), 30)
+    wait.until("the command in the log", lambda: "slow command has not completed" in server.log.read_text(), 30)
     bed.file.tell("heal")

@@ -24,7 +24,7 @@ def test_missing_binaries_are_named(tmp_path):
 def test_a_bad_size_is_explained(tmp_path):
     done = up(tmp_path / "data", "--size", 1000)
     assert done.returncode != 0
-    assert "sanctumd init failed: size 1000 cannot be used" in done.stderr
+    assert "sanctumd init failed: invalid size 1000" in done.stderr
 
 
 def test_an_existing_directory_whose_port_is_in_use(tmp_path):

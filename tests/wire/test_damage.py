@@ -96,7 +96,7 @@ def test_damaged_settings_and_secrets(context: Context) -> None:
         ("settings with a wrong value", settings, _swapped(b'"allow"', b'"alow"'), ("line ", "alow")),
         ("secrets cut", secrets, lambda whole: whole[: whole.index(quoted) + 4], ("line ",)),
         ("secrets of noise", secrets, _garbage, ("line ", "UTF-8")),
-        ("secrets empty", secrets, _empty, ("names a secret that the secrets store does not hold",)),
+        ("secrets empty", secrets, _empty, ("is missing from the secrets store",)),
         ("a secret without its name", secrets, _swapped(quoted, b'"nobody"'), (account.user,)),
     ]
     for label, victim, damage, words in cases:
@@ -150,7 +150,7 @@ def test_damaged_generation(context: Context) -> None:
             raise AssertionError("a damaged generation came back")
         except CommandFailed as failure:
             expect_equal(failure.code, "refused", f"code of {failure}")
-            expect_equal(failure.problem["what"], f"generation {old} is damaged", "the reason")
+            expect_equal(failure.problem["what"], f"revision {old} is damaged", "the reason")
         expect_equal(server.cli.settings(), before, "settings after a refused return")
     server.cli.roll_back(old)
 

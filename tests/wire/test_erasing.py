@@ -345,7 +345,7 @@ def test_what_holds_data_is_not_encrypted(context: Context) -> None:
     try:
         cli.create_device(device)
     except CommandFailed as failed:
-        expect("not encrypted" in str(failed), f"the reason: {failed}")
+        expect("already holds unencrypted data" in str(failed), f"the reason: {failed}")
     else:
         cli.remove_device(device.name, delete_file=False)
         raise AssertionError("an image with data was taken as an encrypted device")

@@ -105,7 +105,7 @@ def test_weak_secrets_are_refused(context: Context) -> None:
     """A secret that no initiator would take, or none at all, is refused with the reason, and no account is made."""
     cli = sanctum(context).cli
     before = cli.settings()
-    for secret, reason in (("", "no secret"), ("2short4u", "at least 12"), ("x" * 300, "at most 255")):
+    for secret, reason in (("", "no secret"), ("2short4u", "at least 12"), ("x" * 300, "the limit is 255")):
         failure = _fails(context, "chap", "add", ports.unique("user"), "--secret-stdin", stdin=secret + "\n")
         expect(reason in failure.text, f"{reason!r} is said: {failure.text}")
         expect(not secret or secret not in failure.text, "the secret itself is told")
@@ -314,4 +314,4 @@ def test_listings_and_tables(context: Context) -> None:
     ):  # fmt: skip
         expect(isinstance(cli.run(*words), list), f"{words} as JSON")
         expect(len(cli.table(*words).splitlines()) >= 1, f"{words} as a table")
-    expect("generation" in cli.table("status"), "status for people")
+    expect("revision" in cli.table("status"), "status for people")

@@ -120,7 +120,7 @@ def test_another_image_at_the_same_path_is_not_served(context):
     pool.mkdir()
     (pool / "vm.img").write_bytes(bytes(8 * MIB))
     server.start()
-    assert "another disk" in str(server.cli.device("vm"))
+    assert "refers to a different disk" in str(server.cli.device("vm"))
     assert [file.name for file in pool.iterdir()] == ["vm.img"]
 
 
@@ -144,8 +144,8 @@ def test_mistakes_that_are_hard_to_see_are_named(context):
             cli.diff(f"version = 1\n[service]\n{line}\n")
     with pytest.raises(CommandFailed, match="0.0.0.0/0"):
         cli.run("access", "add", target.name, "deny", "--network", "0.0.0.0")
-    with pytest.raises(CommandFailed, match="has this port"):
+    with pytest.raises(CommandFailed, match="uses this port"):
         cli.run("portal", "add", "everywhere", f"0.0.0.0:{server.port}")
     add = [cli.program, "--socket", cli.socket, "chap", "add", "blank", "--secret-stdin"]
-    assert b"ends with a blank" in subprocess.run(add, input=b"test-only-secret \r\n", capture_output=True).stderr
+    assert b"ends with a space" in subprocess.run(add, input=b"test-only-secret \r\n", capture_output=True).stderr
     cli.remove_account("blank")

@@ -102,7 +102,7 @@ def test_no_redirect_leads_back(context: Context) -> None:
     (one, first), (two, second) = _gate(context), _gate(context)
     before = sanctum(context).cli.settings()
     round_ = ("--redirect", f"{one}=127.0.0.1:{second}", "--redirect", f"{two}=127.0.0.1:{first}")
-    for words, reason in ((round_, "circle"), (("--redirect", "0.0.0.0"), "nobody can be reached")):
+    for words, reason in ((round_, "in a loop"), (("--redirect", "0.0.0.0"), "must be a unicast address")):
         try:
             _update(context, target, *words)
             raise AssertionError(f"{words} was taken")

@@ -54,7 +54,7 @@ def test_the_lun_of_a_cluster_needs_force(context: Context):
     remove = ("lun", "remove", target.name, str(lun.number))
     before = cli.settings()
     for words in (("target", "delete", target.name), remove):
-        with pytest.raises(CommandFailed, match="failover cluster uses LUN.*--force"):
+        with pytest.raises(CommandFailed, match=f"LUN {lun.number} .*a failover cluster uses it.*--force"):
             cli.run(*words, "--yes")
     assert cli.settings() == before
     cli.run(*remove, "--force")

@@ -155,13 +155,13 @@ def test_disk_that_does_not_answer(context: Context) -> None:
     stuck.all_is_well()
 
 
-def _timed_out(change: Future[Any], what: str) -> None:
+def _timed_out(change: Future[Any], what: str, field: str, words: str) -> None:
     """The change holds, and its answer says that something on the disk has not ended."""
     try:
         change.result(60)
     except CommandFailed as failure:
         expect_equal(failure.code, "timed-out", f"{what}: {failure}")
-        expect("the change itself holds" in failure.problem["next_step"], f"{what}: {failure}")
+        expect(words in failure.problem[field], f"{what}: {failure}")
         return
     raise AssertionError(f"{what}: done, while a write was on the disk")
 
@@ -179,7 +179,7 @@ def test_disk_that_does_not_answer_is_removed(context: Context) -> None:
         ):
             removing = pool.submit(remove)
             stuck.others_go_on()
-            _timed_out(removing, what)
+            _timed_out(removing, what, "next_step", "the change was applied")
     expect(name not in [device["name"] for device in stuck.cli.run("device", "list")], "the device is listed")
     expect_equal([lun for lun in stuck.cli.run("lun", "list") if lun["device"] == name], [], "its LUNs")
     before = stuck.cli.settings()
@@ -273,7 +273,7 @@ def test_deletion_that_does_not_end(context: Context) -> None:
             raise AssertionError("a device got a file that is being deleted")
         except CommandFailed as failure:
             expect("is being deleted" in str(failure), f"why the file is refused: {failure}")
-        _timed_out(removing, "device delete")
+        _timed_out(removing, "device delete", "what", f"device {device.name} was deleted, but its file")
     place.thaw()
     wait.until("the event of the deletion", lambda: "file-deleted" in [event["code"] for event in cli.events()], 30)
     expect_equal(list(place.path.glob("gone.img*")), [], "what is left of the image")
