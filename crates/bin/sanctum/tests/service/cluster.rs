@@ -52,7 +52,8 @@ fn a_cluster_is_made_only_when_somebody_agrees() {
          --sensitivity fast"
     );
     let tokens = &format!("{B}\n{C}\n");
-    fake.run(&words, tokens).fails(2, &["no terminal", "--yes"]);
+    fake.run(&words, tokens)
+        .fails(2, &["without a terminal", "--yes"]);
     assert_eq!(fake.asked().len(), 1, "only the host's own name");
     let done = fake.run(&format!("{words} --yes"), tokens).ok();
     assert!(done.out.contains("b says why"), "{done:?}");
@@ -69,9 +70,13 @@ fn a_cluster_is_made_only_when_somebody_agrees() {
     );
     // The wrong token goes nowhere, and is not repeated.
     let wrong = words.replace(WITNESS, DISK);
-    let done = fake
-        .run(&wrong, tokens)
-        .fails(2, &["this is a disk token", "--for witness"]);
+    let done = fake.run(&wrong, tokens).fails(
+        2,
+        &[
+            "expected a witness token, got a disk token",
+            "--for witness",
+        ],
+    );
     assert!(!done.err.contains(DISK), "{done:?}");
     assert_eq!(fake.asked(), []);
 }
