@@ -1,10 +1,10 @@
-"""A failover cluster from nothing, shown: each command as a person types it, with what it really says.
+"""Builds a failover cluster from scratch, showing each command and its output.
 
     demo.py [--bin-dir DIRECTORY] [--keep]
 
-A SAN, two nodes and a client are hosts of their own on this machine; it needs root, and changes nothing else. At the end
-a node loses its power, and the client says how long it missed its page. `cargo xtask demo cluster` builds the programs
-and runs this.
+A SAN, two nodes and a client run in namespaces on this machine. The demo needs root and changes nothing outside them.
+At the end it powers off a node and reports the client's downtime. `cargo xtask demo cluster` builds the programs and
+runs this script.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ Say = Callable[[str], None]
 
 #: In two networks, so that disks have two ways.
 SAN_NETWORKS = (STORAGE, PRIVATE)
-_TARGET = "iqn.2026-11.com.example:cluster"
+_TARGET = "iqn.2026-11.com.example:data"
 #: The page that the client wants; it lies on the cluster disk.
-_PAGE = "<h1>Served by whoever is there</h1>"
+_PAGE = "<h1>Served from the cluster disk</h1>"
 _TOKEN = re.compile(r"(sanctum-\w+-[\w-]{6})[\w-]{20,}")
 _HANG = 60.0
 
@@ -63,7 +63,7 @@ class Show:
         said = done.stdout + done.stderr
         self.say(_short(said.rstrip()) + "\n" if said.strip() else "")
         if done.returncode != 0:
-            raise AssertionError(f"{host.label}: `{_short(line)}` ended with {done.returncode}")
+            raise AssertionError(f"{host.label}: `{_short(line)}` exited with code {done.returncode}")
         return done.stdout.strip()
 
 
@@ -86,14 +86,14 @@ def _ready(host: Machine) -> str:
         lines = host.service.output().splitlines()
         return next((line for line in lines if line.startswith("ready")), None)
 
-    return wait.until(f"{host.label} says that it is ready", line, 20)
+    return wait.until(f"the service on {host.label} is ready", line, 20)
 
 
 def _install(show: Show) -> None:
     place = show.place
-    show.chapter("1. Prerequisites", "Three Debian hosts with two networks or more, and root on them. Is a host ready?")
+    show.chapter("1. Prerequisites", "You need root on three Debian hosts with at least two networks. Check a host:")
     show.type(place.nodes[0], "sanctum doctor --role node")
-    show.chapter("2. Install", "`sanctum` and `sanctumd` are copied to each host; there is nothing else to install.")
+    show.chapter("2. Install", "Copy `sanctum` and `sanctumd` to each host, then set up and start the service.")
     for host in place.machines:
         listen = " ".join(f"--listen {place.address(host, network)}" for network in place.networks(host))
         what = f"--address {place.address(host)}" if host is place.san else "--role node"
@@ -107,19 +107,16 @@ def _install(show: Show) -> None:
 
 def _make_lun(show: Show) -> None:
     san = show.place.san
-    show.chapter("3. LUNs", "A disk for the cluster. The SAN serves it in two networks, so that it has two ways.")
-    show.type(san, f"sanctum portal add second {show.place.address(san, PRIVATE)}")
-    show.type(san, "sanctum device create image data --size 1G")
-    show.type(san, f"sanctum target create {_TARGET}")
-    show.type(san, f"sanctum lun add {_TARGET} data")
-    show.type(san, f"sanctum access add {_TARGET} allow --network {NETS[STORAGE]}.0/24")
-    show.type(san, f"sanctum access add {_TARGET} allow --network {NETS[PRIVATE]}.0/24")
+    show.chapter("3. LUNs", "Create a LUN for the cluster. The SAN serves it on two networks for multipath.")
+    show.type(san, f"sanctum portal create second {show.place.address(san, PRIVATE)}")
+    networks = " ".join(f"--network {NETS[network]}.0/24" for network in SAN_NETWORKS)
+    show.type(san, f"sanctum lun create {_TARGET} --size 1G {networks}")
 
 
 def _validate(show: Show) -> str:
     """The join token of the second node, which this does not use up."""
     (one, other), san = show.place.nodes, show.place.san
-    show.chapter("4. Validate", "A token lets another host ask one thing of this one, once.")
+    show.chapter("4. Validate", "Validate the nodes and the LUN. A single-use join token grants access to node2.")
     join = show.type(other, "sanctum host token --for join")
     disk = f"--disk {show.place.address(san)} --yes"
     show.type(one, f"sanctum cluster validate --node {join} {disk} --report /srv/report.html")
@@ -128,19 +125,19 @@ def _validate(show: Show) -> str:
 
 def _create(show: Show, join: str) -> None:
     (one, _), san = show.place.nodes, show.place.san
-    show.chapter("5. Create", "The SAN has the third vote: two nodes are enough.")
+    show.chapter("5. Create", "The SAN is the witness and has the third vote, so two nodes are enough.")
     witness = show.type(san, "sanctum host token --for witness")
-    what = f"--name demo --address {CLUSTER}/24 --sensitivity fast"
+    what = f"--name demo --address {CLUSTER}/24 --heartbeat-timeout fast"
     show.type(one, f"sanctum cluster create {what} --node {join} --witness {witness} --yes")
 
 
 def _add_role(show: Show) -> None:
     (one, _), san = show.place.nodes, show.place.san
-    show.chapter("A disk and a role", "A web server, its files on the cluster disk, and the address it answers at.")
+    show.chapter("6. Disk and role", "Add a cluster disk, then a role with a web server, its files and its IP address.")
     disk = show.type(san, "sanctum host token --for disk")
     show.type(one, f"sanctum cluster disk add data --target {_TARGET} --san {disk} --format ext4")
     server = f"/usr/bin/python3 -- -m http.server --directory /srv/data --bind {ROLE} 80"
-    show.type(one, f"sanctum cluster role add web --ip {ROLE}/24 --disk data --mount /srv/data --program {server}")
+    show.type(one, f"sanctum cluster role create web --ip {ROLE}/24 --disk data --mount /srv/data --program {server}")
     show.type(_owner(show.place), f"echo '{_PAGE}' >/srv/data/index.html; sync -f /srv/data")
     _wait_until_whole(one)
     show.type(one, "sanctum cluster status")
@@ -153,7 +150,7 @@ def _wait_until_whole(by: Machine) -> None:
         seen = status(by)
         return all(node["state"] == "up" for node in seen["nodes"]) and len(seen["voters"]) == 3
 
-    wait.until("the cluster is whole", whole, _HANG)
+    wait.until("all nodes are up and vote", whole, _HANG)
 
 
 def _owner(place: Site, by: Machine | None = None) -> Machine:
@@ -165,16 +162,16 @@ def _lose(show: Show, notes: ledger.Ledger) -> float:
     """Pulls a plug; the seconds until the client was answered again."""
     place, owner = show.place, _owner(show.place)
     left = next(node for node in place.nodes if node is not owner)
-    show.chapter("Failover", f"The client asks for the page all the time. Now {owner.label} loses its power.")
+    show.chapter("Failover", f"The client requests the page continuously. Now {owner.label} loses power.")
     notes.goes_on()
     begin = time.time()
     place.power_off(owner)
     notes.goes_on(_HANG)
     back = notes.longest_pause(begin).end
     events = [event for event in ask(left, "cluster", "events") if event["at"] / 1000 > begin]
-    line = [(begin, f"{owner.label} loses its power")]
+    line = [(begin, f"{owner.label} loses power")]
     line += [(event["at"] / 1000, f"{event['subject']}: {event['message']}") for event in events]
-    line += [(back, f"the client has its page again, from {_owner(place, left).label}")]
+    line += [(back, f"the client receives the page again, from {_owner(place, left).label}")]
     for at, what in sorted(line):
         show.say(f"{at - begin:6.2f} s  {what}")
     return back - begin
@@ -184,7 +181,7 @@ def _come_back(show: Show, notes: ledger.Ledger) -> float:
     """Switches the node on again and moves the role to it; how long the client missed its page."""
     place = show.place
     off = next(node for node in place.nodes if node.node is None)
-    show.chapter("Back again", f"{off.label} is switched on, takes part, and gets the role back: in order, this time.")
+    show.chapter("Failback", f"Power on {off.label}. After it rejoins the cluster, move the role back to it.")
     place.power_on(off)
     introduce(place, off)
     off.serve()
@@ -192,7 +189,7 @@ def _come_back(show: Show, notes: ledger.Ledger) -> float:
     _wait_until_whole(here)
     notes.goes_on()
     begin = time.time()
-    show.type(here, f"sanctum cluster role move web --to {off.label}")
+    show.type(here, f"sanctum cluster role move web {off.label}")
     notes.goes_on(_HANG)
     show.type(here, "sanctum cluster status")
     return notes.longest_pause(begin).seconds
@@ -210,7 +207,7 @@ def play(place: Site, directory: Path, say: Say) -> tuple[float, float]:
     _add_role(show)
     with _visited(place, directory / "visitor") as notes:
         lost, moved = _lose(show, notes), _come_back(show, notes)
-    say(f"The client missed its page for {lost:.1f} s when the node was lost, and for {moved:.1f} s by the move.")
+    say(f"Downtime for the client: {lost:.1f} s during the failover, {moved:.1f} s during the planned move.")
     return lost, moved
 
 
@@ -232,10 +229,10 @@ def _leave_open(place: Site, directory: Path, hints: Sequence[str]) -> None:
         entry.write_text(f'#!/bin/sh\n[ $# -gt 0 ] || set -- bash\nexec {shlex.join(words)} "$@"\n')
         entry.chmod(0o755)
     first = next(host.label for host in place.nodes if host.node is not None)
-    print(f"\nEverything runs on. A shell on a host, or one command there:\n  {directory}/on-{first}")
+    print(f"\nThe hosts are still running. Open a shell on a host, or run one command there:\n  {directory}/on-{first}")
     for hint in hints:
         print(f"  {directory}/{hint}")
-    print("Ctrl-C ends it all.", flush=True)
+    print("Press Ctrl-C to stop and remove the hosts.", flush=True)
     with contextlib.suppress(KeyboardInterrupt):
         signal.pause()
 
@@ -244,8 +241,8 @@ def present(about: str, show: Callable[[Site, Path, Say], object], hints: Sequen
     """The program of a demonstration: `show` is played on a site with what `where` says. `hints` are commands on its hosts
     for whoever keeps it."""
     parser = argparse.ArgumentParser(description=about, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--bin-dir", default=str(programs.directory()), help="where the programs are")
-    parser.add_argument("--keep", action="store_true", help="leave everything running until ctrl-C")
+    parser.add_argument("--bin-dir", default=str(programs.directory()), help="directory with sanctum and sanctumd")
+    parser.add_argument("--keep", action="store_true", help="keep the hosts running until Ctrl-C")
     options = parser.parse_args()
     programs.use(Path(options.bin_dir))
     signal.signal(signal.SIGTERM, signal.default_int_handler)

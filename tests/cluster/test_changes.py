@@ -77,7 +77,7 @@ def test_a_file_system_grows_with_its_disk(context):
         place.san.cli.grow("data", 640 * MIB)
         size = ["df", "--block-size=1M", "--output=size", MOUNT]
         wait.until("more space", lambda: int(first.run(size).stdout.split()[1]) > 500, 120, step=1)
-        wait.until("an event", lambda: f"{MOUNT} has" in events(first))
+        wait.until("an event", lambda: f"{MOUNT} is now" in events(first))
 
 
 @case(seconds=240)
@@ -98,7 +98,7 @@ def test_a_restored_node_says_why_it_is_out_and_can_forget(context):
         place.power_on(node)
         node.serve()
         command = [str(node.programs / "sanctum"), "cluster", "status"]
-        wait.until("the reason", lambda: "restored" in str(node.run(command, check=False)), 60, step=0.5)
+        wait.until("the reason", lambda: "restored from a backup" in str(node.run(command, check=False)), 60, step=0.5)
         sanctum(node, "cluster", "forget", "--yes", seconds=30)
 
 

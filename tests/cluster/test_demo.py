@@ -14,4 +14,4 @@ def test_the_demonstration(context: Context) -> None:
     with site(context, san=demo.SAN_NETWORKS) as place:
         lost, moved = demo.play(place, context.directory, said.append)
     context.note(f"a node lost: {lost:.1f} s, a move: {moved:.1f} s")
-    expect(any("These hosts can become a cluster." in text for text in said), "the hosts are found ready")
+    expect(any("These hosts are ready to form a cluster." in text for text in said), "the hosts are found ready")

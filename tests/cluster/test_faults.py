@@ -49,7 +49,7 @@ def test_networks_are_cut(context: Context) -> None:
         owner, before = cluster.owner(), cluster.notes.longest_pause().end
         with cluster.fault("storage left"):
             place.cut(one, other, PUBLIC, PRIVATE)
-            wait.until("an event tells it", lambda: _told(cluster, "hear each other", before), 30)
+            wait.until("an event tells it", lambda: _told(cluster, "heartbeats between", before), 30)
         expect(cluster.owner() is owner, "no failover")
         expect_equal([node["state"] for node in status(one)["nodes"]], ["up", "up"])
         place.mend()

@@ -114,9 +114,9 @@ def test_people_have_its_serial_line(context: Context) -> None:
             somebody = first.start(_line("--wait", "300"))
             wait.until("somebody hears it", lambda: SAID in somebody.output())
             refused = second.run(_line(), check=False)
-            expect("somebody else uses the serial line of guest" in refused.stderr, refused.stderr)
+            expect("the serial console of guest is in use by another client" in refused.stderr, refused.stderr)
             sanctum(first, "cluster", "role", "move", "guest")
-            moved = f"guest runs on {owner(place, 'guest').label}."
+            moved = f"Reconnected to guest on {owner(place, 'guest').label}."
             wait.until("they hear it from there", lambda: SAID in somebody.output().partition(moved)[2], 60)
             sanctum(first, "vm", "stop", "guest", seconds=90)
             expect_equal(somebody.popen.wait(60), 0, "how it ended for them")
@@ -159,5 +159,5 @@ def test_a_machine_goes_on_from_its_memory(context: Context) -> None:
         says("", "!")
         wait.until("its role is offline", lambda: role(first, "guest")["state"] == "offline", 30)
         said = sanctum(first, "cluster", "events")
-        expect("shut down by its guest" in said, said)
+        expect("The guest shut down" in said, said)
         is_off()

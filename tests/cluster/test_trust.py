@@ -47,7 +47,7 @@ def test_strangers_are_refused(context: Context) -> None:
         secret = token(other, "join")
         sanctum(one, "cluster", "create", "--name=site", f"--node={secret}", "--yes")
         sanctum(one, "cluster", "node", "add", secret, check=False)
-        wait.until("the refusal is told", lambda: _told(other, "used already"))
+        wait.until("the refusal is told", lambda: _told(other, "already used"))
         cluster = status(one)["id"]
         for server in (HOST, _server(cluster)):
             for what in ("message", "advance", "leave", "log", "reach"):
@@ -73,7 +73,7 @@ def test_only_the_cluster_moves_its_disks(context: Context) -> None:
             signed = {"call": changed, "signature": "00" * 64}
             code, answer = ask(one, place.address(place.san), f"{path}/advance", papers, signed, server=server)
             expect(code >= 400, f"a forged call was answered {code} {answer}")
-        wait.until("the SAN tells it", lambda: _told(place.san, "for another owner was refused"))
+        wait.until("the SAN tells it", lambda: _told(place.san, "to change the owner was refused"))
         sanctum(one, "cluster", "node", "evict", other.label, "--yes")
         code, _ = ask(other, place.address(one), f"{path}/message", papers, None, server=server)
         expect_equal(code, _REFUSED, "a message of a node that was put out")

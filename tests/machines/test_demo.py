@@ -16,4 +16,4 @@ def test_the_demonstration(context: Context) -> None:
     with site(context, bridge=BRIDGE) as place:
         hops, lost = demo.play(place, context.directory, said.append)
     context.note(f"{told_of(hops)}; its node lost: {lost:.1f} s")
-    expect(any("goes on behind them" in text for text in said), "it goes on from what is on its disk")
+    expect(any("resumed writing after them" in text for text in said), "it goes on from what is on its disk")

@@ -51,7 +51,7 @@ def test_uefi_keeps_its_variables(context: Context) -> None:
     try:
         Host(context, "node").start(disk, guest, variables=other)
     except Refused as why:
-        expect("something else" in str(why), str(why))
+        expect("contains other data" in str(why), str(why))
     else:
         raise AssertionError("UEFI writes over a disk with something else on it")
 

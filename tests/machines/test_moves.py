@@ -276,7 +276,7 @@ def test_a_network_that_dies(context: Context) -> None:
     try:
         scene.here.call("copied")
     except Refused as why:
-        expect("nothing has gone" in str(why), str(why))
+        expect("no data reached" in str(why), str(why))
     else:
         raise AssertionError("the memory went over a dead network")
     context.note(f"noticed after {time.monotonic() - began:.1f} s")

@@ -55,7 +55,7 @@ def _changes_over(run: Outside) -> tuple[Machine, Machine]:
 
 def _is_refused(node: Machine) -> bool:
     """Whether somebody was told that a machine cannot move yet."""
-    return any("still on its way" in event["message"] for event in ask(node, "cluster", "events"))
+    return any("still receiving memory" in event["message"] for event in ask(node, "cluster", "events"))
 
 
 @case(seconds=300)

@@ -47,7 +47,10 @@ def _comes_back(guest: Guest, what: str, unit: str, trouble: str) -> float:
 def _setup(guest: Guest, *words: str) -> None:
     """Types what an administrator types, and what that says is next."""
     said = guest.run(shlex.join(["sanctum", "setup", "--non-interactive", *words]), _PATIENCE).good()
-    guest.run(said.partition("next:\n")[2].strip().replace("\n", " && "), _PATIENCE).good()
+    steps = said.partition("Next steps:\n")[2]
+    # Commands are indented by five spaces. The steps in between, for the web console, need a person.
+    first, *_, last = (re.findall(r"^ {5}(\S.*)", step, re.MULTILINE) for step in re.split(r"\n(?=\d\. )", steps))
+    guest.run(" && ".join(first + last), _PATIENCE).good()
 
 
 def _secrets(value: Any) -> list[str]:

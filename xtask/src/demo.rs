@@ -25,24 +25,22 @@ const OF_MACHINES: [&str; 3] = ["qemu-system-x86", "busybox-static", "binutils"]
 /// What is shown.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Demo {
-    /// A SAN, two nodes and a client, all in network namespaces, become a failover cluster; then a node
-    /// loses its power (root)
+    /// Build a failover cluster from a SAN and two nodes in network namespaces, then power off a node (needs root)
     Cluster {
-        /// Leaves everything running until ctrl-C, and says how to enter the hosts
+        /// Keep the hosts running until Ctrl-C, and show how to open a shell on them
         #[arg(long)]
         keep: bool,
     },
-    /// A virtual machine of two nodes and a SAN, all in network namespaces, moves while it runs and a client
-    /// listens; then its node loses its power (root)
+    /// Live-migrate a VM between two nodes in network namespaces, then power off its node (needs root)
     Vm {
-        /// Leaves everything running until ctrl-C, and says how to enter the hosts
+        /// Keep the hosts running until Ctrl-C, and show how to open a shell on them
         #[arg(long)]
         keep: bool,
     },
-    /// Headquarters and a branch of twenty machines behind a slow link, all in network namespaces: what
-    /// crosses it, with and without a hosted cache (root)
+    /// Measure the WAN traffic of a branch office with 20 clients in network namespaces, with and without a hosted
+    /// cache (needs root)
     Branch {
-        /// Leaves everything running until ctrl-C, and says how to enter the hosts
+        /// Keep the hosts running until Ctrl-C, and show how to open a shell on them
         #[arg(long)]
         keep: bool,
     },
