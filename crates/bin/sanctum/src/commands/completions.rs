@@ -1,7 +1,7 @@
 //! `sanctum completions`: shell completion.
 //!
 //! The scripts for bash, zsh and fish run `SANCTUM_COMPLETE=SHELL sanctum LINE` with the line up to the cursor, and
-//! offer the lines that it prints. clap's own scripts are not used because bash splits their words at the colon of an IQN.
+//! offer the lines that it prints. clap's own scripts are not used: in bash, they split an IQN at its colon.
 
 mod objects;
 

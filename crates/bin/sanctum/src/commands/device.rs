@@ -100,7 +100,7 @@ pub(crate) enum Command {
     },
     /// Release a device from its failover cluster
     ///
-    /// The cluster's nodes lose access to the device, and any other initiator that the access rules allow can write to it.
+    /// The cluster's nodes lose access. Any other initiator that the access rules allow can then write to the device.
     #[command(after_help = "Examples:\n  sanctum device release disk0")]
     Release {
         /// Device name

@@ -126,13 +126,7 @@ impl Command {
 
 /// Parses the value of `--since`.
 fn since(text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    let local = |_| {
-        Ok::<_, jiff::Error>(
-            text.parse::<DateTime>()?
-                .to_zoned(TimeZone::system())?
-                .timestamp(),
-        )
-    };
+    let local = |_| TimeZone::system().to_timestamp(text.parse::<DateTime>()?);
     let ago = |_| {
         let span = text.parse::<Span>()?.abs();
         now.checked_sub(span.to_duration(SpanRelativeTo::days_are_24_hours())?)
@@ -268,10 +262,8 @@ mod tests {
         ] {
             assert_eq!(since(text, now).unwrap().to_string(), time);
         }
-        let midnight = since("2026-12-01", now)
-            .unwrap()
-            .to_zoned(TimeZone::system());
-        assert_eq!(midnight.datetime().to_string(), "2026-12-01T00:00:00");
+        let midnight = TimeZone::system().to_datetime(since("2026-12-01", now).unwrap());
+        assert_eq!(midnight.to_string(), "2026-12-01T00:00:00");
         for text in ["", "5", "yesterday", "2026-13-01", "99999999d"] {
             assert!(since(text, now).is_err(), "{text}");
         }

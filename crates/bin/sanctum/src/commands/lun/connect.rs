@@ -63,7 +63,8 @@ impl Route {
             ));
         }
         if !context.client.discovery().await?.accounts.is_empty() {
-            plan.warn("discovery requires CHAP, which these commands do not configure; see `sanctum discovery show`".to_owned());
+            let fault = "discovery requires CHAP, which these commands do not configure";
+            plan.warn(format!("{fault}; see `sanctum discovery show`"));
         }
         Ok(route)
     }

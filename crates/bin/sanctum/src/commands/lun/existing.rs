@@ -109,7 +109,10 @@ fn allow(
                 return Err(Problem::new(Code::Refused, what).next(next).into());
             }
             (Some(obstacle), false) => {
-                plan.warn(format!("access rule {position} ({rule}) matches some logins of {initiator} first and {obstacle}"));
+                let rule = format!("access rule {position} ({rule})");
+                plan.warn(format!(
+                    "{rule} matches some logins of {initiator} first and {obstacle}"
+                ));
             }
             (None, is_covered) => {
                 if rule.luns.is_some() && !extended.contains(&position) {
