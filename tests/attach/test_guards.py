@@ -98,7 +98,7 @@ def test_data_without_a_name(context: Context) -> None:
         disk.write(pattern(64 * 1024))
         os.fsync(disk.fileno())
     refusal = host.refused("disk", "initialize", name)
-    expect("holds data" in str(refusal), f"why: {refusal}")
+    expect("contains data" in str(refusal), f"why: {refusal}")
     host.initialize(name, "--destroy-data", host.disk(name)["serial"])
 
 
@@ -150,7 +150,7 @@ def test_taken_away_by_somebody(context: Context) -> None:
     status = wait.until(
         "it is noticed", lambda: (found := host.status(name))["state"] == "failed" and found, 20, step=0.1
     )
-    expect("taken away" in status["reason"] and "device" not in status, f"what is told: {status}")
+    expect("removed the block device" in status["reason"] and "device" not in status, f"what is told: {status}")
     other = context.directory / "other"
     with other.open("wb") as file:
         file.truncate(32 << 20)

@@ -141,7 +141,7 @@ def test_held_and_given_back(context: Context) -> None:
         expect(not device.exists() or not (node.directory / "mnt" / "disk").exists(), "the disk is there still")
         first = bytes.fromhex(judge.call("read", lun="a", lba=0, blocks=8)["data"])
         expect_equal(set(first), {0x77}, "what was written last")
-        expect("not started" in node.lost(), node.lost())
+        expect("not been started" in node.lost(), node.lost())
         # Again, and of another epoch: done without effect.
         node.give_back()
         node.call("drop_now", epoch=1)

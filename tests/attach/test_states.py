@@ -72,7 +72,7 @@ def test_offline_without_paths(context: Context) -> None:
     disk = host.disk(name)
     expect_equal(disk["known"]["paths"][0], 0, "paths in use")
     refusal = host.refused("disk", "initialize", name)
-    expect("no path" in refusal.problem["what"], f"initialize: {refusal.problem}")
+    expect("all paths to disk" in refusal.problem["what"], f"initialize: {refusal.problem}")
     refusal = host.refused("disk", "rescan", name)
     expect_equal(refusal.code, "refused", "rescan")
     host.cli("disk", "offline", name)

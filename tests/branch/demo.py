@@ -1,9 +1,10 @@
-"""A branch cache from nothing, shown: each command as a person types it, with what it really says.
+"""Demonstrates the branch cache: sets up a site and prints each command with its real output.
 
     demo.py [--bin-dir DIRECTORY] [--keep]
 
-Headquarters and the machines of a branch are hosts of their own on this machine, with a slow and long link between
-them; it needs root, and changes nothing else. `cargo xtask demo branch` builds the programs and runs this.
+The content server at headquarters and the branch clients run in separate namespaces on this machine, connected by a
+slow, high-latency WAN link. The demo requires root and does not change the machine's configuration.
+`cargo xtask demo branch` builds the binaries and runs this script.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ class Show:
 
         if len(hosts) > 1:
             at_once([lambda host=host: quietly(host) for host in hosts[1:]])
-            self.say(f"({hosts[1].label} to {hosts[-1].label}: the same)")
+            self.say(f"({hosts[1].label} to {hosts[-1].label}: same commands)")
 
     def sent(self) -> int:
         """Bytes of content that headquarters have sent."""
@@ -125,9 +126,9 @@ class Show:
         if len(hosts) > 1:
             self.say(f"{hosts[0].label} … {hosts[-1].label}# {line}")
         self.say(
-            f"  {max(took):5.1f} s until {'it has' if len(hosts) == 1 else f'all {len(hosts)} have'} the file of"
-            f" {size / 1e6:.1f} MB, which is what it should be\n"
-            f"  {carried / 1e6:5.2f} MB over the link in all, {content / 1e6:.2f} MB of them content"
+            f"  {max(took):5.1f} s to download {size / 1e6:.1f} MB"
+            f"{'' if len(hosts) == 1 else f' to all {len(hosts)} clients'}; SHA-256 verified\n"
+            f"  {carried / 1e6:5.2f} MB of WAN traffic, including {content / 1e6:.2f} MB of content"
         )
         return carried / size, content / size
 
@@ -141,52 +142,53 @@ def _image(show: Show, name: str, seed: int) -> None:
 
 
 def _headquarters(show: Show) -> None:
-    text = "A host that publishes a directory. Who takes hashes in place of content gets them."
-    show.chapter("Headquarters", text)
+    text = "The content server publishes a directory. BranchCache clients receive content information (hashes) first."
+    show.chapter("Content server at headquarters", text)
     for seed, name in enumerate(("office.img", "update.img", "course.img")):
         _image(show, name, seed)
-    show.set_up([show.server], "sanctum setup --non-interactive --role branch", "sanctum branch serve /srv/images")
+    lines = ("sanctum setup --non-interactive --role branch", "sanctum branch content add /srv/images")
+    show.set_up([show.server], *lines)
 
 
 def _alone_and_together(show: Show) -> None:
     one, other = show.offices[:2]
-    rate = f"{RATE.removesuffix('mbit')} Mbit/s, {ROUND_TRIP:g} ms there and back"
-    text = f"{OFFICES} machines share what they fetch. Their link to headquarters: {rate}."
-    show.chapter("The branch", text)
-    lines = ("sanctum setup --non-interactive --role branch", "sanctum branch mode distributed")
+    rate = f"{RATE.removesuffix('mbit')} Mbit/s, {ROUND_TRIP:g} ms round-trip time"
+    text = f"{OFFICES} branch clients share their downloads. WAN link to headquarters: {rate}."
+    show.chapter("Distributed mode", text)
+    lines = ("sanctum setup --non-interactive --role branch", "sanctum branch set --mode distributed")
     show.set_up(show.offices, *lines)
-    show.chapter("The first machine", "Nobody has the file yet: it comes over the link.")
+    show.chapter("First client", "The file is not cached in the branch yet, so it crosses the WAN link.")
     show.fetch([one], "office.img")
-    show.chapter("The second machine", "It gets hashes from headquarters, and the file from its peer.")
+    show.chapter("Second client", "The client gets the hashes from the content server and the data from a peer.")
     carried, content = show.fetch([other], "office.img")
     expect(content == 0 and carried < 0.05, f"{carried:.2f} of the content crossed the link again")
     show.type(other, "sanctum branch list")
-    show.chapter(f"All {OFFICES} at once", "Another file, which nobody has. One fetches it, and the others from him.")
+    show.chapter(f"All {OFFICES} clients at once", "A new file crosses the WAN link once; the peers share it.")
     carried, _ = show.fetch(show.offices, "update.img")
     expect(carried <= 1.2, f"{carried:.2f} of the content crossed the link")
 
 
 def _mounted(show: Show) -> None:
     office = show.offices[2]
-    show.chapter("A folder", "What headquarters publish, for programs that read files. The branch has it already.")
+    show.chapter("Mounted directory", "Any program can read published files. The branch has already cached them.")
     line, content = f"sanctum branch mount http://{_SERVER}/ {_FOLDER}", show.sent()
     show.type(office, f"mkdir {_FOLDER}")
     show.say(f"{office.label}# {line} &")
     program, *words = line.split()
     mount = office.start([str(programs.directory() / program), *words])
-    wait.until("the folder is there", lambda: f"{_FOLDER} shows" in mount.output(), _HANG)
+    wait.until("the directory is mounted", lambda: f" on {_FOLDER}; press Ctrl-C" in mount.output(), _HANG)
     told = show.type(office, f"cd {_FOLDER} && sha256sum office.img update.img")
     images = show.server.srv / "images"
     wanted = [hashlib.sha256((images / name).read_bytes()).hexdigest() for name in ("office.img", "update.img")]
-    expect_equal([line.split()[0] for line in told.splitlines()], wanted, "SHA-256 of what lies in the folder")
+    expect_equal([line.split()[0] for line in told.splitlines()], wanted, "SHA-256 of the mounted files")
     show.type(office, f"umount {_FOLDER}")
-    show.say(f"  {show.sent() - content} bytes of content over the link")
-    expect_equal(show.sent() - content, 0, "bytes of content over the link")
+    show.say(f"  {show.sent() - content} bytes of content crossed the WAN link")
+    expect_equal(show.sent() - content, 0, "bytes of content crossed the WAN link")
 
 
 def _changed(show: Show) -> None:
-    text = "A few bytes in the middle are other ones. Headquarters say so at once, and send the block that they are in."
-    show.chapter("A changed file", text)
+    text = "A few bytes of a file change. The content server detects the change and sends only the changed block."
+    show.chapter("Changed file", text)
     show.type(
         show.server,
         "echo 'another version' | dd of=/srv/images/update.img bs=1 seek=6000000 conv=notrunc status=none",
@@ -196,12 +198,12 @@ def _changed(show: Show) -> None:
 
 
 def _hosted(show: Show) -> None:
-    show.chapter("A hosted cache", "A server of the branch keeps blocks for all, so that machines may be switched off.")
-    show.set_up([show.cache], "sanctum setup --non-interactive --role branch", "sanctum branch cache")
-    line = "sanctum branch mode hosted --server cache.example"
+    show.chapter("Hosted cache", "A branch server caches content for all clients, even when peers are powered off.")
+    show.set_up([show.cache], "sanctum setup --non-interactive --role branch", "sanctum branch hosted-cache enable")
+    line = "sanctum branch set --mode hosted --server cache.example"
     show.type(show.offices[0], line)
     at_once([lambda host=host: show.type(host, line, quiet=True) for host in show.offices[1:]])
-    show.say(f"({show.offices[1].label} to {show.offices[-1].label}: the same)")
+    show.say(f"({show.offices[1].label} to {show.offices[-1].label}: same command)")
     carried, _ = show.fetch(show.offices, "course.img")
     expect(carried <= 1.2, f"{carried:.2f} of the content crossed the link")
     show.type(show.cache, "sanctum branch status")
@@ -210,7 +212,7 @@ def _hosted(show: Show) -> None:
 
 
 def _dead(show: Show) -> None:
-    show.chapter("The hosted cache dies", "Its power is gone. What is needed comes from headquarters.")
+    show.chapter("Hosted cache failure", "The hosted cache loses power. Clients fall back to the content server.")
     _image(show, "late.img", 9)
     show.cache.power_off()
     carried, _ = show.fetch(show.offices[:1], "late.img")
@@ -228,7 +230,7 @@ def play(site: Site, say: Say) -> Show:
         chapter(show)
     told = show.server.cli.run("branch", "status")["figures"]
     published, spared = told["published"] / 1e6, told["spared"] / 1e6
-    say(f"\nIn all, headquarters have sent {published:.0f} MB of content; {spared:.0f} MB more the branch had already.")
+    say(f"\nIn total, the content server sent {published:.0f} MB of content. Bandwidth saved: {spared:.0f} MB.")
     return show
 
 
@@ -241,8 +243,8 @@ def _leave_open(show: Show, directory: Path) -> None:
             words = shlex.join(host.words(["env", path]))
             entry.write_text(f'#!/bin/sh\n[ $# -gt 0 ] || set -- bash\nexec {words} "$@"\n')
             entry.chmod(0o755)
-    print(f"\nEverything runs on. A shell on a host, or one command there:\n  {directory}/on-office1")
-    print(f"  {directory}/on-files sanctum branch status\nCtrl-C ends it all.", flush=True)
+    print(f"\nThe hosts are still running. To open a shell or run a command on a host:\n  {directory}/on-office1")
+    print(f"  {directory}/on-files sanctum branch status\nPress Ctrl-C to stop the demo.", flush=True)
     with contextlib.suppress(KeyboardInterrupt):
         signal.pause()
 
@@ -250,8 +252,8 @@ def _leave_open(show: Show, directory: Path) -> None:
 def main() -> int:
     """See the module."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--bin-dir", default=str(programs.directory()), help="where the programs are")
-    parser.add_argument("--keep", action="store_true", help="leave everything running until ctrl-C")
+    parser.add_argument("--bin-dir", default=str(programs.directory()), help="directory of the Sanctum binaries")
+    parser.add_argument("--keep", action="store_true", help="keep the hosts running until you press Ctrl-C")
     options = parser.parse_args()
     programs.use(Path(options.bin_dir))
     signal.signal(signal.SIGTERM, signal.default_int_handler)

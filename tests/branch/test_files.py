@@ -143,11 +143,11 @@ def test_get_goes_on_to_the_end(context: Context) -> None:
     with part.open("wb") as taken:
         fcntl.flock(taken, fcntl.LOCK_EX)
         done = sanctum(context, "get", f"{server.url}/a", "--file", str(file))
-        expect(done.returncode != 0 and "another program" in done.stderr, f"two at once: {done.stderr}")
+        expect(done.returncode != 0 and "another process" in done.stderr, f"two at once: {done.stderr}")
     if os.geteuid() == 0:
         shutil.chown(part, 65_534)
         done = sanctum(context, "get", f"{server.url}/a", "--file", str(file))
-        expect(done.returncode != 0 and "yours" in done.stderr, f"the part of somebody else: {done.stderr}")
+        expect(done.returncode != 0 and "another user" in done.stderr, f"the part of somebody else: {done.stderr}")
         expect(not file.exists(), "it was taken all the same")
 
 

@@ -186,7 +186,7 @@ class Slow(Service):
 def test_the_response_timeout_is_a_setting(context):
     _, at = front(context, context.cleanup.enter_context(Slow()).url, answer_seconds=1)
     late = get(f"http://{at}/late", seconds=20)
-    assert late.status == 504 and b"answer_seconds" in late.body
+    assert late.status == 504 and b"response_timeout" in late.body
     assert get(f"http://{at}/pause", seconds=20).dropped
 
 

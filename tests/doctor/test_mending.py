@@ -104,7 +104,7 @@ def a_file_that_is_switched_off_stays_off(ctx: Context) -> None:
         link.symlink_to("../null")
         mended = there.as_node("--fix", "--yes")
         expect_equal(mended.verdict("tcp-sack"), "ok", mended.text + mended.error)
-        expect(any("no regular file" in remark for remark in mended.document["remarks"]), mended.text)
+        expect(any("not a regular file" in remark for remark in mended.document["remarks"]), mended.text)
         expect(link.is_symlink() and stat.S_ISCHR((etc / "null").stat().st_mode), "the link and the device")
 
 
@@ -116,10 +116,10 @@ def a_person_is_asked(ctx: Context) -> None:
         before = there.state()
         for answer in ("no", ""):
             said = _on_a_terminal(there, answer)
-            expect("Do this?" in said and "Nothing was changed." in said, said)
+            expect("Apply these changes?" in said and "Nothing was changed." in said, said)
             expect_unchanged(before, there.state())
         said = _on_a_terminal(there, "yes")
-        expect("Done. To undo it:" in said and "Checked again:" in said, said)
+        expect("Changes applied. To undo them:" in said and "Results after the changes:" in said, said)
         expect_equal(there.host.sysctl("net.ipv4.tcp_sack"), "1", "the setting")
 
 
@@ -140,7 +140,7 @@ def _on_a_terminal(there: Site, answer: str) -> str:
                 # The other side of a terminal is closed.
                 return said
             said += data.decode(errors="replace")
-            if "Do this?" in said and not asked:
+            if "Apply these changes?" in said and not asked:
                 asked = True
                 os.write(ours, f"{answer}\n".encode())
     finally:
@@ -218,7 +218,7 @@ def a_port_that_is_thrown_away_by_a_rule(ctx: Context) -> None:
         mended = there.as_san("--fix", "--yes")
         expect_equal(mended.verdict("firewall"), "ok", mended.saw("firewall"))
         expect(there.connects(), "the port is open")
-        expect(any("until it is loaded anew" in remark for remark in mended.document["remarks"]), mended.text)
+        expect(any("lost at the next firewall reload" in remark for remark in mended.document["remarks"]), mended.text)
 
 
 @case(needs=_NEEDS)

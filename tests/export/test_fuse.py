@@ -257,7 +257,7 @@ def test_killed_without_a_holder_ends_the_connection(context: Context) -> None:
     expect("not connected" in seen.lower(), seen)
     second = Demo("fuse", "--directory", place, "--file", context.directory / "image", "--no-loop")
     second.process.wait(15)
-    expect("has a mount already" in "".join(second.stderr) or second.process.returncode != 0, "refused on top of it")
+    expect("already a mount point" in "".join(second.stderr) or second.process.returncode != 0, "refused on top of it")
     run("umount", place)
 
 
@@ -274,8 +274,8 @@ def test_memory_is_locked_and_threads_are_marked(context: Context) -> None:
     if can_lock or can_mark:
         expect(int(locked.split()[1]) > 0, locked)
     else:
-        expect("memory is not locked" in guard["text"], guard)
-    expect_equal("flusher flag is not set" in guard["text"], not can_mark, f"said of the flag: {guard}")
+        expect("locked-memory limit" in guard["text"] or "cannot lock the process memory" in guard["text"], guard)
+    expect_equal("cannot set the I/O flusher flag" in guard["text"], not can_mark, f"said of the flag: {guard}")
     for thread in Path(f"/proc/{fuse.demo.process.pid}/task").iterdir():
         flags = int((thread / "stat").read_text().rpartition(")")[2].split()[6])
         # PF_MEMALLOC_NOIO of linux/sched.h

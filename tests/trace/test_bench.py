@@ -180,7 +180,7 @@ def test_the_depth_told_is_the_one_that_was_reached(context: Context) -> None:
             [str(program(context)), "bench", *words],
             stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=True,
         )  # fmt: skip
-        expect("commands of a session at once, not 64" in done.stdout, done.stdout)
+        expect("per session, not 64" in done.stdout, done.stdout)
 
 
 @case(seconds=60)
@@ -243,7 +243,7 @@ def test_secrets_come_by_file_or_environment_never_by_url(context: Context) -> N
         expect(code == 0 and report["lines"][0]["commands"] > 0, error)
         expect(account.secret not in json.dumps(report) + error, "the secret is shown")
     code, _, error = _bench(context, context.server.url(target.name, 1, f"bench%{account.secret}@"))
-    expect(code == 2 and account.secret not in error and "every user" in error, f"{code} {error}")
+    expect(code == 2 and account.secret not in error and "other users" in error, f"{code} {error}")
     code, _, error = _bench(context, url, env={"LIBISCSI_CHAP_PASSWORD": "another-secret-16"})
     expect(code == 1 and "AuthenticationFailure" in error, f"{code} {error}")
     code, _, error = _bench(context, url)
@@ -271,5 +271,5 @@ def test_errors_say_what_failed(context: Context) -> None:
         [str(program(context)), "bench", context.server.url(target.name, 1), "--seconds", "1"],
         stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
-    expect("IOPS" in done.stdout and "agreed" in done.stdout and done.returncode == 0, done.stdout + done.stderr)
+    expect("IOPS" in done.stdout and "negotiated" in done.stdout and done.returncode == 0, done.stdout + done.stderr)
     context.note(done.stdout.strip().splitlines()[-1])

@@ -231,7 +231,7 @@ def test_what_is_no_capture_is_said_so(context: Context) -> None:
     target = disk(context)
     good = capture(context, lambda: run("iscsi-inq", context.server.url(target.name, 1)) and None, context.server.port)
     other = context.directory / "other"
-    for content, words in ((b"", "empty"), (b"hello, world\n" * 20, "neither")):
+    for content, words in ((b"", "empty"), (b"hello, world\n" * 20, "not in pcap or pcapng format")):
         other.write_bytes(content)
         traced = trace_file(context, other, good=False)
         expect(traced.code == 1 and words in traced.error, traced.error)
