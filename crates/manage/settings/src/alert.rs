@@ -145,22 +145,13 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
                         .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty())
                 };
                 if mail.server.is_empty() {
-                    return refused(
-                        "mail.server",
-                        "must be the name or address of a mail server",
-                    );
+                    return refused("mail.server", "must be a host name or address");
                 }
                 if !is_address(&mail.from) {
-                    return refused(
-                        "mail.from",
-                        "must be an email address such as san@example.com",
-                    );
+                    return refused("mail.from", "must be an email address");
                 }
                 if mail.to.is_empty() || !mail.to.iter().all(is_address) {
-                    return refused(
-                        "mail.to",
-                        "must be a list of email addresses such as admin@example.com",
-                    );
+                    return refused("mail.to", "must list one or more email addresses");
                 }
                 if mail.user.is_some() != mail.password_file.is_some() {
                     return refused(
@@ -181,10 +172,7 @@ pub(crate) fn check(alerts: &[Alert]) -> Result<(), CheckError> {
                 }
             }
             _ => {
-                return refused(
-                    "mail",
-                    "an alert needs either `mail` or `webhook`, not both",
-                );
+                return refused("mail", "set either `mail` or `webhook`");
             }
         }
     }

@@ -56,12 +56,7 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
     let current = admin.current()?;
     Ok(Json(Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        role: match current.document.service.role {
-            Role::San => ServiceRole::San,
-            Role::Node => ServiceRole::Node,
-            Role::Witness => ServiceRole::Witness,
-            Role::Branch => ServiceRole::Branch,
-        },
+        role: service_role(current.document.service.role),
         pid: std::process::id(),
         uptime_seconds: status.uptime_seconds,
         data_dir: admin.data_dir().path().to_owned(),
@@ -85,6 +80,15 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
         sessions: status.sessions,
         attention,
     }))
+}
+
+const fn service_role(role: Role) -> ServiceRole {
+    match role {
+        Role::San => ServiceRole::San,
+        Role::Node => ServiceRole::Node,
+        Role::Witness => ServiceRole::Witness,
+        Role::Branch => ServiceRole::Branch,
+    }
 }
 
 fn trouble(state: &DeviceState) -> Option<&str> {
