@@ -20,8 +20,13 @@ fn bad_flags_end_with_2_and_nobody_at_the_socket_with_3() {
     }
     run(&mut sanctumd("run")).fails(2, &["--data-dir"]);
     run(&mut sanctumd("run --data-dir /x --ring fast")).fails(2, &["fast"]);
-    run(&mut sanctumd("run --data-dir /nonexistent/x"))
-        .fails(1, &["no data directory", "sanctum setup"]);
+    run(&mut sanctumd("run --data-dir /nonexistent/x")).fails(
+        1,
+        &[
+            "data directory /nonexistent/x does not exist",
+            "sanctum setup",
+        ],
+    );
     run(&mut sanctum("--socket /nonexistent/api.sock status")).fails(
         3,
         &["/nonexistent/api.sock", "sanctumd run", "SANCTUM_SOCKET"],
@@ -75,16 +80,16 @@ fn damaged_settings_keep_the_service_from_starting_and_are_never_replaced() {
     }
     // A changed value is a good document, but not what the service wrote.
     std::fs::write(site.current(), good.replace("spin_us = 50", "spin_us = 60")).unwrap();
-    run(&mut site.service()).fails(1, &["changed by something else", "sanctumd adopt"]);
+    run(&mut site.service()).fails(1, &["modified outside the service", "sanctumd adopt"]);
     // Cut in the middle, as by a bad disk.
     std::fs::write(site.current(), &good[..good.len() / 2]).unwrap();
     run(&mut site.service()).fails(1, &["current.toml"]);
 
     let dir = site.dir();
     let restore = |words: &str| run(sanctumd(words).arg("--data-dir").arg(&dir));
-    restore("restore --generation 77").fails(1, &["no generation 77"]);
-    assert!(restore("restore").ok().out.contains("generation 2 is back"));
-    restore("restore").fails(1, &["well"]);
+    restore("restore --generation 77").fails(1, &["revision 77 does not exist"]);
+    assert!(restore("restore").ok().out.contains("restored revision 2"));
+    restore("restore").fails(1, &["settings are intact"]);
     let service = site.start();
     assert_eq!(service.json("device list").as_array().unwrap().len(), 2);
     assert!(site.dir().join("settings/current.damaged.toml").exists());
@@ -102,7 +107,7 @@ fn settings_edited_by_hand_can_be_adopted() {
     run(&mut site.service()).fails(1, &["sanctumd adopt"]);
     let dir = site.dir();
     let adopt = || run(sanctumd("adopt").arg("--data-dir").arg(&dir));
-    assert!(adopt().ok().out.contains("generation 2"));
+    assert!(adopt().ok().out.contains("revision 2"));
     let service = site.start();
     assert_eq!(service.json("device show disk0")["queue_depth"], 9);
     adopt().fails(1, &["another sanctumd"]);
@@ -167,7 +172,7 @@ fn documents_with_mistakes_change_nothing() {
     // One more than the data path takes would keep the next start from serving.
     apply(&good.replace("shards = 0", "shards = 65")).fails(1, &["service.shards", "at most 64"]);
     let own = good.replace("images/disk0.img", "secrets/secrets.toml");
-    apply(&own).fails(1, &["iscsi.device[0].path", "the service's own files"]);
+    apply(&own).fails(1, &["iscsi.device[0].path", "inside the data directory"]);
     apply("\u{0}\u{1}").fails(1, &["line 1"]);
     let group = "api_group = \"4294967295\"";
     apply(&good.replace("ring = \"auto\"", group)).fails(1, &["service.api_group"]);
@@ -189,7 +194,7 @@ fn two_services_never_share_a_directory() {
     // Nor a socket.
     let second = Site::new();
     run(second.service().arg("--socket").arg(&service.socket))
-        .fails(1, &["another service answers", "--socket"]);
+        .fails(1, &["another service is listening", "--socket"]);
     service.run("status").ok();
 }
 
@@ -216,7 +221,10 @@ fn secrets_that_others_can_read_keep_the_service_from_starting() {
         .filter(|line| !line.starts_with("\"target\""))
         .fold(String::new(), |all, line| all + line + "\n");
     std::fs::write(&path, one).unwrap();
-    run(&mut site.service()).fails(1, &["account `target` names a secret", "secrets.toml"]);
+    run(&mut site.service()).fails(
+        1,
+        &["the secret of account `target` is not in", "secrets.toml"],
+    );
     std::fs::write(&path, text).unwrap();
     site.start().stop();
 }
@@ -317,7 +325,10 @@ fn a_disk_that_is_full() {
     let before = site.dir().join("images").read_dir().unwrap().count();
     service
         .run("device create image vast --size 15T --provisioning preallocated")
-        .fails(1, &["no space for", "vast.img", "free some space"]);
+        .fails(
+            1,
+            &["not enough free space for", "vast.img", "free some space"],
+        );
     assert_eq!(service.generation(), 1);
     assert_eq!(
         site.dir().join("images").read_dir().unwrap().count(),

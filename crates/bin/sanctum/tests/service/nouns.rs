@@ -16,7 +16,7 @@ fn devices_and_luns() {
     assert!(std::os::unix::fs::MetadataExt::blocks(&full.metadata().unwrap()) * 512 >= 32 << 20);
     service
         .run("device create image full --size 32M")
-        .fails(4, &["full exists already"]);
+        .fails(4, &["full already exists"]);
     service
         .run("device create ram scratch --size 8M --block-size 4096")
         .ok();
@@ -27,10 +27,10 @@ fn devices_and_luns() {
     assert_eq!(added["number"], 9);
     service
         .run(&format!("lun add {target} scratch"))
-        .fails(4, &["is LUN 9 of", "already"]);
+        .fails(4, &["is already LUN 9 of"]);
     service
         .run(&format!("lun add {target} none"))
-        .fails(1, &["there is no device none"]);
+        .fails(1, &["device none does not exist"]);
     let numbers: Vec<_> = service
         .json("lun list")
         .as_array()
@@ -119,7 +119,7 @@ fn what_initiators_are_told_can_be_changed_later() {
     assert_eq!(service.json("lun list")[0]["read_only"], false);
     service
         .run(&format!("lun update {target} 9 --read-only true"))
-        .fails(1, &["no LUN 9"]);
+        .fails(1, &["LUN 9 of target", "does not exist"]);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn events_are_followed_as_they_happen() {
     assert!(events[0]["id"].as_u64() < events[1]["id"].as_u64());
     let lines = table.finish().ok().out;
     assert_eq!(lines.lines().count(), 2, "{lines}");
-    assert!(lines.contains("generation 3"), "{lines}");
+    assert!(lines.contains("revision 3"), "{lines}");
     // Ends with the service.
     let open = follow(&format!("--after {last} --code settings-changed"));
     service.stop();
@@ -212,7 +212,7 @@ fn a_removed_device_keeps_its_file_and_identity() {
     service.run(&format!("lun remove {target} 1")).ok();
     service
         .run(&format!("lun remove {target} 1"))
-        .fails(1, &["no LUN 1"]);
+        .fails(1, &["LUN 1 of target", "does not exist"]);
     service.run("device delete full").ok();
     assert!(full.exists());
     let path = full.display();
@@ -283,7 +283,7 @@ fn an_image_that_was_lost_leaves_its_identity_to_nobody() {
     let generation = service.generation();
     service
         .run("device create image one --size 16M")
-        .fails(4, &["one.img.sanctum", "remove it when"]);
+        .fails(4, &["one.img.sanctum", "delete the sidecar file if"]);
     assert_eq!(service.generation(), generation);
     assert!(site.dir().join("images/one.img.sanctum").exists());
     assert!(!site.dir().join("images/one.img").exists());
@@ -309,7 +309,7 @@ fn a_file_that_another_device_uses_stays() {
     add("one", &file).ok();
     let generation = service.generation();
     // Both would be the same disk for initiators, even where both merely read it.
-    add("two", &link).fails(4, &["serial number of the device one"]);
+    add("two", &link).fails(4, &["same as that of device one"]);
     assert_eq!(service.generation(), generation);
     assert!(file.exists() && link.exists());
     service.run("device delete one").ok();
@@ -340,7 +340,7 @@ fn what_was_put_in_the_place_of_a_device_file_is_not_deleted() {
         service.run("device delete m --delete-file").fails(
             4,
             &[
-                "not the one that the device uses",
+                "not the file that the device uses",
                 "sanctum device delete m",
             ],
         );
@@ -365,7 +365,7 @@ fn what_was_put_in_the_place_of_a_device_file_is_not_deleted() {
     let service = site.start();
     service
         .run("device delete m --delete-file")
-        .fails(4, &["could not be opened", "sanctum device delete m"]);
+        .fails(4, &["the device is not open", "sanctum device delete m"]);
     service.run("device delete m").ok();
     assert_eq!(std::fs::read(&file).unwrap(), b"short");
 }
@@ -436,10 +436,11 @@ fn targets_and_access_rules() {
         .ok();
     service
         .run(&format!("target create {name}"))
-        .fails(4, &["exists already"]);
-    service
-        .run("target create not.a.name")
-        .fails(1, &["an iSCSI name looks like", "iscsi.target[2].name"]);
+        .fails(4, &["already exists"]);
+    service.run("target create not.a.name").fails(
+        1,
+        &["expected an iSCSI name such as", "iscsi.target[2].name"],
+    );
     service
         .run(&format!("target update {name} --chap nobody"))
         .fails(1, &["nobody"]);
@@ -477,12 +478,12 @@ fn targets_and_access_rules() {
     assert_eq!(actions, ["allow", "deny"]);
     service
         .run(&format!("access remove {name} 3"))
-        .fails(1, &["no access rule 3"]);
+        .fails(1, &["access rule 3 of", "does not exist"]);
     service.run(&format!("access remove {name} 2")).ok();
     service.run(&format!("target delete {name}")).ok();
     service
         .run(&format!("target show {name}"))
-        .fails(1, &["there is no target"]);
+        .fails(1, &[name, "does not exist"]);
 }
 
 /// What a rule asks for is shown, and what a target asks for can be lifted.
@@ -562,10 +563,7 @@ fn the_settings_as_a_whole() {
     assert_eq!(service.generation(), 1);
     service
         .run(&format!("settings apply {path} --expect 7"))
-        .fails(
-            4,
-            &["changed since generation 7", "generation 1 is in force"],
-        );
+        .fails(4, &["changed since revision 7", "the active revision is 1"]);
     let mut apply = service.command(&format!("settings apply {path} --expect 1"));
     crate::harness::run(apply.args(["--reason", "less queue"])).ok();
     assert_eq!(service.json("device show disk0")["queue_depth"], 7);
@@ -580,14 +578,14 @@ fn the_settings_as_a_whole() {
         (&json!(""), &json!(false))
     );
     let said = |words: String| service.run(&words).ok().out;
-    assert!(said(format!("settings apply {path}")).contains("nothing to change; generation 2"));
+    assert!(said(format!("settings apply {path}")).contains("nothing to change; revision 2"));
     // Comments alone are a change, and what is said is true.
     std::fs::write(&file, format!("# more\n{edited}")).unwrap();
     assert!(said(format!("settings diff {path}")).contains("only comments or layout differ"));
     let conflict = service.run(&format!("settings apply {path} --dry-run --expect 1"));
-    conflict.fails(4, &["generation 2 is in force, not 1"]);
+    conflict.fails(4, &["revision 2 is active, not 1"]);
     let applied = said(format!("settings apply {path}"));
-    assert!(applied.contains("only comments") && applied.contains("generation 3 is in force"));
+    assert!(applied.contains("only comments") && applied.contains("revision 3 is active"));
     let history = service.json("settings history");
     assert_eq!(
         (&history[1]["generation"], &history[1]["why"]),
@@ -600,9 +598,9 @@ fn the_settings_as_a_whole() {
     assert_eq!(service.generation(), 4);
     service
         .run("settings rollback 99")
-        .fails(1, &["no generation 99"]);
+        .fails(1, &["revision 99 does not exist"]);
     let done = run_with(&mut service.command("settings apply -"), &edited).ok();
-    assert!(done.out.contains("generation 5 is in force"));
+    assert!(done.out.contains("revision 5 is active"));
 }
 
 #[test]
@@ -640,5 +638,7 @@ fn tables_are_for_people() {
     ] {
         assert!(!service.run(words).ok().out.is_empty(), "{words}");
     }
-    service.run("session drop 77").fails(1, &["no session"]);
+    service
+        .run("session drop 77")
+        .fails(1, &["session", "77", "does not exist"]);
 }

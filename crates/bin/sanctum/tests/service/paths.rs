@@ -23,7 +23,7 @@ fn a_portal_is_drained_and_takes_sessions_again() {
     assert!(service.json("portal list")[0]["drain"].is_null());
     for name in ["drain", "resume"] {
         let missing = service.run(&format!("portal {name} none"));
-        missing.fails(1, &["no portal"]);
+        missing.fails(1, &["portal none does not exist"]);
     }
 }
 
@@ -40,7 +40,7 @@ fn a_target_sends_its_initiators_elsewhere() {
     ]);
     assert_eq!(shown(), redirects);
     update("--redirect none=10.0.2.1").fails(1, &["none"]);
-    update("--redirect 0.0.0.0").fails(1, &["nobody can be reached"]);
+    update("--redirect 0.0.0.0").fails(1, &["must be a unicast address"]);
     assert_eq!(shown(), redirects);
     service
         .run("portal remove portal0")
@@ -55,7 +55,7 @@ fn a_portal_group_is_there_as_long_as_something_is_said_of_it() {
     let service = site.start();
     let group = |words: &str| service.run(&format!("target group {} {words}", site.target()));
     // A tag that was mistyped must not pass for one that is in use again.
-    group("2 active-optimized").fails(1, &["no portal of group 2"]);
+    group("2 active-optimized").fails(1, &["portal group 2 does not exist"]);
     service
         .run("portal add second 127.0.0.2 --group 2 --enabled false")
         .ok();

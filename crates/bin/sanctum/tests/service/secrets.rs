@@ -17,7 +17,7 @@ fn chap_accounts() {
     assert!(!secrets().contains("bob"));
     add("correct-horse\n").ok();
     assert!(secrets().contains("\"bob\" = \"correct-horse\""));
-    add("battery-staple\n").fails(4, &["exists already", "set-secret"]);
+    add("battery-staple\n").fails(4, &["already exists", "sanctum chap set bob"]);
     assert!(secrets().contains("correct-horse"));
     // Without a terminal there is nobody to ask.
     service
@@ -28,7 +28,10 @@ fn chap_accounts() {
     assert!(!secrets().contains("correct-horse"));
     assert_eq!(service.generation(), generation + 1, "in the history");
     let why = service.json("settings history")[0]["why"].to_string();
-    assert!(why.contains("new secret of CHAP account bob"), "{why}");
+    assert!(
+        why.contains("change the secret of CHAP account bob"),
+        "{why}"
+    );
     // Nothing is kept of a secret whose change is refused.
     let words = "chap set-secret bob --secret-stdin";
     let before = secrets();
@@ -80,9 +83,9 @@ fn settings_move_to_another_host_with_their_secrets() {
     let apply = format!("settings apply {path} --passphrase-stdin");
     service
         .run(&format!("settings apply {path}"))
-        .fails(1, &["give its passphrase"]);
+        .fails(1, &["needs a passphrase"]);
     run_with(&mut service.command(&apply), "a wrong passphrase\n")
-        .fails(1, &["passphrase is wrong"]);
+        .fails(1, &["passphrase is incorrect"]);
     // A document that cannot be served takes its secrets with it.
     std::fs::rename(site.dir().join("images"), site.scratch("aside")).unwrap();
     run_with(&mut service.command(&apply), "a long passphrase\n").fails(4, &["disk0.img"]);
@@ -128,10 +131,10 @@ fn secrets_take_effect_with_their_document_or_not_at_all() {
     std::fs::write(&file, &text).unwrap();
     let diff = format!("settings diff {path} --passphrase-stdin");
     let told = run_with(&mut service.command(&diff), "a long passphrase\n").ok();
-    assert_eq!(told.out, "secrets new or replaced: bob\n");
+    assert_eq!(told.out, "secrets added or replaced: bob\n");
     let told = run_with(&mut service.command(&apply), "a long passphrase\n").ok();
     let now = generation + 1;
-    let sentence = format!("secrets new or replaced: bob\ngeneration {now} is in force\n");
+    let sentence = format!("secrets added or replaced: bob\nrevision {now} is active\n");
     assert_eq!(told.out, sentence);
     assert!(secrets().contains("\"bob\" = \"correct-horse\""));
     assert_eq!(service.generation(), now);
@@ -211,23 +214,20 @@ fn secrets_go_with_their_accounts() {
     with_input("settings apply -", &shrinks).fails(4, &["shrink"]);
     assert!(secrets().contains("correct-horse"));
     let told = service.run(&format!("settings diff {without}")).ok().out;
-    assert!(
-        told.contains("secrets removed, as no account names them: bob"),
-        "{told}"
-    );
+    assert!(told.contains("unused secrets removed: bob"), "{told}");
     assert!(secrets().contains("correct-horse"));
     let told = service.run(&format!("settings apply {without}")).ok().out;
-    assert!(
-        told.contains("secrets removed, as no account names them: bob"),
-        "{told}"
-    );
+    assert!(told.contains("unused secrets removed: bob"), "{told}");
     assert!(!secrets().contains("bob"));
     let events = service.json("event list --code settings-changed");
     let event = events.as_array().unwrap().last().unwrap().to_string();
-    assert!(event.contains("went: bob"), "{event}");
+    assert!(event.contains("deleted unused secrets: bob"), "{event}");
 
     // Whoever knows the old secret is not let in by a later document.
-    let refused = ["account `bob` names a secret", "sanctum chap add bob"];
+    let refused = [
+        "the secret of account `bob` is not in",
+        "sanctum chap create bob",
+    ];
     service
         .run(&format!("settings apply {with}"))
         .fails(1, &refused);
@@ -273,10 +273,12 @@ fn an_export_of_secrets_is_recorded() {
     assert_eq!(events.as_array().unwrap().len(), 1, "{events}");
     assert_eq!(
         (&events[0]["subject"], &events[0]["cause"]),
-        (&json!("generation 1"), &json!("moving"))
+        (&json!("revision 1"), &json!("moving"))
     );
     let message = events[0]["message"].as_str().unwrap();
-    assert!(message.ends_with("exported the settings with all secrets, under a passphrase"));
+    assert!(
+        message.ends_with("exported the settings with all secrets, encrypted with a passphrase")
+    );
     assert!(!events.to_string().contains("a long passphrase"));
 }
 
@@ -293,7 +295,7 @@ fn what_of_a_change_did_not_go_well_is_a_warning() {
     run_with(&mut service.command(words), "correct-horse\n").ok();
     let warnings = service.json("event list --severity warning --code change-incomplete");
     assert_eq!(warnings.as_array().unwrap().len(), 1, "{warnings}");
-    assert_eq!(warnings[0]["subject"], "generation 2");
+    assert_eq!(warnings[0]["subject"], "revision 2");
     let message = warnings[0]["message"].as_str().unwrap();
     assert!(message.contains("secrets.toml"), "{message}");
     let change = &service.json("event list --code settings-changed")[0];

@@ -61,7 +61,7 @@ fn a_cancelled_preallocation_leaves_nothing() {
                 events[0]["message"]
                     .as_str()
                     .unwrap()
-                    .contains("add device large")
+                    .contains("create device large")
             );
             return;
         }
@@ -99,7 +99,7 @@ fn ctrl_c_cancels() {
             service.run("device delete large --delete-file").ok();
             continue;
         }
-        done.fails(1, &["cancelled", "nothing was left behind"]);
+        done.fails(1, &["canceled", "no file was left behind"]);
         nothing_left(&site, &service);
         return;
     }
