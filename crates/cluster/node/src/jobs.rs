@@ -125,7 +125,7 @@ fn stay_paused(inner: &Inner, host: &Host, place: &Place) -> Result<(), Trouble>
 async fn set_clock(inner: &Inner, host: &Host, place: &Place) {
     match host.after_move(place, crate::clock).await {
         Ok(Some(late)) => {
-            tracing::info!(%place, late, "set the guest's clock, which was behind by `late` milliseconds")
+            tracing::info!(%place, "set the guest's clock, which was {late} ms behind")
         }
         // The node that it has left has told people.
         Ok(None) => tracing::debug!(%place, "no guest agent is available to set the guest's clock"),

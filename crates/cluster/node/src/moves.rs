@@ -116,7 +116,7 @@ fn say(inner: &Arc<Inner>, command: Command, news: mpsc::Sender<News>, key: Key)
         // A leader that has just died is not waited for: a guest may stand still.
         let asked = timeout(inner.timing.silence, inner.member.ask(command)).await;
         let taken = matches!(asked, Ok(Ok(Answer::Done)));
-        tracing::debug!(?key, taken, "said");
+        tracing::debug!(?key, taken, "sent a migration command to the leader");
         let _ = news.send(News::Answered(key, taken)).await;
     });
 }

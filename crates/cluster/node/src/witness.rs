@@ -154,7 +154,7 @@ impl Witness {
         }
         if self.voters.lock().len() >= limits::CLUSTERS_MAX {
             return Err(NodeError::Invitation(
-                "this host is already the witness of the maximum number of clusters",
+                "this host is already the witness of the maximum number of clusters: choose another host",
             ));
         }
         self.trust.check(&invitation.membership)?;

@@ -43,13 +43,13 @@ pub struct Extent {
 pub enum VolumeError {
     /// A range outside the volume, not in whole blocks, empty or longer than
     /// [`Shape::transfer_max`]. Nothing was done.
-    #[error("the I/O range is outside the volume, not block-aligned, or too long")]
+    #[error("the I/O range is outside the disk, not block-aligned, or too long")]
     Range,
     /// The volume may not be written. Nothing was done.
-    #[error("the volume is read-only")]
+    #[error("the disk is read-only")]
     ReadOnly,
     /// No space behind a thin volume.
-    #[error("the storage that backs the volume is full")]
+    #[error("the storage that backs the disk is full")]
     NoSpace,
     /// Another host has taken the disk over: nothing is done by this handle any more.
     #[error("the disk was fenced: another host has taken it over")]
@@ -61,7 +61,7 @@ pub enum VolumeError {
     #[error("medium error on the disk")]
     Medium,
     /// Not done by this volume. Nothing was done.
-    #[error("the volume does not support the operation")]
+    #[error("the disk does not support the operation")]
     Unsupported,
     /// Anything else that failed.
     #[error("I/O error on the disk")]

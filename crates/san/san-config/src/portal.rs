@@ -157,7 +157,7 @@ pub(crate) fn check_portal(
         return fail(
             format!("portal[{n}].address"),
             format!(
-                "{} is already used by portal `{}`",
+                "{} is already used by portal `{}`; choose another address or port",
                 portal.socket_address(),
                 twin.name
             ),

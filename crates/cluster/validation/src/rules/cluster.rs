@@ -356,7 +356,8 @@ pub(crate) fn timing(evidence: &Evidence) -> Judged {
         Some((_, name)) => Seen::warning(text)
             .why("With this heartbeat timeout, slow nodes may be declared down.")
             .mend(format!(
-                "set the heartbeat timeout to {name} with `--heartbeat-timeout {name}`"
+                "set the heartbeat timeout to {name} with `sanctum cluster set --heartbeat-timeout {name}`, or use \
+                 this option when you create the cluster"
             )),
         None => Seen::failure(text)
             .why("Even the longest heartbeat timeout is too short: nodes would repeatedly be declared down.")

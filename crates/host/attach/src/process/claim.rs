@@ -157,8 +157,9 @@ async fn arbitrate(lun: &Lun, (owner, gated): (Owner, bool)) -> Result<(), Refus
     }
     Err(Refusal {
         what: format!("the SAN does not allow {owner} to reserve the disk"),
-        next_step: "check which hosts may write to the LUN with `sanctum lun list` on the SAN"
-            .to_owned(),
+        next_step:
+            "check which hosts have write access with `sanctum device show DEVICE` on the SAN"
+                .to_owned(),
         lasting: false,
         taken: false,
     })

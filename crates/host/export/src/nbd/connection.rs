@@ -245,7 +245,7 @@ impl<V: Volume> Reader<V> {
             // Its data is still to come: the stream has no next request.
             self.input.broken = true;
         } else if matches!(end, End::Stopped) {
-            let text = "the export ends";
+            let text = "the export is shutting down";
             let head = self.engine.refusal(request.cookie, Errno::Shutdown, text);
             let reply = Reply {
                 head,

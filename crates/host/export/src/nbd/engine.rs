@@ -444,7 +444,7 @@ impl Engine {
                 flag::FUA | flag::NO_HOLE | flag::FAST_ZERO,
             ),
             7 => (Command::BlockStatus, flag::REQ_ONE),
-            _ => return Err((Errno::Inval, "the command is not known")),
+            _ => return Err((Errno::Inval, "unknown NBD command")),
         };
         let mut request = Request {
             command,
@@ -454,11 +454,11 @@ impl Engine {
             flags: header.flags,
         };
         if self.stopping {
-            return Err((Errno::Shutdown, "the export ends"));
+            return Err((Errno::Shutdown, "the export is shutting down"));
         }
         // FUA is allowed everywhere, and means nothing where nothing is written.
         if header.flags & !(known | flag::FUA) != 0 {
-            return Err((Errno::Inval, "a flag is not known for this command"));
+            return Err((Errno::Inval, "unsupported flag for this command"));
         }
         if request.changes() && shape.read_only {
             return Err((Errno::Perm, "the disk is read-only"));
@@ -469,14 +469,14 @@ impl Engine {
         }
         self.judge_range(&request, shape)?;
         if request.has(flag::FAST_ZERO) {
-            let text = "zeroes may be no faster than a write";
+            let text = "fast zeroing is not supported";
             return Err((Errno::NotSup, text));
         }
         if command == Command::Trim && !shape.discard {
-            return Err((Errno::NotSup, "the disk gives no space back"));
+            return Err((Errno::NotSup, "the disk does not support trim (discard)"));
         }
         if command == Command::BlockStatus && !(self.structured && self.allocation) {
-            return Err((Errno::Inval, "no metadata context was chosen"));
+            return Err((Errno::Inval, "no metadata context was negotiated"));
         }
         Ok(Some(request))
     }
@@ -484,7 +484,7 @@ impl Engine {
     fn judge_range(&self, request: &Request, shape: &Shape) -> Result<(), Refusal> {
         let data = matches!(request.command, Command::Read | Command::Write);
         if data && request.len > limits::REQUEST_BYTES_MAX {
-            return Err((Errno::Inval, "more bytes than one request may have"));
+            return Err((Errno::Inval, "the request exceeds the maximum length"));
         }
         if pieces::fits(shape, request.offset, u64::from(request.len)) {
             return Ok(());
@@ -495,7 +495,7 @@ impl Engine {
         }
         Err((
             Errno::Inval,
-            "the range is empty, past the end, or not in whole blocks",
+            "the range is empty, past the end of the disk, or not block-aligned",
         ))
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct Owed {
 
 impl Owed {
     pub(super) fn new(replies: mpsc::Sender<Reply>, structured: bool, cookie: u64) -> Self {
-        let text = "the disk's own code failed";
+        let text = "internal error while processing the request";
         let head = engine::failure(structured, cookie, Errno::Io, text);
         Self {
             replies,

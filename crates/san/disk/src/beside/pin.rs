@@ -94,7 +94,7 @@ impl Pin {
             true if !self.path.exists() => return None,
             true => match store.load().ok()? {
                 Some(beside) => format!("naa.{:032x}", u128::from_be_bytes(beside.naa)),
-                None => "an image without its .sanctum file".to_owned(),
+                None => "an image without a sidecar file".to_owned(),
             },
         };
         let path = self.path.clone();
