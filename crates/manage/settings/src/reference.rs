@@ -72,7 +72,8 @@ impl Page {
     fn values(&mut self, place: &str, schema: &Value) {
         let mut rows = String::new();
         for (key, property) in keys(place, schema) {
-            if table_of(property).is_some() {
+            // The kind of a device is in the heading.
+            if table_of(property).is_some() || property.get("const").is_some() {
                 continue;
             }
             let (path, name) = (shape::join(place, key), standard(place, key));
@@ -85,6 +86,7 @@ impl Page {
             for (value, meaning) in choices(property) {
                 let shown = standard(&path, value);
                 earlier.extend((shown != value).then(|| format!("`\"{value}\"`")));
+                let meaning = meaning.replace(&format!(" Also accepted as `{shown}`."), "");
                 if !meaning.is_empty() {
                     about += &format!("<br>`\"{shown}\"`: {meaning}");
                 }
@@ -193,8 +195,9 @@ fn type_of(path: &str, property: &Value) -> String {
 fn description(schema: &Value) -> String {
     let text = schema["description"].as_str().unwrap_or_default();
     let mut words = Vec::from_iter(text.split_whitespace());
-    // A final "Default: 1." only repeats the column of defaults.
-    if matches!(words[..], [.., "Default:", _]) {
+    // A final "Default: 1." repeats the column of defaults, unless that column says "not set".
+    let (_, is_optional) = without_null(schema);
+    if matches!(words[..], [.., "Default:", value] if !is_optional || value == "none.") {
         words.truncate(words.len() - 2);
     }
     words.join(" ").replace('|', "\\|")
