@@ -212,7 +212,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         .clone()
         .spawn(async move { clustered.stop().await });
     if timeout(limits::LEAVE_TIME_MAX, left).await.is_err() {
-        tracing::warn!("timed out waiting for the cluster store to close");
+        tracing::warn!("timed out waiting for the cluster database to close");
     }
     let (stopped, ()) = tokio::join!(app.stop(StopBounds::default()), async {
         if let Ok(branched) = app.branch_cache() {

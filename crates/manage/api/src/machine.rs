@@ -6,8 +6,16 @@ use serde::{Deserialize, Serialize};
 
 pub use cluster::guest::{Ask, Ending, Guest, GuestState, Inside, Journey, Phase, Progress, Waits};
 pub use cluster::machine::{Bus, Card, Drive, Firmware, Mac, Machine};
+pub use cluster::room::BASELINE;
 
 use crate::cluster::RoleText;
+
+/// The timeout of a new VM in seconds: two minutes for a shutdown, plus the time to save its memory at 50 MiB/s.
+#[must_use]
+pub fn default_timeout(machine: &Machine) -> u32 {
+    let saved = machine.memory_on.as_ref().map_or(0, |_| machine.memory);
+    (120 + saved / 50).min(cluster::limits::PATIENCE_MAX)
+}
 
 /// The subprotocol of a WebSocket to a machine: each message is a piece of what goes to its screen by VNC (RFC 6143), or over its
 /// serial line, and back.

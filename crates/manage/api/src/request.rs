@@ -392,7 +392,7 @@ pub struct Export {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct SettingsText {
-    /// The document in TOML, with standard or released key names.
+    /// The document in TOML. Both current and earlier key names are accepted.
     pub text: String,
     /// Passphrase of the secrets in an export. They replace stored secrets with the same names.
     #[serde(default, skip_serializing_if = "Option::is_none")]

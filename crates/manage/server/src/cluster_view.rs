@@ -328,7 +328,7 @@ fn what(kind: &Kind) -> String {
         } => format!("agent {provider}:{agent}"),
         Kind::Program { program, .. } => format!("program {}", program.display()),
         Kind::Share { name, path, .. } => format!("share {name} of {}", path.display()),
-        Kind::Name { name, .. } => format!("name {name}"),
+        Kind::Name { name, .. } => format!("DNS name {name}"),
         Kind::Machine { machine } => format!(
             "virtual machine with {} MiB and {} vCPUs",
             machine.memory, machine.processors
@@ -339,7 +339,7 @@ fn what(kind: &Kind) -> String {
 pub(crate) fn event(event: &Event) -> ClusterEvent {
     let entry = event.entry();
     let text = entry.map_or(
-        "An event of a type that this release does not know",
+        "Unknown event type, probably from a newer release",
         |entry| entry.text,
     );
     let message = match event.detail.is_empty() {

@@ -103,12 +103,6 @@ pub(crate) const VALIDATIONS_MAX: usize = 4;
 /// Reports of tests that are kept.
 pub(crate) const REPORTS_KEPT: usize = 50;
 
-/// In seconds: guests take their time to shut down.
-pub(crate) const PATIENCE: u32 = 120;
-
-/// Of its memory so many mebibytes are written in a second, at the least, where it is kept on a disk.
-pub(crate) const KEPT_IN_A_SECOND: u32 = 50;
-
 /// How long a member may take to tell its log.
 pub(crate) const LOG_TIME: std::time::Duration = std::time::Duration::from_secs(10);
 

@@ -242,3 +242,17 @@ fn ctrl_c_undoes_the_earlier_steps() {
     assert_eq!(asked[asked.len() - 2..], undone);
     assert!(!asked.contains(&"POST /targets".to_owned()));
 }
+
+#[test]
+fn a_rule_for_another_network_never_gets_the_new_lun_silently() {
+    let site = Site::new();
+    let service = site.start();
+    let create = |words: &str| service.run(&format!("lun create --size 16M --json {words}"));
+    create("data --network 10.1.0.0/24").ok();
+    let made = create("one --target data --network 10.2.0.0/16").json();
+    let warnings = made["warnings"].to_string();
+    assert!(warnings.contains("also exposes the new LUN"), "{warnings}");
+    let rules = service.json("access list data");
+    create("two --target data --network 10.2.3.0/24").fails(4, &["hides the new LUN"]);
+    assert_eq!(service.json("access list data"), rules);
+}

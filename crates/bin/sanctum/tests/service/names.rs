@@ -10,7 +10,7 @@ fn a_target_is_named_by_alias_or_unique_suffix() {
     let service = site.start();
     let (mail, old) = (
         "iqn.2026-11.com.example:mail",
-        "iqn.2020-01.org.example:old.mail",
+        "iqn.2020-01.org.example:old:mail",
     );
     service
         .run(&format!("target create {mail} --alias Post"))
@@ -44,8 +44,12 @@ fn a_target_is_named_by_alias_or_unique_suffix() {
     service
         .run("target delete mail")
         .fails(2, &["ambiguous", mail, old]);
+    service
+        .run("target create iqn.2026-11.com.example:backup.data")
+        .ok();
     for name in [
         "ail",
+        "data",
         "iqn.2026-11.com.example:gone",
         "iqn.2026-11.com.example",
     ] {
@@ -54,11 +58,11 @@ fn a_target_is_named_by_alias_or_unique_suffix() {
             .fails(1, &[name]);
     }
     // An alias does not win over another target's suffix.
-    service.run("target set post --alias old.mail").ok();
+    service.run("target set post --alias old:mail").ok();
     service
-        .run("target delete old.mail")
+        .run("target delete old:mail")
         .fails(2, &["ambiguous"]);
-    assert_eq!(service.json("target list").as_array().unwrap().len(), 3);
+    assert_eq!(service.json("target list").as_array().unwrap().len(), 4);
     service.run(&format!("target delete {mail}")).ok();
     assert_eq!(service.json("target show mail")["name"], old);
 }

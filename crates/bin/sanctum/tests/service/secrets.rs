@@ -295,7 +295,7 @@ fn what_of_a_change_did_not_go_well_is_a_warning() {
     run_with(&mut service.command(words), "correct-horse\n").ok();
     let warnings = service.json("event list --severity warning --code change-incomplete");
     assert_eq!(warnings.as_array().unwrap().len(), 1, "{warnings}");
-    assert_eq!(warnings[0]["subject"], "revision 2");
+    assert_eq!(warnings[0]["subject"], "generation 2");
     let message = warnings[0]["message"].as_str().unwrap();
     assert!(message.contains("secrets.toml"), "{message}");
     let change = &service.json("event list --code settings-changed")[0];

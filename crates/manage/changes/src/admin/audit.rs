@@ -10,7 +10,8 @@ use super::{Admin, AuditEntry, By, Changed};
 impl Admin {
     /// Records a change, and in events of their own what of it did not go well.
     pub(super) fn tell(&self, by: &By, what: &str, changed: &Changed<()>, later: &[String]) {
-        let subject = format!("revision {}", changed.generation);
+        // Programs filter events by subject, so it keeps the released word.
+        let subject = format!("generation {}", changed.generation);
         let mut message = format!("{} changed the settings: {what}", by.caller.name);
         if !changed.secrets_removed.is_empty() {
             let removed = changed.secrets_removed.join(", ");

@@ -176,7 +176,8 @@ async fn end_vote(app: &App, wanted: &str) -> Result<(), Problem> {
     left.map_err(|error| {
         Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
     })?;
-    let message = "This host is no longer the witness of a cluster: an administrator made it forget the cluster";
+    let message = "This host is no longer the witness of a cluster: an administrator cleared its membership (`sanctum cluster \
+     forget`)";
     app.events()
         .record(events::Draft::warning("cluster-forgotten", wanted, message));
     Ok(())
@@ -196,8 +197,7 @@ async fn forget(
     left.map_err(|error| {
         Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
     })?;
-    let message =
-        "This host is no longer a cluster node: an administrator made it forget its cluster";
+    let message = "This host is no longer a cluster node: an administrator cleared its membership (`sanctum cluster forget`)";
     app.events()
         .record(events::Draft::warning("cluster-forgotten", "host", message));
     Ok(Json(view(&app)))

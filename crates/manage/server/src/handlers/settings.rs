@@ -99,7 +99,7 @@ async fn export(
     // Before it is handed out: nobody takes secrets away without a trace.
     let deed = AuditEntry {
         code: "secrets-exported",
-        subject: format!("revision {generation}"),
+        subject: format!("generation {generation}"),
         what: "exported the settings with all secrets, encrypted with a passphrase".to_owned(),
     };
     admin.audit(&by, &deed, None);

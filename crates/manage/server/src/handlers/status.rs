@@ -95,7 +95,8 @@ fn trouble(state: &DeviceState) -> Option<&str> {
     match state {
         DeviceState::NotReady { reason } => Some(reason),
         DeviceState::Empty => Some(
-            "the contents of this RAM disk were lost at a restart; run `sanctum device load` to serve it empty",
+            "the contents of this RAM disk were lost at a restart; run `sanctum device load DEVICE` to serve it as \
+             a blank disk",
         ),
         DeviceState::Ready | DeviceState::Ejected => None,
     }

@@ -50,9 +50,7 @@ pub(super) fn plan(plan: &mut Plan, wanted: &[AccessRule]) -> Result<(), Failure
         }
     }
     for (position, rule) in (1..).zip(&target.access) {
-        let is_wanted = wanted
-            .iter()
-            .any(|other| other.initiator.eq_ignore_ascii_case(&rule.initiator));
+        let is_wanted = wanted.iter().any(|other| covers(other, rule));
         if rule.action != Action::Deny && rule.luns.is_none() && !is_wanted {
             plan.warn(format!(
                 "access rule {position} ({rule}) also exposes the new LUN"
@@ -84,14 +82,15 @@ fn allow(
         .zip(&target.access)
         .filter(|(_, rule)| overlaps(rule, wanted))
     {
-        let is_same = rule.initiator.eq_ignore_ascii_case(&wanted.initiator);
+        // Extending the LUN map of a wider rule would expose the LUN to other initiators or networks.
+        let is_wanted = covers(wanted, rule);
         let authentication = rule
             .authentication
             .as_ref()
             .unwrap_or(&target.authentication);
         let obstacle = match rule.action {
             Action::Deny | Action::ReadOnly => Some("does not allow writes"),
-            Action::Allow if rule.luns.is_some() && !is_same => Some("hides the new LUN"),
+            Action::Allow if rule.luns.is_some() && !is_wanted => Some("hides the new LUN"),
             Action::Allow if user.is_some_and(|user| !authentication.accounts.contains(user)) => {
                 Some("has other CHAP settings")
             }

@@ -37,6 +37,7 @@ fn is_iscsi_name(name: &str) -> bool {
 }
 
 /// The targets with this alias or suffix. Neither takes precedence, because a wrong guess could delete a target.
+/// For the same reason a suffix has whole `:` parts: `data` does not match `backup.data`.
 fn matching<'a>(name: &str, targets: &'a [TargetView]) -> Vec<&'a str> {
     let name = user_text::trim(name).to_lowercase();
     let targets = targets.iter().map(|view| &view.target).filter(|target| {
@@ -44,10 +45,9 @@ fn matching<'a>(name: &str, targets: &'a [TargetView]) -> Vec<&'a str> {
             .alias
             .as_ref()
             .is_some_and(|alias| alias.to_lowercase() == name);
-        let is_suffix = target
-            .name
-            .strip_suffix(&name)
-            .is_some_and(|start| start.ends_with([':', '.']));
+        let is_suffix = target.name.strip_suffix(&name).is_some_and(|start| {
+            start.ends_with(':') || start.ends_with('.') && name.contains(':')
+        });
         !name.is_empty() && (is_alias || is_suffix)
     });
     targets.map(|target| target.name.as_str()).collect()

@@ -13,7 +13,7 @@ use axum::Json;
 use axum::extract::State;
 use changes::By;
 use cluster::command::{Command, Next};
-use cluster::limits::{PATIENCE_MAX, SATA_PORTS};
+use cluster::limits::SATA_PORTS;
 use cluster::machine::{Bus, Card, Drive, Mac, Machine};
 use cluster::model::{Kind, Life, NodeId, Wish};
 use cluster::room::{BASELINE, Obstacle};
@@ -348,10 +348,6 @@ fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
         bridge: card.bridge,
         address: card.address.unwrap_or_default(),
     });
-    let patience = match memory_on {
-        Some(_) => limits::PATIENCE.saturating_add(new.memory / limits::KEPT_IN_A_SECOND),
-        None => limits::PATIENCE,
-    };
     let machine = Machine {
         identity: identity(u128::from_be_bytes(chance()?)),
         kind: new.kind.unwrap_or_else(|| BASELINE.to_owned()),
@@ -368,11 +364,12 @@ fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
         local_time: new.local_time,
         hardware: None,
     };
+    let patience = api::machine::default_timeout(&machine);
     let machine = Kind::Machine {
         machine: Box::new(machine),
     };
     let machine = Resource {
-        patience: patience.min(PATIENCE_MAX),
+        patience,
         ..Resource::new(machine)
     };
     role.resources.insert(MACHINE.to_owned(), machine);

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use api::cluster::{Kind, Resource, RoleText};
-use api::machine::{Bus, Card, Drive, Firmware, MEMORY, Mac, Machine, PROCESSORS};
+use api::machine::{
+    BASELINE, Bus, Card, Drive, Firmware, MEMORY, Mac, Machine, PROCESSORS, default_timeout,
+};
 
 use super::super::vm::{disk_of, machine_of};
 use super::keys::{self, Key};
 use super::section::{Invalid, Section, decode};
-
-/// Lets the cluster choose a machine type or CPU model that all nodes support.
-const BASELINE: &str = "baseline";
 
 /// Whether the file is a VM file. A stray `memory` or `timeout` in a role file must not create a VM.
 pub(super) fn is_vm(root: &Section<'_>) -> bool {
@@ -46,7 +45,7 @@ pub(super) fn read(
     machine.memory_on = special_disk(root, keys::STATE_DISK, name, role)?;
     machine.drives = drives(root.list(keys::DISKS)?, present, &before.drives, role)?;
     machine.cards = cards(root.list(keys::NICS)?, &before.cards)?;
-    let patience = timeout(&machine);
+    let patience = default_timeout(&machine);
     let machine = Box::new(machine);
     let resource = Resource {
         patience,
@@ -76,12 +75,6 @@ fn blank(identity: String) -> Machine {
         local_time: false,
         hardware: None,
     }
-}
-
-/// The timeout that `vm create` sets: two minutes, plus the time to save the memory at 50 MiB/s, and at most an hour.
-fn timeout(machine: &Machine) -> u32 {
-    let saved = machine.memory_on.as_ref().map_or(0, |_| machine.memory);
-    (120 + saved / 50).min(3600)
 }
 
 /// Adds a resource with the settings in `section`, and returns its name. `name` is the default.
