@@ -57,7 +57,7 @@ const Text = memo(({ page, text }: { page: string; text: string }) => (
     rehypePlugins={[[rehypeSlug, { prefix: PREFIX }]]}
     components={componentsOf(page)}
   >
-    {text}
+    {/* Raw HTML is dropped, but Markdown has no other line break in a table cell. */ text.replaceAll("<br>", "&#10;")}
   </Markdown>
 ));
 

@@ -249,6 +249,19 @@ function Access({ wish, change, wrong, touched }: AccessProps) {
           <SecretFields secret={wish.secret} onChange={(secret) => change({ secret })} />
         </>
       )}
+      {listOf(wish.initiator).length > 1 && (
+        <Alert
+          isInline
+          variant="info"
+          title={
+            wish.multiple ? "Several initiators can use this LUN at once" : "Only one initiator can log in at a time"
+          }
+        >
+          {wish.multiple
+            ? "Only cluster-aware software may share a LUN. Mounting ext4, XFS or NTFS on two hosts corrupts the file system."
+            : "For a cluster, select Allow multiple initiators in the Options step."}
+        </Alert>
+      )}
       {open && (
         <Alert isInline variant="warning" title="Any host that can reach a portal can read and write this LUN">
           Restrict access to named initiators or a network, or require CHAP.
