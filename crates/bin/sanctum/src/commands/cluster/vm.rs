@@ -212,6 +212,15 @@ impl Command {
     }
 }
 
+/// Parses `on` or `off`, or one of their usual synonyms.
+fn on_off(text: &str) -> Result<bool, &'static str> {
+    match text.to_lowercase().as_str() {
+        "on" | "true" | "t" | "yes" | "y" | "1" => Ok(true),
+        "off" | "false" | "f" | "no" | "n" | "0" => Ok(false),
+        _ => Err("expected on or off"),
+    }
+}
+
 async fn show(context: &Context, vm: &str, definition: bool) -> Result<(), Failure> {
     let machine = context.client.machine(vm).await?;
     if definition {

@@ -34,7 +34,9 @@ impl From<toml::de::Error> for Invalid {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(entry: Entry<'_>) -> Result<T, Invalid> {
-    Ok(T::deserialize(ValueDeserializer::from(entry))?)
+    let span = entry.span();
+    let decoded = T::deserialize(ValueDeserializer::from(entry));
+    decoded.map_err(|error| Invalid::new(error.span().unwrap_or(span), error.message()))
 }
 
 /// The keys of a table that have not been read yet.

@@ -4,8 +4,8 @@ use api::cluster::{ClusterView, Moves};
 use api::request::Change;
 use api::{ClientError, Code};
 use clap::Args;
-use clap::builder::BoolishValueParser;
 
+use super::on_off;
 use crate::cli::Context;
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -27,13 +27,13 @@ pub(crate) struct Rules {
     #[arg(long, value_name = "COUNT")]
     connections: Option<u8>,
     /// Encrypt migrations with TLS; otherwise anyone on the migration network can read guest memory
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
     encrypted: Option<bool>,
     /// Send only the changes to pages that were already copied (XBZRLE), for slow networks
-    #[arg(long = "xbzrle", alias = "differences", value_name = "on|off", value_parser = BoolishValueParser::new())]
+    #[arg(long = "xbzrle", alias = "differences", value_name = "on|off", value_parser = on_off)]
     differences: Option<bool>,
     /// Throttle a guest that writes to memory faster than it can be copied
-    #[arg(long = "auto-converge", alias = "slows-down", value_name = "on|off", value_parser = BoolishValueParser::new())]
+    #[arg(long = "auto-converge", alias = "slows-down", value_name = "on|off", value_parser = on_off)]
     slows_down: Option<bool>,
 }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use api::cluster::{Kind, Resource, RoleText};
 use api::machine::{Bus, Card, Drive, Machine, NewCard};
 use clap::Args;
-use clap::builder::BoolishValueParser;
 
 use super::super::role::define::{self, Place};
 use super::create::{Reach, card};
 use super::has::{disk_of, machine_of};
+use super::on_off;
 use crate::cli::Context;
 use crate::failure::Failure;
 
@@ -56,10 +56,10 @@ struct Changes {
     #[arg(long = "remove-nic", alias = "remove-bridge", value_name = "BRIDGE")]
     unplugged: Vec<String>,
     /// Provide a graphical console with keyboard and mouse
-    #[arg(long = "graphics", alias = "screen", value_name = "on|off", value_parser = BoolishValueParser::new())]
+    #[arg(long = "graphics", alias = "screen", value_name = "on|off", value_parser = on_off)]
     screen: Option<bool>,
     /// Set the hardware clock to local time instead of UTC, as Windows expects
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new())]
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
     local_time: Option<bool>,
 }
 
