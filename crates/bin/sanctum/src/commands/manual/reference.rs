@@ -18,7 +18,7 @@ const INTRODUCTION: &str = "# Command reference
 - Objects are managed with `list`, `show`, `create`, `set` and `delete`; membership with `add` and `remove`.
 - `set` changes only the options that you give. A `BOOL` is `true` or `false`.
 - Sizes take K, M, G, T or P, with or without `B` or `iB`. All are powers of 1024.
-- A target of this SAN is named by its IQN, its alias, or a unique suffix that starts after a `:` or `.`. For example,
+- A target of this SAN is named by its IQN, its alias, or a unique suffix that starts after a `:`. For example,
   `data` names `iqn.2026-11.com.example:data`. An ambiguous name is refused.
 - Secrets are read from a prompt, a file or standard input, not from the command line.
 - Results go to standard output; errors, warnings and progress go to standard error. With `--json`, a result or an
