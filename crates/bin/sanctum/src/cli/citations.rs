@@ -70,7 +70,7 @@ fn follow<'a>(mut command: &'a Command, words: &[String]) -> Result<&'a Command,
             let (name, value) = flag
                 .split_once('=')
                 .map_or((flag, None), |(name, value)| (name, Some(value)));
-            if is_placeholder(name) {
+            if name.is_empty() || is_placeholder(name) {
                 continue;
             }
             let arg =

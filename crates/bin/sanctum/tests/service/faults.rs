@@ -223,7 +223,10 @@ fn secrets_that_others_can_read_keep_the_service_from_starting() {
     std::fs::write(&path, one).unwrap();
     run(&mut site.service()).fails(
         1,
-        &["the secret of account `target` is not in", "secrets.toml"],
+        &[
+            "the secret of CHAP account `target` is missing",
+            "secrets.toml",
+        ],
     );
     std::fs::write(&path, text).unwrap();
     site.start().stop();

@@ -15,6 +15,8 @@ const B: &str = "iqn.2026-11.test:b";
 /// The settings, secrets and image files.
 fn state(site: &Site, service: &Running) -> (Value, String, usize) {
     let secrets = std::fs::read_to_string(site.dir().join("secrets/secrets.toml")).unwrap();
+    // The first line names the revision.
+    let secrets = secrets.split_once('\n').unwrap().1.to_owned();
     let images = site.dir().join("images").read_dir().unwrap().count();
     (
         service.json("settings show")["text"].clone(),
@@ -112,7 +114,6 @@ fn a_failure_leaves_everything_as_it_was() {
     let service = site.start();
     let precious = site.scratch("precious.img");
     std::fs::write(&precious, "precious").unwrap();
-    // Rewrites the secrets file in the form that the service uses.
     service.run("chap create taken --generate").ok();
     let before = state(&site, &service);
     for (words, code, text) in [

@@ -188,7 +188,7 @@ fn events_are_followed_as_they_happen() {
     assert!(events[0]["id"].as_u64() < events[1]["id"].as_u64());
     let lines = table.finish().ok().out;
     assert_eq!(lines.lines().count(), 2, "{lines}");
-    assert!(lines.contains("revision 3"), "{lines}");
+    assert!(lines.contains("generation 3"), "{lines}");
     // Ends with the service.
     let open = follow(&format!("--after {last} --code settings-changed"));
     service.stop();

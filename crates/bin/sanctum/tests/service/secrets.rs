@@ -225,7 +225,7 @@ fn secrets_go_with_their_accounts() {
 
     // Whoever knows the old secret is not let in by a later document.
     let refused = [
-        "the secret of account `bob` is not in",
+        "the secret of CHAP account `bob` is missing",
         "sanctum chap create bob",
     ];
     service
@@ -273,7 +273,7 @@ fn an_export_of_secrets_is_recorded() {
     assert_eq!(events.as_array().unwrap().len(), 1, "{events}");
     assert_eq!(
         (&events[0]["subject"], &events[0]["cause"]),
-        (&json!("revision 1"), &json!("moving"))
+        (&json!("generation 1"), &json!("moving"))
     );
     let message = events[0]["message"].as_str().unwrap();
     assert!(

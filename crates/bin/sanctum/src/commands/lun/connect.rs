@@ -178,6 +178,10 @@ pub(super) fn show(output: Output, plan: &Plan, route: &Route) -> Result<(), Fai
             format!("{} (save it now; it is not shown again)", secret.expose()),
         ));
     }
+    if plan.user.is_some() && plan.secret.is_none() {
+        let note = "not shown; put it in place of THE SECRET below";
+        fields.push(("CHAP secret", note.to_owned()));
+    }
     let mut text = format!("LUN created\n\n{}", output::block(fields));
     for (title, lines) in [
         ("Linux (open-iscsi)", linux),
