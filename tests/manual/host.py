@@ -17,7 +17,7 @@ from harness import programs, wait
 from manual.pages import ROOT
 
 #: Upper bound of one command, in seconds.
-TIMEOUT = 180.0
+TIMEOUT = 120.0
 _ENVIRONMENT = ["env", "-i", "--chdir=/srv/home", "HOME=/srv/home", "PATH=/usr/sbin:/usr/bin", "NO_COLOR=1", "PAGER=cat"]
 
 #: Gives the host its own /usr and /tmp, and the only units that its systemd can see.

@@ -156,9 +156,10 @@ pub(crate) fn hidden_twice(what: &str) -> Result<Secret, Failure> {
 
 fn hidden(question: &str) -> Result<Secret, Failure> {
     let failure = |error: &io::Error| Failure::local("cannot prompt on this terminal", error);
+    // Echo goes off first: input that arrives before that is shown and then discarded.
+    let _echo = Changed::silent().map_err(|error| failure(&error))?;
     eprint!("{question}");
     io::stderr().flush().map_err(|error| failure(&error))?;
-    let _echo = Changed::silent().map_err(|error| failure(&error))?;
     let secret = typed(limits::SECRET_BYTES_MAX);
     Ok(Secret::new(secret?))
 }
