@@ -169,7 +169,9 @@ pub(crate) fn humanize(message: &str, path: &str) -> Reason {
         && let Some((found, known)) = rest.split_once(", expected ")
     {
         let words = known.split('`').skip(1).step_by(2);
-        let words: Vec<&str> = words.map(|word| names::standard(path, word)).collect();
+        let mut words: Vec<&str> = words.map(|word| names::standard(path, word)).collect();
+        // Serde also lists the aliases of a value.
+        words.dedup();
         let suggestion = shape::nearest(found.trim_matches('`'), words.iter().copied());
         let quoted: Vec<_> = words.iter().map(|word| format!("\"{word}\"")).collect();
         return Reason {
