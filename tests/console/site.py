@@ -91,6 +91,13 @@ class Site:
     data: Path
     #: The running service.
     service: Process | None = None
+    #: The host name that the service sees.
+    name: str = "san1"
+
+    def sanctumd(self, *words: str) -> list[str]:
+        """The command line that runs `sanctumd` under this site's host name."""
+        named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name]
+        return [*named, str(programs.directory() / "sanctumd"), *words, "--data-dir", str(self.data)]
 
     def here(self, *words: str, stdin: str = "", check: bool = True) -> str:
         """`sanctum` on the host with the LUNs, which needs no password."""
@@ -106,9 +113,7 @@ class Site:
 
     def serve(self) -> None:
         """Starts the service, and waits until it is ready."""
-        service = str(programs.directory() / "sanctumd")
-        run = self.directory / "run"
-        running = self.service = self.san.start([service, "run", "--data-dir", str(self.data), "--run-dir", str(run)])
+        running = self.service = self.san.start(self.sanctumd("run", "--run-dir", str(self.directory / "run")))
 
         def ready() -> bool:
             assert running.running(), running.output()
@@ -137,10 +142,8 @@ class Site:
 
 def serving(host: Node, desk: Node, directory: Path, address: str, role: str = "san") -> Site:
     """A host whose service runs, and shows its console at an address to the desk."""
-    data = directory / "data"
-    service = str(programs.directory() / "sanctumd")
-    host.run([service, "init", "--data-dir", str(data), "--role", role, "--size", str(64 << 20)])
-    there = Site(host, desk, directory, data)
+    there = Site(host, desk, directory, directory / "data", name=f"{role}1")
+    host.run(there.sanctumd("init", "--role", role, "--size", str(64 << 20)))
     there.serve()
     there.here("host", "console", address)
     page = ["curl", "-sk", f"https://{address}:7260/"]

@@ -291,5 +291,5 @@ def test_every_page_is_whole(context: Context) -> None:
         browser.ask("POST", "/branch/contents", portal).json()
         for path in ("disk.iso", "disk.iso", "note.txt", "updates.zip"):
             _get(there, f"{URL}/{path}")
-        faults = faults_of(people, BRANCH_PAGES, {"/branch": "branch"})
+        faults = faults_of(people, BRANCH_PAGES, {"/branch": ("branch", 784)})
         expect(not faults, "\n".join(faults))

@@ -252,7 +252,7 @@ def _furnish(there: Site) -> None:
         there.here("lun", "create", lun, "--size", size, *hosts, "--chap")
 
 
-def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, str]) -> list[str]:
+def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, tuple[str, int]]) -> list[str]:
     """Light and dark, narrow and wide: barriers for people with disabilities, and what the pages complain of."""
     faults: list[str] = []
     for dark in (False, True):
@@ -263,7 +263,7 @@ def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, str]) -> 
             wait.until(f"{path} has loaded", lambda: window.page.get_by_text("Loading").count() == 0, 15)
             faults += [f"{path}: {each}" for each in window.barriers()]
             if path in pictures and not dark:
-                window.picture(pictures[path])
+                window.picture(*pictures[path])
         faults += window.complaints
     narrow = people.window("anna", width=400)
     title = ""
@@ -284,5 +284,5 @@ def test_every_page_is_whole(context: Context) -> None:
     with site(context) as there, desk(there) as people:
         there.add("anna", "administrator")
         _furnish(there)
-        faults = faults_of(people, PAGES, {"/": "dashboard", "/targets": "targets"})
+        faults = faults_of(people, PAGES, {"/": ("dashboard", 1030), "/targets": ("targets", 660)})
         expect(not faults, "\n".join(faults))

@@ -89,17 +89,21 @@ def test_devices(context: Context) -> None:
         window.press("Delete device and data")
         window.sees("Device mail deleted")
         wait.until("the file is gone", lambda: not file.exists(), 10)
-        _details_are_collapsed(window, there, context.directory / "lost.iso")
         expect_equal(window.unforeseen("/devices/mail"), [], "what the page complained of")
+        _details_are_collapsed(window, there, context.directory / "lost.iso")
 
 
 def _details_are_collapsed(window: Window, there: Site, image: Path) -> None:
     """A table cell shows a short status. The reason is behind an expander."""
     iso.write(image, "LOST", {"README.TXT": b"read me"})
     there.here("device", "create", "iso", "lost", "--path", str(image))
-    there.here("device", "eject", "lost")
     image.unlink()
-    there.here("device", "load", "lost", check=False)
+    assert there.service
+    there.service.kill()
+    there.serve()
+    window.sees("Sign in to")
+    window.sign_in("anna")
+    window.open("/devices")
     cell = window.page.get_by_role("row").filter(has_text="lost").locator("[data-label=Status]")
     wait.until("a short status", lambda: cell.inner_text().split() == ["Not", "ready", "Details"], 15)
     window.press("Details")

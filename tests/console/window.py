@@ -122,7 +122,7 @@ class Window:
         """Waits until no dialog is open any more."""
         expect(self.page.get_by_role("dialog")).to_have_count(0, timeout=PATIENCE)
 
-    def picture(self, name: str, height: int = 800) -> None:
+    def picture(self, name: str, height: int) -> None:
         """Saves a screenshot for the manual as `name`.png in the directory SANCTUM_SCREENSHOTS, if that is set."""
         kept = os.environ.get("SANCTUM_SCREENSHOTS")
         if kept:

@@ -85,11 +85,11 @@ function All() {
                   </>
                 ),
               },
-              { title: "Cache mode", by: (device) => device.cache, cell: (device) => labelOf(device.cache) },
+              { title: "Cache", by: (device) => device.cache, cell: (device) => labelOf(device.cache) },
               {
                 title: "Mapped as",
                 by: (device) => device.lun?.target ?? "",
-                cell: (device) => <LunOf device={device} />,
+                cell: (device) => <LunOf device={device} short />,
               },
               {
                 title: "Reserved by",

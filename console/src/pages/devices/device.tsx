@@ -34,11 +34,12 @@ export const notesOf = ({ live }: Device) => [
   ...(live?.notes ?? []),
 ];
 
-export function LunOf({ device: { lun } }: { device: Device }) {
+/** With `short`, the target is named by the end of its IQN. */
+export function LunOf({ device: { lun }, short }: { device: Device; short?: boolean }) {
   if (!lun) return "Not mapped";
   return (
     <Link href={`~/targets/at/${encodeURIComponent(lun.target)}`}>
-      LUN {lun.number} of {exact(lun.target)}
+      LUN {lun.number} of {short ? lun.target.split(":").pop() : exact(lun.target)}
     </Link>
   );
 }
