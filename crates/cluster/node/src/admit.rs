@@ -311,6 +311,7 @@ pub async fn disk(
         key: text(&node.keyring().signer_public()),
         target: target.to_owned(),
         lun,
+        short_names: true,
     };
     let granted: DiskGranted = call(&guest.links, &guest.place, "disk", &grant).await?;
     let mut commands = Vec::new();
@@ -335,7 +336,7 @@ pub async fn disk(
         guests = Some(account(node, &mut commands, key, (user, &secret))?);
     }
     let disk = Disk {
-        target: target.to_owned(),
+        target: granted.target.unwrap_or(grant.target),
         lun,
         portals: granted.portals,
         identity: granted.identity,

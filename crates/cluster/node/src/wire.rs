@@ -104,6 +104,9 @@ pub struct DiskGrant {
     pub target: String,
     /// The LUN's number.
     pub lun: u16,
+    /// Whether `target` may be an alias or a suffix. Nodes of the first release would store it as the full name.
+    #[serde(default)]
+    pub short_names: bool,
 }
 
 /// The portals of a target, as the cluster knows them.
@@ -127,6 +130,9 @@ pub struct SanAddresses {
 /// A LUN that a cluster may use.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct DiskGranted {
+    /// The full name of the target. SANs of the first release omit it.
+    #[serde(default)]
+    pub target: Option<String>,
     /// What the unit says it is (`naa.…`).
     pub identity: String,
     /// The target's portals.

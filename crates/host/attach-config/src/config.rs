@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Settings of this host's iSCSI initiator.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// Initiator name (IQN) of this host. Default: generated on first use.
@@ -66,7 +66,7 @@ impl Config {
 }
 
 /// A portal at which this host discovers targets.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiscoveryPortal {
     /// IP address and port of the portal. Default port: 3260.
@@ -98,7 +98,7 @@ impl Proof {
 }
 
 /// A CHAP account of the initiator.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Account {
     /// Name by which portals and attachments refer to the account: 1 to 64 letters, digits or `-_.:@`.

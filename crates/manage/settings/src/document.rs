@@ -11,7 +11,6 @@ use crate::alert::{self, Alert};
 use crate::export::SealedSecrets;
 use crate::limits;
 use crate::problem::CheckError;
-use crate::sections;
 
 /// The version of the document's language that this release writes and reads.
 pub const VERSION: u32 = 1;
@@ -30,13 +29,11 @@ pub struct Document {
     pub service: ServiceSettings,
     /// The iSCSI target service: portals, devices, CHAP accounts and targets.
     #[serde(default)]
-    #[schemars(with = "sections::Iscsi")]
     pub iscsi: Config,
     /// The iSCSI initiator of this host, and the LUNs that it attaches. An attachment that is removed from the
     /// document goes offline when its disk is no longer in use. A changed attachment uses its new settings the next
     /// time it comes online.
     #[serde(default, skip_serializing_if = "attach_config::Config::is_empty")]
-    #[schemars(with = "sections::Initiator")]
     pub initiator: attach_config::Config,
     /// The branch cache. Requires `service.role = "branch"`.
     #[serde(default, skip_serializing_if = "branch_config::Config::is_empty")]

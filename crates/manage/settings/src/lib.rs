@@ -87,7 +87,6 @@ mod reference;
 mod rollback;
 mod screen;
 mod secrets;
-mod sections;
 mod shape;
 mod storage;
 mod store;

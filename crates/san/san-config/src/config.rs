@@ -1,5 +1,6 @@
 //! The SAN's part of the settings document.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::chap::{Authentication, ChapAccount};
@@ -8,7 +9,7 @@ use crate::portal::{Isns, Portal};
 use crate::target::Target;
 
 /// Settings of the iSCSI service.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Eq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// Portals: the addresses that accept iSCSI connections. At most 256.

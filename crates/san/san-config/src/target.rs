@@ -61,6 +61,30 @@ fn lower_case<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
 }
 
 impl Target {
+    /// Whether `short` is the alias of this target or a suffix of its name.
+    ///
+    /// A wrong guess could delete a target. So a suffix has whole `:` parts (`data` does not match `backup.data`), and
+    /// an iSCSI name is never a short name.
+    pub fn has_short_name(&self, short: &str) -> bool {
+        let short = user_text::trim(short).to_lowercase();
+        let is_alias = self
+            .alias
+            .as_ref()
+            .is_some_and(|alias| alias.to_lowercase() == short);
+        let is_suffix = (self.name.strip_suffix(&short)).is_some_and(|start| {
+            start.ends_with(':') || start.ends_with('.') && short.contains(':')
+        });
+        !short.is_empty() && !Self::is_iscsi_name(&short) && (is_alias || is_suffix)
+    }
+
+    /// Whether a name starts like an iSCSI name.
+    pub fn is_iscsi_name(name: &str) -> bool {
+        let name = user_text::trim(name).to_lowercase();
+        ["iqn.", "eui.", "naa."]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    }
+
     /// One without LUNs that nobody may use yet, with everything else at its default.
     pub fn new(name: impl Into<String>) -> Self {
         Self {

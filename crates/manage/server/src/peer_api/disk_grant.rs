@@ -30,11 +30,14 @@ pub(super) async fn disk(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<DiskGranted>, Failed> {
-    let grant: DiskGrant = parsed(&body)?;
+    let mut grant: DiskGrant = parsed(&body)?;
     let enrolment = enrolment(&grant)?;
     // A typing error does not use the token up.
     with_token(&machine, &caller, &headers, Purpose::Disk, false)?;
     let app = &machine.app;
+    if grant.short_names {
+        grant.target = full_name(app, &grant.target)?;
+    }
     let device = device(app, &grant)?;
     let trust = machine.clustered.trust();
     trust.check(&grant.membership).map_err(|error| {
@@ -59,6 +62,7 @@ pub(super) async fn disk(
     let portals = portals_of(app, &grant.target, &[])?;
     let told = |secret: &SecretString| Sealed(secret.expose_secret().as_bytes().to_vec().into());
     Ok(Json(DiskGranted {
+        target: Some(grant.target.clone()),
         identity,
         portals,
         chap_secret: Some(told(&nodes.1)),
@@ -144,6 +148,23 @@ fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
         tag: grant.tag.try_into().map_err(|_| senseless())?,
         key: iscsi_target::Hex(key.ok_or_else(senseless)?),
     })
+}
+
+/// The name of the one target with this alias or suffix. Any other name is returned unchanged.
+fn full_name(app: &App, name: &str) -> Result<String, Problem> {
+    let current = app.current()?;
+    let targets = current.document.iscsi.targets.iter();
+    let mut matching = targets.filter(|target| target.has_short_name(name));
+    match (matching.next(), matching.next()) {
+        (Some(first), Some(second)) => {
+            let what = format!(
+                "the target name {name} is ambiguous: it matches {} and {}",
+                first.name, second.name
+            );
+            Err(Problem::new(Code::InvalidRequest, what).next("use the full IQN"))
+        }
+        (only, _) => Ok(only.map_or(name, |target| &target.name).to_owned()),
+    }
 }
 
 fn device(app: &App, grant: &DiskGrant) -> Result<san_config::info::DeviceInfo, Problem> {
@@ -370,6 +391,7 @@ mod unit {
             certificate: Vec::new(),
         };
         DiskGrant {
+            short_names: false,
             name: "blue".to_owned(),
             membership,
             tag: 1,

@@ -27,7 +27,7 @@ pub(crate) enum Command {
     },
     /// Add a LUN as a cluster disk; all nodes can log in, but only the owner can write
     #[command(after_help = "Examples:\n  \
-        sanctum cluster disk add data --target iqn.2026-11.com.example:cluster --san - --format ext4\n  \
+        sanctum cluster disk add data --target data --san - --format ext4\n  \
         sanctum cluster disk add old --target iqn.1992-04.com.example:vol1 --portal 10.0.2.20 --chap-user web")]
     Add(Box<Add>),
     /// Remove a disk from the cluster; its data is kept
@@ -43,7 +43,7 @@ pub(crate) enum Command {
 pub(crate) struct Add {
     /// Name for the cluster disk
     name: String,
-    /// Full IQN of the target; `sanctum target list` on the SAN shows it
+    /// IQN of the target; with --san, also its alias or a unique suffix
     #[arg(long, value_name = "IQN")]
     target: String,
     /// LUN number

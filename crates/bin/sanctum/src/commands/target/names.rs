@@ -1,5 +1,6 @@
 //! Short names of targets: finding a target by alias or suffix, and generating an IQN from a word.
 
+use api::config::Target;
 use api::view::TargetView;
 use api::{Code, Problem};
 
@@ -13,7 +14,7 @@ const DEFAULT_PREFIX: &str = "iqn.2026-11.local.sanctum";
 /// Returns the IQN of the target that a user means. A name that matches no target is returned unchanged, for the
 /// service to report.
 pub(crate) async fn resolve(context: &Context, name: &str) -> Result<String, Failure> {
-    if is_iscsi_name(name) {
+    if Target::is_iscsi_name(name) {
         return Ok(name.to_owned());
     }
     match matching(name, &context.client.targets().await?).as_slice() {
@@ -29,27 +30,10 @@ pub(crate) async fn resolve(context: &Context, name: &str) -> Result<String, Fai
     }
 }
 
-fn is_iscsi_name(name: &str) -> bool {
-    let name = user_text::trim(name).to_lowercase();
-    ["iqn.", "eui.", "naa."]
-        .iter()
-        .any(|prefix| name.starts_with(prefix))
-}
-
 /// The targets with this alias or suffix. Neither takes precedence, because a wrong guess could delete a target.
-/// For the same reason a suffix has whole `:` parts: `data` does not match `backup.data`.
 fn matching<'a>(name: &str, targets: &'a [TargetView]) -> Vec<&'a str> {
-    let name = user_text::trim(name).to_lowercase();
-    let targets = targets.iter().map(|view| &view.target).filter(|target| {
-        let is_alias = target
-            .alias
-            .as_ref()
-            .is_some_and(|alias| alias.to_lowercase() == name);
-        let is_suffix = target.name.strip_suffix(&name).is_some_and(|start| {
-            start.ends_with(':') || start.ends_with('.') && name.contains(':')
-        });
-        !name.is_empty() && (is_alias || is_suffix)
-    });
+    let targets = targets.iter().map(|view| &view.target);
+    let targets = targets.filter(|target| target.has_short_name(name));
     targets.map(|target| target.name.as_str()).collect()
 }
 
