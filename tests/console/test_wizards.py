@@ -145,7 +145,7 @@ def _look(people: Desk, first: Machine) -> None:
             window.misses("Loading")
             faults += [f"{path}: {each}" for each in window.barriers()]
             if path == "/cluster" and not dark:
-                window.picture("cluster", height=1100)
+                window.picture("cluster", height=1110)
         faults += window.complaints
     expect(not faults, "\n".join(faults))
 

@@ -269,7 +269,7 @@ function Disks({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
       keyOf={(disk) => disk.name}
       columns={[
         { title: "Name", by: (disk) => disk.name, cell: (disk) => disk.name },
-        { title: "LUN identifier", cell: (disk) => <span className="exact">{disk.unit}</span> },
+        { title: "Target and LUN", cell: (disk) => <span className="exact">{disk.unit}</span> },
         { title: "Owner", cell: (disk) => disk.owner ?? "None" },
         { title: "Role", cell: (disk) => disk.role ?? "None" },
         { title: "SAN", cell: (disk) => disk.san ?? "Third-party" },

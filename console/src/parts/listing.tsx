@@ -95,7 +95,7 @@ export function Listing<T>({ label, rows, columns, keyOf, actions, empty, tools 
               {columns.map((column, index) => (
                 <Th
                   key={column.title}
-                  modifier="nowrap"
+                  modifier={column.by ? "nowrap" : "wrap"}
                   sort={
                     column.by && {
                       columnIndex: index,

@@ -80,7 +80,7 @@ export function Moves({ machine }: { machine?: string }) {
               {
                 title: "Finished",
                 by: ({ ended }) => ended,
-                cell: ({ ended }) => <span className="whole">{moment(ended)}</span>,
+                cell: ({ ended }) => moment(ended),
               },
               ...(machine ? [] : [{ title: "VM", by: byRole, cell: byRole }]),
               { title: "Nodes", cell: wayOf },
