@@ -98,7 +98,7 @@ def _client_alone(tree: Tree, client: str) -> None:
     expect("sanctum" in tree.run("sanctum", "--version"), "the client runs")
     expect(not tree.place("/usr/bin/sanctumd").exists(), "no service")
     for file in ("bash-completion/completions/sanctum", "zsh/vendor-completions/_sanctum"):
-        expect("target" in tree.place(f"/usr/share/{file}").read_text(), file)
+        expect("SANCTUM_COMPLETE" in tree.place(f"/usr/share/{file}").read_text(), file)
 
 
 @case(seconds=600)

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod citations;
 pub(crate) mod synonyms;
+mod tips;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -233,7 +234,9 @@ impl Cli {
         words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     ) -> Result<Self, clap::Error> {
         let mut command = command();
-        let matches = command.try_get_matches_from_mut(words)?;
+        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let parsed = command.try_get_matches_from_mut(&words);
+        let matches = parsed.map_err(|error| tips::add(error, &words))?;
         let mut cli = Self::from_arg_matches(&matches)?;
         if cli.json && !has_own_json(&command, &matches) {
             cli.output = Format::Json;

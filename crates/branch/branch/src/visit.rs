@@ -38,7 +38,7 @@ pub enum VisitError {
     #[error("invalid URL `{0}`: expected http:// or https://")]
     Address(String),
     /// The server, or the proxy, says no.
-    #[error("the server returned {0}{1}")]
+    #[error("the request failed with status {0}{1}")]
     Refused(StatusCode, String),
     /// The content is another one than before.
     #[error("the content changed on the server")]
@@ -230,7 +230,10 @@ impl Visitor {
                 None => return Ok(answer),
             }
         }
-        let reason = format!(" more than {} times in a row", limits::REDIRECTIONS_MAX);
+        let reason = format!(
+            ": redirected more than {} times in a row",
+            limits::REDIRECTIONS_MAX
+        );
         Err(VisitError::Refused(StatusCode::FOUND, reason))
     }
 

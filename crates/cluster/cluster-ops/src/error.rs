@@ -108,7 +108,7 @@ impl Error {
             }
             Self::MakeToken(_) => "try again",
             Self::Unreachable(_) => {
-                "check that the host is running and reachable, then create a new token there with `sanctum host token`"
+                "on that host, check the service with `sanctum status` and its addresses with `sanctum host show`"
             }
             Self::InvalidAddress(_) => "use the form 10.0.0.100/24",
             Self::NotCreated(_) => {
@@ -140,7 +140,7 @@ const fn command_advice(error: &AskError) -> &'static str {
         }
         AskError::Refused(Refusal::Exists { .. }) => "choose another name",
         AskError::Refused(Refusal::Needed { .. }) => {
-            "resolve this conflict, then repeat the command"
+            "check the current state with `sanctum cluster status`"
         }
         AskError::Refused(Refusal::Changed) => {
             "review the current configuration, then repeat your change"
@@ -148,7 +148,7 @@ const fn command_advice(error: &AskError) -> &'static str {
         AskError::Refused(Refusal::Stale { .. }) => {
             "check `sanctum cluster status`, then repeat the command"
         }
-        AskError::Refused(_) => "fix the reported problem, then repeat the command",
+        AskError::Refused(_) => "nothing was changed; correct the command or the definition",
         AskError::Failed(_) | AskError::Form => {
             "check that the cluster has quorum with `sanctum cluster status`"
         }

@@ -249,7 +249,7 @@ catalogue! {
         "The file system check found errors that it cannot repair automatically.",
         "Stop the role, back up the disk, then run `fsck`.";
     DiskWaits = 405, "disk-waits", Warning, "All paths to a cluster disk are down; I/O is waiting.",
-        "No portal of the disk's SAN responds.", "Check the SAN and the storage network.";
+        "No portal of the disk's SAN responds, or the SAN refuses the login.", "Check the storage network, and the SAN's events and access rules.";
     PathLost = 406, "path-lost", Warning, "A path to a cluster disk is down; I/O continues on the other paths.",
         "A portal or the network to it is down.", "Check the portal and the storage network.";
     PathsBack = 407, "paths-back", Info, "All paths to a cluster disk are up again.", "", "";

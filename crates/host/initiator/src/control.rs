@@ -136,7 +136,8 @@ impl Session {
                     let refused = match (status, redirect) {
                         (_, Some(to)) => format!("the target redirects to {to}; use that portal"),
                         (Some(LoginStatus::AuthenticationFailure), _) => {
-                            "authentication failed; check the CHAP account and secret".to_owned()
+                            "authentication failed; check the CHAP account (--chap-user) and secret"
+                                .to_owned()
                         }
                         (Some(status), _) => format!("login status {status:?} ({code:#06x})"),
                         (None, _) => format!("login status {code:#06x}"),

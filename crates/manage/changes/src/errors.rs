@@ -51,7 +51,8 @@ pub fn service(error: &ServiceError) -> Problem {
         ServiceError::Device { device, .. } => Problem::new(Code::Refused, text)
             .causes(error)
             .next(format!(
-                "fix the error of device {device} and try again; nothing was changed"
+                "check the path of device {device}, and that the service's user (sanctum-san in the packages) owns it; \
+                 nothing was changed"
             )),
         _ => Problem::new(Code::Internal, text)
             .causes(error)

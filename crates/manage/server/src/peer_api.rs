@@ -183,7 +183,7 @@ fn refuse(machine: &PeerState, host: Fingerprint, refusal: Refused) -> Failed {
     machine.app.events().record(draft);
     let problem = Problem::new(Code::Forbidden, refusal.to_string());
     problem
-        .next("create a new token on that host with `sanctum host token`")
+        .next("tokens are created with `sanctum host token --for PURPOSE`")
         .into()
 }
 

@@ -39,13 +39,13 @@ pub enum Refused {
     /// No such token waits.
     #[error(
         "the token is unknown or expired: tokens expire after {} minutes and when sanctumd restarts. Create a new \
-         one with `sanctum host token` on that host",
+         one on that host",
         limits::TOKEN_TIME.as_secs() / 60
     )]
     Unknown,
     /// It was used.
     #[error(
-        "the token was already used: create a new one with `sanctum host token` on that host. If you did not use \
+        "the token was already used: create a new one on that host. If you did not use \
          it, it has leaked: check `sanctum event list` there"
     )]
     Used,

@@ -267,7 +267,8 @@ impl Notice {
     pub const fn next_step(&self) -> Option<&'static str> {
         match self {
             Self::LoginRefused { .. } => Some(
-                "check the initiator's name, address and CHAP secret against the target's access rules and accounts",
+                "check the initiator's name, address and CHAP secret against the target's access rules and accounts, \
+                 and that the portal is not drained",
             ),
             Self::DeviceFailed { .. } => Some("fix the cause, then load the device"),
             Self::NoSpace { .. } | Self::SpaceShort { .. } => {

@@ -10,10 +10,14 @@ use ipnet::IpNet;
 use user_text::address;
 
 use crate::cli::Context;
-use crate::commands::listed;
 use crate::commands::target::names::resolve;
 use crate::commands::target::{Proof, hashes};
+use crate::commands::{listed, nothing_done};
 use crate::failure::Failure;
+use crate::prompt::{self, Consent};
+
+/// The start of the initiator names that cluster nodes and their VMs log in with.
+const CLUSTER_NAMES: &str = "iqn.2026-11.local.sanctum:cluster.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -56,6 +60,8 @@ pub(crate) enum Command {
         target: String,
         /// Rule number, as shown by `sanctum access list`
         position: usize,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Move an access rule to another position
     #[command(after_help = "Examples:\n  sanctum access move data 3 1")]
@@ -191,13 +197,11 @@ impl Command {
             }
             Self::Add(add) => add.run(context).await,
             Self::Set(update) => update.run(context).await,
-            Self::Remove { target, position } => {
-                let target = resolve(context, &target).await?;
-                let applied = client.remove_rule(&target, position).await?;
-                context
-                    .output
-                    .done(&applied, &format!("rule {position} of {target} removed"))
-            }
+            Self::Remove {
+                target,
+                position,
+                consent,
+            } => remove(context, &target, position, consent).await,
             Self::Move {
                 target,
                 position,
@@ -214,6 +218,33 @@ impl Command {
             }
         }
     }
+}
+
+/// Removes a rule. A cluster's own rule needs confirmation on a terminal, and gets a warning elsewhere.
+async fn remove(
+    context: &Context,
+    target: &str,
+    position: usize,
+    consent: Consent,
+) -> Result<(), Failure> {
+    let target = resolve(context, target).await?;
+    let rules = context.client.target(&target).await?.target.access;
+    let rule = position.checked_sub(1).and_then(|index| rules.get(index));
+    if rule.is_some_and(|rule| rule.initiator.starts_with(CLUSTER_NAMES)) {
+        let warning = format!(
+            "warning: rule {position} admits a failover cluster. Without it, the cluster's I/O on this target stops \
+             until you repeat `sanctum cluster disk add`."
+        );
+        if consent.yes || !prompt::interactive() {
+            eprintln!("{warning}");
+        } else if !consent.given(&warning, "Remove the rule?")? {
+            return nothing_done(context);
+        }
+    }
+    let applied = context.client.remove_rule(&target, position).await?;
+    context
+        .output
+        .done(&applied, &format!("rule {position} of {target} removed"))
 }
 
 fn decided(decision: &api::view::Decision) -> Vec<String> {

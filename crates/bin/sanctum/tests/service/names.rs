@@ -138,3 +138,25 @@ fn status_shows_the_rows_of_the_role() {
         assert!(shown.contains(row) && !shown.contains("targets"), "{shown}");
     }
 }
+
+#[test]
+fn removing_the_rule_of_a_cluster_names_the_remedy() {
+    let site = Site::new();
+    let service = site.start();
+    service.run("target create data").ok();
+    service
+        .run("access add data allow --initiator iqn.2026-11.local.sanctum:cluster.1f.*")
+        .ok();
+    service
+        .run("access add data allow --network 10.0.0.0/8")
+        .ok();
+    assert_eq!(service.run("access remove data 2").ok().err, "");
+    assert!(
+        service
+            .run("access remove data 1")
+            .ok()
+            .err
+            .contains("sanctum cluster disk add")
+    );
+    assert_eq!(service.json("access list data"), json!([]));
+}

@@ -292,7 +292,7 @@ impl State {
         if let Some((role, _)) = self.roles.iter().find(|(_, standing)| of_role(standing)) {
             return Err(Refusal::Needed {
                 name: name.to_owned(),
-                by: format!("role {role}"),
+                by: format!("role {role}: delete the role first, or take the key out of it"),
             });
         }
         self.secrets
@@ -353,7 +353,7 @@ impl State {
         if let Some(role) = self.role_of_disk(name) {
             return Err(Refusal::Needed {
                 name: name.to_owned(),
-                by: format!("role {role}"),
+                by: format!("role {role}: delete the role first, or take the disk out of it"),
             });
         }
         self.disks.remove(name);

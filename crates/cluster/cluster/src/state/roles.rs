@@ -223,9 +223,10 @@ impl State {
                 .or_else(|| self.obstacle(&taken, standing, node))
         };
         match to {
-            Some(node) if node == here => {
-                Err(check::senseless(name, "the role is already on that node"))
-            }
+            Some(node) if node == here => Err(check::senseless(
+                name,
+                "the role is already on that node: choose another node",
+            )),
             Some(node) if !standing.role.is_possible(node) => Err(check::senseless(
                 name,
                 "that node is not a possible owner: choose another node, or add it to `possible-owners`",

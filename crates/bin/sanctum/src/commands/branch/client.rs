@@ -282,6 +282,7 @@ pub(super) async fn servers(context: &Context) -> Result<(), Failure> {
         let status = caches.iter().find(|cache| cache.address == server.address);
         let known = match &server.thumbprint {
             Some(thumbprint) => format!("thumbprint {thumbprint}"),
+            None if server.offers_over_tls().is_none() => String::new(),
             None => "certificate authority".to_owned(),
         };
         vec![

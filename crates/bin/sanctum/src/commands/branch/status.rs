@@ -71,7 +71,7 @@ fn fields(status: &Status, contents: &[Content]) -> Vec<(&'static str, String)> 
 
 fn mode(status: &Status) -> String {
     let mode = match status.mode {
-        Mode::Disabled => "disabled: downloads bypass the cache",
+        Mode::Disabled => "disabled: this host's own downloads bypass the cache",
         Mode::Local => "local: downloads use only this host's cache",
         Mode::Distributed => "distributed: content is shared with peers on the same subnet",
         Mode::Hosted => return hosted(&status.hosted_caches),
@@ -198,7 +198,7 @@ mod tests {
             ..Status::default()
         };
         insta::assert_snapshot!(output::block(fields(&status, &[])), @r"
-        mode        disabled: downloads bypass the cache
+        mode        disabled: this host's own downloads bypass the cache
         cache       0 B of 1 GiB, 0 segments in /d
         downloaded  nothing yet
         warnings    not configured; run one of these commands:

@@ -56,6 +56,9 @@ impl Definition {
             let mut role = role::read(&mut root)?;
             if vm::is_vm(&root) {
                 vm::read(&mut root, &mut role, present, uuid)?;
+            } else if root.has(keys::same("cpus")) || root.has(keys::same("memory")) {
+                let message = "this looks like a VM file, but it has no [[disks]] table";
+                return Err(Invalid::new(0..0, message));
             }
             root.finish().map(|()| role)
         };

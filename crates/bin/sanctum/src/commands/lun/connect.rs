@@ -42,6 +42,9 @@ impl Route {
             plan.warn(format!(
                 "{fault}. Add a portal with `sanctum portal create storage ADDRESS`"
             ));
+            if context.client.status().await?.role != api::view::ServiceRole::San {
+                plan.warn("this host is not set up as a SAN; to use a SAN, run the command there or add --on HOST".to_owned());
+            }
             addresses = local;
         }
         let host = match context.client.place() {
@@ -84,10 +87,8 @@ fn secret(plan: &Plan) -> &str {
 
 fn linux(plan: &Plan, route: &Route) -> Vec<String> {
     let portal = posix(&route.first());
-    let node = format!(
-        "iscsiadm -m node -T {} -p {portal}",
-        posix(&plan.target.name)
-    );
+    // Without a portal, the commands apply to all portals that discovery found.
+    let node = format!("iscsiadm -m node -T {}", posix(&plan.target.name));
     let set =
         |name: &str, value: &str| format!("{node} -o update -n node.{name} -v {}", posix(value));
     let mut lines = vec![format!("iscsiadm -m discovery -t sendtargets -p {portal}")];

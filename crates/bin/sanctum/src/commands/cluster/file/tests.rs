@@ -339,6 +339,11 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "line 3: invalid `address`",
     ),
     ("\nmemory = \"lots\"\n", DISK, "line 2: invalid `memory`"),
+    (
+        "cpus = 1\n",
+        "[[disk]]\ndisk = \"a\"",
+        "has no [[disks]] table",
+    ),
     ("\ncores = 4\n", DISK, "line 2: unknown key `cores`"),
     (
         "\n",
