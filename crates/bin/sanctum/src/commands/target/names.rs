@@ -37,10 +37,10 @@ fn matching<'a>(name: &str, targets: &'a [TargetView]) -> Vec<&'a str> {
     targets.map(|target| target.name.as_str()).collect()
 }
 
-/// Whether a name for a new target is a plain word. Text with a `.` or `:` is taken for an iSCSI name, so that a
+/// Whether a name for a new target is a plain word. Text with a space, `.` or `:` is taken for an iSCSI name, so that a
 /// mistyped IQN is refused.
 pub(crate) fn is_short(name: &str) -> bool {
-    !name.contains(['.', ':'])
+    !name.contains(['.', ':', ' '])
 }
 
 /// Lowercase letters and digits of a text, with `-` for each run of other characters.
