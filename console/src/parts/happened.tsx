@@ -35,6 +35,9 @@ export function Happened({ event }: { event: Told }) {
   );
 }
 
+/** The API names a revision of the settings "generation N". */
+const objectOf = ({ subject }: Schemas["Event"]) => subject.replace(/^generation (?=\d+$)/, "revision\u00a0");
+
 export const eventColumns = [
   {
     title: "Time",
@@ -46,6 +49,6 @@ export const eventColumns = [
     by: (event: Schemas["Event"]) => Object.keys(COLORS).indexOf(event.severity),
     cell: (event: Schemas["Event"]) => <Weight severity={event.severity} />,
   },
-  { title: "Object", by: (event: Schemas["Event"]) => event.subject, cell: (event: Schemas["Event"]) => event.subject },
+  { title: "Object", by: objectOf, cell: objectOf },
   { title: "Message", cell: (event: Schemas["Event"]) => <Happened event={event} /> },
 ];
