@@ -42,6 +42,7 @@ LONG = (
     "console/test_elsewhere.py::*",
     "console/test_host.py::*",
     "console/test_machines.py::*",
+    "console/test_manual.py::*",
     "console/test_pages.py::test_a_viewer_is_offered_nothing",
     "console/test_pages.py::test_every_page_is_whole",
     "console/test_pages.py::test_the_service_dies_and_comes_back",

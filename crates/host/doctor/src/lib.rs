@@ -68,7 +68,7 @@
 //!    alone.
 //! 5. If it can be mended from here: a variant of [`fix::Fix`], its steps in `fix/plan.rs` with what
 //!    undoes them, and a case in `tests/doctor` that checks by other means that it was mended.
-//! 6. Its line in `docs/doctor.md`.
+//! 6. A mention in `docs/troubleshooting.md` if it checks a new subject or has a fix.
 
 #![forbid(unsafe_code)]
 

@@ -203,6 +203,9 @@ fn ctrl_c_undoes_the_earlier_steps() {
     let fake = Fake::new(move |request, _| {
         let answer = match request {
             "GET /discovery" => json!({}),
+            "GET /portals" => {
+                json!([{"name": "storage", "address": "10.0.2.10", "listening": true, "connections": 0}])
+            }
             "POST /chap" => {
                 json!({"secret": "data", "file": "/x", "generated": false, "generation": 2})
             }

@@ -662,7 +662,8 @@ fn commands_are_those_that_help_here() {
         host.clock = Fact::seen("t", clock("chrony"));
     });
     assert_eq!(found.saw, "not synchronized (source: chrony)");
-    assert!(found.mend.starts_with("chronyc sources"), "{}", found.mend);
+    let expected = "check the time servers with `chronyc sources -v`";
+    assert!(found.mend.starts_with(expected), "{}", found.mend);
     for (installer, command) in [("apt", "apt install chrony"), ("dnf", "dnf install chrony")] {
         let found = fault(Role::San, |host, _| {
             host.installer = Fact::seen("t", installer.to_owned());

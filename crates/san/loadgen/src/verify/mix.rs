@@ -132,7 +132,7 @@ mod tests {
             ("read", "KIND"),
             ("read=x", "weight"),
             ("trim=1", "trim"),
-            ("read=0", "all"),
+            ("read=0", "greater than 0"),
         ] {
             let error = text.parse::<Mix>().unwrap_err();
             assert!(error.contains(word), "{error}");
