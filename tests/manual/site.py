@@ -78,7 +78,7 @@ class Site:
             return "yes"
         if re.search(r"secret.*: $", prompt, re.IGNORECASE):
             return self.values["CHAP_SECRET"]
-        return PASSWORD if re.search(r"(password|passphrase|retype).*: $", prompt, re.IGNORECASE) else None
+        return PASSWORD if re.search(r"(password|passphrase|retype).*: ?$", prompt, re.IGNORECASE) else None
 
 
 @contextlib.contextmanager

@@ -13,7 +13,7 @@ use crate::progress;
 pub(crate) enum Command {
     /// On a content server, write published files to a package
     #[command(
-        after_help = "Examples:\n  sanctum branch package export /srv/images.package --path /images"
+        after_help = "Examples:\n  sanctum branch package export /srv/packages/images.package --path /images"
     )]
     Export {
         /// Package file to create, in a directory that the service's user can write to; it must not exist
