@@ -20,7 +20,7 @@ from harness import wait
 HOST = "10.0.2.2"
 
 #: Its root file system takes half of it, and holds our programs in some cases.
-MEMORY_MIB = 640
+MEMORY_MIB = 896
 
 #: Makes a command line that runs another one elsewhere, such as `Node.words`.
 Within = Callable[[Sequence[str]], list[str]]
