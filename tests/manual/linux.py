@@ -33,6 +33,8 @@ def linux1(context: Context, site: Site, tree: Tree) -> Iterator[Guest]:
         node.command("ip", "tuntap", "add", tap, "mode", "tap")
         node.command("ip", "link", "set", tap, "master", f"br{tap}", "up")
     with booted(context, tree, _MODULES, within=node.words, taps=taps) as guest:
+        # udev renames the NICs.
+        guest.run("systemctl start systemd-udev-trigger && udevadm settle", 180).good()
         # The first NIC is QEMU's own network, whose addresses overlap the manual's.
         first, *others = guest.run("ls -d /sys/bus/virtio/devices/*/net/* | xargs -n1 basename").good().split()
         guest.run(f"/opt/busybox ifconfig {first} 0.0.0.0 down").good()
