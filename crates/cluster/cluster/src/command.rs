@@ -218,6 +218,15 @@ pub enum Command {
         /// Its name.
         name: String,
     },
+    /// Creates or replaces a shared record. Refused as stale unless the record has the expected revision.
+    SetRecord {
+        /// Name of the record.
+        name: String,
+        /// The current revision; 0 if the record does not exist.
+        expect: u64,
+        /// The new content, encrypted with the nodes' key.
+        sealed: String,
+    },
     /// Adds a cluster disk.
     AddDisk {
         /// Its name.
@@ -506,6 +515,7 @@ impl Command {
             Self::Hello { hello, .. } => hello.capacity.is_some(),
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,
             Self::HandOver { paused, .. } if *paused => return crate::MOVES,
+            Self::SetRecord { .. } => return crate::UNATTENDED,
             Self::SetDiskTimeout { .. } | Self::Links { .. } | Self::Leftovers { .. } => {
                 return crate::OUTAGES;
             }

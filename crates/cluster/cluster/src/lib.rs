@@ -76,7 +76,7 @@ pub use model::Place;
 pub use mover::Mover;
 pub use planner::{Contact, Seen, plan};
 pub use sight::{Ears, Signs};
-pub use state::{CORE, Standing, State};
+pub use state::{CORE, Record, Standing, State};
 pub use timing::Timing;
 pub use votes::{Step, step, voters};
 
@@ -89,7 +89,8 @@ pub use votes::{Step, step, voters};
 /// | 2 | virtual machines, what nodes can give to them, and the order in which roles start |
 /// | 3 | rules for their moves, moves that wait, ends that people choose, and changes that wait for a start |
 /// | 4 | the disk timeout setting, failover when a client network loses its link, and hardware revisions of virtual machines |
-pub const FEATURE_LEVEL: u32 = 4;
+/// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// The level of virtual machines.
 pub const MACHINES: u32 = 2;
@@ -99,3 +100,6 @@ pub const MOVES: u32 = 3;
 
 /// The level of the disk timeout setting, link faults and hardware revisions.
 pub const OUTAGES: u32 = 4;
+
+/// The level of shared records, maintenance and the DNS name of the cluster.
+pub const UNATTENDED: u32 = 5;

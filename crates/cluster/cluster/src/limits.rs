@@ -42,6 +42,10 @@ pub const CARDS_MAX: u8 = 8;
 pub const SECRETS_MAX: usize = 4096;
 /// A sealed secret, in bytes.
 pub const SECRET_BYTES_MAX: usize = 8 << 10;
+/// Shared records. All of them fit into the part of a snapshot that [`STATE_BYTES_MAX`] leaves free.
+pub const RECORDS_MAX: usize = 16;
+/// Size of one encrypted shared record.
+pub const RECORD_BYTES_MAX: usize = consensus_types::limits::COMMAND_BYTES_MAX - 1024;
 /// A name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 /// The definition of one thing (a role, a disk, a node …), as JSON.

@@ -5,6 +5,7 @@ mod definitions;
 mod endings;
 mod moves;
 mod nodes;
+mod records;
 mod roles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use consensus_types::{StateMachine, VoterId};
 use serde::{Deserialize, Serialize};
 
+pub use self::records::Record;
 use crate::command::{Answer, Command, Envelope, Founding, Refusal, VERSION, Voters};
 use crate::events::{Code, Event, Note, entry};
 use crate::guest::{Ending, Journey};
@@ -54,6 +56,9 @@ pub struct State {
     pub disks: BTreeMap<String, Disk>,
     /// Secrets, sealed to the nodes, by name.
     pub secrets: BTreeMap<String, String>,
+    /// Records that the nodes' management services share, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub records: BTreeMap<String, Record>,
     /// Roles, by name.
     pub roles: BTreeMap<String, Standing>,
     /// The last epoch that was given.
@@ -346,6 +351,7 @@ impl State {
             | Command::SetHelper { .. }
             | Command::RemoveHelper { .. }
             | Command::SetNetwork { .. }
+            | Command::SetRecord { .. }
             | Command::SetSecret { .. }
             | Command::RemoveSecret { .. }
             | Command::AddDisk { .. }

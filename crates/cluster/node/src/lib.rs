@@ -20,6 +20,7 @@ mod once;
 mod portals;
 pub mod pulse;
 pub mod reach;
+pub mod records;
 mod runner;
 mod shutdown;
 mod uplinks;

@@ -26,6 +26,11 @@ impl State {
             Command::SetHelper { helper } => self.set_helper(at, helper)?,
             Command::RemoveHelper { name } => self.remove_helper(at, name)?,
             Command::SetNetwork { network } => self.set_network(at, network)?,
+            Command::SetRecord {
+                name,
+                expect,
+                sealed,
+            } => self.set_record(name, *expect, sealed)?,
             Command::SetSecret { name, sealed } => self.set_secret(name, sealed)?,
             Command::RemoveSecret { name } => self.remove_secret(name)?,
             Command::AddDisk { name, disk } => self.add_disk(at, name, disk)?,
