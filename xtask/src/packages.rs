@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 37] = [
+const PACKAGES: [&str; 46] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -54,6 +54,15 @@ const PACKAGES: [&str; 37] = [
     "dpkg-dev",
     "help2man",
     "open-isns-server",
+    "samba-ad-dc",
+    "samba-ad-provision",
+    "slapd",
+    "ldap-utils",
+    "ldb-tools",
+    "krb5-user",
+    "oathtool",
+    "smartmontools",
+    "rsyslog",
 ];
 
 /// What only measurements run.

@@ -16,9 +16,10 @@ use crate::tidy;
 use crate::workspace::target_dir;
 
 /// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
-pub(super) const SUITES: [&str; 20] = [
+pub(super) const SUITES: [&str; 21] = [
     "branch",
     "cluster",
+    "unattended",
     "manual",
     "packages",
     "console",

@@ -63,6 +63,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["tasks"],
             &["auth", "services"],
             &["changes"],
+            &["health"],
             &["monitoring", "console-assets"],
             &["server"],
         ],

@@ -33,19 +33,25 @@
 
 use std::path::{Path, PathBuf};
 
+pub mod alerts;
 pub mod branch;
 pub mod client;
 pub mod cluster;
+pub mod health;
+pub mod history;
 pub mod initiator;
 pub mod limits;
 pub mod machine;
+pub mod maintenance;
 pub mod openapi;
 pub mod operations;
 pub mod path;
 pub mod people;
 pub mod problem;
+pub mod recovery;
 pub mod request;
 pub mod secret;
+pub mod sign_in;
 pub mod view;
 
 pub use client::{Client, ClientError, KnownBy, Line, Passed, Place};

@@ -221,7 +221,7 @@ impl Operation {
 
 /// Everything, by what it is about.
 pub fn all() -> impl Iterator<Item = &'static Operation> {
-    table::ALL.iter()
+    table::PARTS.iter().copied().flatten()
 }
 
 /// What was asked for.

@@ -29,6 +29,7 @@ pub struct App(Arc<dyn Deref<Target = Inner> + Send + Sync>);
 struct Inner {
     admin: Admin,
     cluster: ClusterHost,
+    health: Arc<health::Monitor>,
     history: Arc<History>,
     certificate: Arc<Certificate>,
     repeats: Once,
@@ -42,6 +43,7 @@ impl App {
             validator: Validator::new(admin.clone(), cluster.clone()),
             admin,
             cluster,
+            health: Arc::default(),
             history,
             certificate: Arc::default(),
             repeats: Once::default(),
@@ -57,6 +59,11 @@ impl App {
     pub(crate) fn node(&self) -> Result<Node, Problem> {
         let node = self.cluster().needed();
         node.map_err(|error| cluster_problem(&error))
+    }
+
+    /// Results of the health checks.
+    pub fn health(&self) -> &Arc<health::Monitor> {
+        &self.0.health
     }
 
     /// I/O history of the devices.

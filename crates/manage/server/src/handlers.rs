@@ -1,6 +1,7 @@
 //! Request handlers, one module for each resource. Each module binds its handlers in its own `routes`.
 
 mod access;
+mod alerts;
 mod branch;
 mod chap;
 mod cluster;
@@ -10,17 +11,22 @@ mod discovery;
 mod disks;
 mod events;
 mod folder;
+mod health;
+mod history;
 mod host;
 mod initiator;
 mod isns;
 mod login;
 mod luns;
+mod maintenance;
 mod metrics;
 mod openapi;
 mod policy;
 mod portals;
+mod recovery;
 mod sessions;
 mod settings;
+mod sign_in;
 mod status;
 mod targets;
 mod tasks;
@@ -42,17 +48,22 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(device_owner::routes())
         .merge(host::routes())
         .merge(folder::routes())
+        .merge(maintenance::routes())
+        .merge(recovery::routes())
         .merge(validation::routes())
         .wrap(|router| router.layer(from_fn(run_to_completion)).layer(record));
     let branch = branch::routes().wrap(|router| router.layer(from_fn(run_to_completion)));
     cluster
         .merge(branch)
         .merge(access::routes())
+        .merge(alerts::routes())
         .merge(chap::routes())
         .merge(devices::routes())
         .merge(discovery::routes())
         .merge(disks::routes())
         .merge(events::routes())
+        .merge(health::routes())
+        .merge(history::routes())
         .merge(initiator::routes())
         .merge(isns::routes())
         .merge(login::routes())
@@ -63,6 +74,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(portals::routes())
         .merge(sessions::routes())
         .merge(settings::routes())
+        .merge(sign_in::routes())
         .merge(status::routes())
         .merge(targets::routes())
         .merge(tasks::routes())

@@ -12,6 +12,13 @@
 //! Summaries are imperative. Audit events quote those of cluster changes up to the first semicolon, and put
 //! the path parameter in place of the last "a": "Delete a role" becomes "delete role vm1".
 
+pub mod alerts;
+pub mod health;
+pub mod history;
+pub mod maintenance;
+pub mod recovery;
+pub mod sign_in;
+
 use std::collections::BTreeMap;
 
 use serde_json::Value;
@@ -51,6 +58,17 @@ use crate::view::{
     IsnsShown, LunAdded, News, NextEvents, Performance, PolicyShown, PortalView, Rates, RuleView,
     SecretStored, SessionInfo, SettingsApplied, SettingsShown, Status, TargetView, Task,
 };
+
+/// The rows of this file and of its submodules.
+pub(super) const PARTS: &[&[Operation]] = &[
+    ALL,
+    alerts::ALL,
+    health::ALL,
+    history::ALL,
+    maintenance::ALL,
+    recovery::ALL,
+    sign_in::ALL,
+];
 
 /// A read, allowed for viewers.
 const fn get(path: &'static str) -> Operation {

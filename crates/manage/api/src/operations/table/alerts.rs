@@ -1,0 +1,5 @@
+//! Operations for alerts.
+
+use super::{Operation, operations};
+
+operations! {}

@@ -1,0 +1,5 @@
+//! Operations for the history of statistics.
+
+use super::{Operation, operations};
+
+operations! {}

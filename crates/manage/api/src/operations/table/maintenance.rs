@@ -1,0 +1,5 @@
+//! Operations for cluster maintenance.
+
+use super::{Operation, operations};
+
+operations! {}

@@ -1,0 +1,5 @@
+//! Operations for configuration backups and support bundles.
+
+use super::{Operation, operations};
+
+operations! {}

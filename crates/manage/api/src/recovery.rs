@@ -1,0 +1,1 @@
+//! Types for configuration backups and support bundles.

@@ -1,0 +1,1 @@
+//! Types for directory sign-in and one-time codes.

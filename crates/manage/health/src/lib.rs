@@ -1,0 +1,7 @@
+//! Health checks and capacity.
+
+#![forbid(unsafe_code)]
+
+mod monitor;
+
+pub use monitor::Monitor;

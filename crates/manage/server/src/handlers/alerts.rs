@@ -1,0 +1,7 @@
+//! Handlers for alerts.
+
+use crate::routes::Routes;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+}

@@ -1,0 +1,7 @@
+//! Handlers for cluster maintenance.
+
+use crate::routes::Routes;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+}
