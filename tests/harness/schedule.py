@@ -90,6 +90,9 @@ LONG = (
     "soak/test_kills.py::test_kill_9_amid_atomic",
     "soak/test_kills.py::test_kill_9_in_mode_write_*",
     "soak/test_soak.py::*",
+    "unattended/*::test_long_*",
+    "console/*::test_long_*",
+    "manual/*::test_long_*",
     "wire/test_stuck.py::*",
     "wire/test_told.py::test_thousands_of_luns",
 )
