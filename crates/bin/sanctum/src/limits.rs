@@ -75,6 +75,24 @@ pub(crate) const ROLE_LOOK: std::time::Duration = std::time::Duration::from_mill
 /// A role that was given up may just have been started anew; one that stays so for this long was not.
 pub(crate) const ROLE_FAILED_FOR: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// Time after which a command that waits for a role shows the output of its resources.
+pub(crate) const ROLE_SLOW_TIME: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// Interval at which that output is fetched.
+pub(crate) const ROLE_OUTPUT_POLL: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Default wait of `cluster stop` and `cluster start`, in seconds.
+pub(crate) const SITE_WAIT_SECONDS: u32 = 600;
+
+/// Longest wait of `cluster stop` for the service and for quorum.
+pub(crate) const SITE_QUORUM_TIME: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Longest wait of `cluster start` for the remaining nodes, once there is quorum.
+pub(crate) const SITE_NODES_TIME: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// Time by which a slow response may extend the wait of `cluster stop` and `cluster start`.
+pub(crate) const SITE_RESPONSE_TIME: std::time::Duration = std::time::Duration::from_secs(15);
+
 /// A virtual machine that is to move and still does not after this time stays where it is.
 pub(crate) const MOVE_BEGINS: std::time::Duration = std::time::Duration::from_secs(3);
 

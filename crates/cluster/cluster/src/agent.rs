@@ -23,6 +23,7 @@
 //!   would end with it, and what is here of it never runs again.
 //! - Ends are final: a start that failed, and a resource that failed, are ended by force before anything
 //!   else is done about them.
+//! - In maintenance mode a resource that went down starts again only on request. The rules for leases still apply.
 //! - What the state does not show yet is reported again, so no report needs an answer.
 
 mod unit;
@@ -37,7 +38,7 @@ use crate::limits;
 use crate::model::{Boot, Epoch, NodeId, Order, Place, Placement, Reached, Role, Wish};
 use crate::state::State;
 
-use self::unit::{After, Unit};
+use self::unit::{After, Control, Unit};
 
 /// Something to be done about a resource on this host.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -180,7 +181,7 @@ impl Agent {
             let key = (name.to_owned(), placement.epoch);
             let heard = *self.heard.entry(key).or_insert(now);
             if sure && placement.order == Order::Run {
-                self.want(now, name, role, placement, heard);
+                self.want(now, state, (name, role), placement, heard);
             }
         }
         self.unwant(now, state, sure);
@@ -282,12 +283,14 @@ impl Agent {
     fn want(
         &mut self,
         now: Instant,
-        name: &str,
-        role: &Role,
+        state: &State,
+        (name, role): (&str, &Role),
         placement: &Placement,
         heard: Instant,
     ) {
         let fenced = role.fenced();
+        let maintenance = state.in_maintenance(name);
+        let stopped = state.roles[name].stopped_resources();
         for (resource, definition) in &role.resources {
             let place = Place {
                 role: name.to_owned(),
@@ -314,6 +317,12 @@ impl Agent {
             if again || unseen {
                 unit.take_back(unseen);
             }
+            let control = Control {
+                maintenance,
+                stopped: stopped.contains(resource),
+                starts: placement.starts.get(resource).copied().unwrap_or_default(),
+            };
+            unit.control(now, control, reached);
             unit.wish(now, definition, role.needs_of(resource), tests);
         }
     }

@@ -265,6 +265,27 @@ pub enum Command {
         /// Whether it is.
         wish: Wish,
     },
+    /// Turns maintenance mode on or off.
+    SetMaintenance {
+        /// The role, or `None` for the whole cluster.
+        role: Option<String>,
+        /// The new mode.
+        enabled: bool,
+    },
+    /// Stops or starts one resource with its dependents.
+    WishResource {
+        /// The role.
+        name: String,
+        /// The resource.
+        resource: String,
+        /// Whether the resource should run.
+        wish: Wish,
+    },
+    /// Stops or starts all roles in dependency order. Each role keeps its own [`Wish`].
+    WishCluster {
+        /// Whether roles should run.
+        wish: Wish,
+    },
     /// Moves a role.
     Move {
         /// Its name.
@@ -515,7 +536,10 @@ impl Command {
             Self::Hello { hello, .. } => hello.capacity.is_some(),
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,
             Self::HandOver { paused, .. } if *paused => return crate::MOVES,
-            Self::SetRecord { .. } => return crate::UNATTENDED,
+            Self::SetRecord { .. }
+            | Self::SetMaintenance { .. }
+            | Self::WishResource { .. }
+            | Self::WishCluster { .. } => return crate::UNATTENDED,
             Self::SetDiskTimeout { .. } | Self::Links { .. } | Self::Leftovers { .. } => {
                 return crate::OUTAGES;
             }
@@ -566,6 +590,9 @@ impl Command {
                     | Self::RemoveDisk { .. }
                     | Self::RemoveRole { .. }
                     | Self::WishRole { .. }
+                    | Self::SetMaintenance { .. }
+                    | Self::WishResource { .. }
+                    | Self::WishCluster { .. }
             )
     }
 }

@@ -170,6 +170,7 @@ catalogue! {
     LinkBack = 108, "link-back", Info, "Heartbeats between two nodes were restored.", "", "";
     NodeRemoved = 109, "node-removed", Info, "The node was evicted from the cluster.",
         "An administrator evicted the node.", "";
+    NodeOff = 110, "node-off", Info, "The node went down while the cluster was stopped.", "", "";
     QuorumLost = 200, "quorum-lost", Critical, "The node lost quorum and stopped its roles.",
         "The node could not reach a majority of the voters, or it hung.",
         "Check the node's networks and load, and the witness, then run `sanctum cluster validate`.";
@@ -237,17 +238,20 @@ catalogue! {
         "Add memory or a node, or stop VMs that are not needed.";
     RoomBack = 321, "room-back", Info, "The cluster again has the capacity to fail over the VMs of any one node.", "",
         "";
+    MaintenanceOn = 330, "maintenance-on", Info, "Maintenance mode is on: nothing is monitored, restarted or moved.",
+        "", "When the work is done, run `sanctum cluster maintenance off`.";
+    MaintenanceOff = 331, "maintenance-off", Info, "Maintenance mode is off.", "", "";
     DiskMissing = 400, "disk-missing", Error, "A cluster disk is unavailable.",
         "The SAN is down, or no longer presents the LUN to the node.", "Run `sanctum cluster validate --only storage`.";
     MountFailed = 401, "mount-failed", Error, "A file system could not be mounted.",
         "The file system is damaged, or the mount point is in use.",
-        "Free the mount point, or stop the role and run `fsck`.";
+        "Free the mount point, or stop the file system with `sanctum cluster resource stop` and run `fsck`.";
     ReservationLost = 402, "reservation-lost", Critical, "The owner lost its reservation on a cluster disk.",
         "Another host or tool preempted the reservation.",
         "Find the reservation holder with `sanctum cluster disk show DISK`.";
     DiskDamaged = 403, "disk-damaged", Critical, "A file system is damaged.",
         "The file system check found errors that it cannot repair automatically.",
-        "Stop the role, back up the disk, then run `fsck`.";
+        "Stop the file system with `sanctum cluster resource stop`, start the role, back up the disk, then run `fsck`.";
     DiskWaits = 405, "disk-waits", Warning, "All paths to a cluster disk are down; I/O is waiting.",
         "No portal of the disk's SAN responds, or the SAN refuses the login.", "Check the storage network, and the SAN's events and access rules.";
     PathLost = 406, "path-lost", Warning, "A path to a cluster disk is down; I/O continues on the other paths.",
@@ -295,6 +299,9 @@ catalogue! {
         "An administrator completed a rolling upgrade.", "";
     Founded = 700, "founded", Info, "The cluster was created.", "", "";
     Changed = 701, "changed", Info, "The cluster configuration changed.", "", "";
+    ClusterStopped = 710, "cluster-stopped", Info, "The cluster is stopping all roles.", "",
+        "To start them again, run `sanctum cluster start`.";
+    ClusterStarted = 711, "cluster-started", Info, "The cluster is starting its roles.", "", "";
 }
 
 #[cfg(test)]

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::{Cause, Command, Next};
 use crate::guest::Ending;
 use crate::limits;
-use crate::model::{Boot, Failback, Life, Millis, NodeId, NodeWish, Order, Reached, Wait, Wish};
+use crate::model::{
+    Boot, Epoch, Failback, Life, Millis, NodeId, NodeWish, Order, Reached, Wait, Wish,
+};
 use crate::room::Taken;
 use crate::state::{Standing, State};
 use crate::traffic::Traffic;
@@ -47,8 +49,10 @@ pub fn plan(state: &State, seen: &Seen) -> Vec<Command> {
         load: BTreeMap::new(),
         taken: Taken::default(),
         traffic: Traffic::default(),
+        stop_later: BTreeSet::new(),
     };
     draft.nodes();
+    draft.stop_later = draft.state.stop_later();
     draft.taken = Taken::of(&draft.state);
     draft.traffic = Traffic::of(&draft.state);
     for standing in draft.state.roles.values() {
@@ -82,6 +86,8 @@ struct Draft<'a> {
     taken: Taken,
     /// Those that move.
     traffic: Traffic,
+    /// Roles whose turn in a cluster stop has not come yet.
+    stop_later: BTreeSet<String>,
 }
 
 impl Draft<'_> {
@@ -175,6 +181,10 @@ impl Draft<'_> {
                 return;
             }
         }
+        if self.state.is_stopped(name) || self.state.in_maintenance(name) {
+            self.keep_or_stop(name, here, epoch);
+            return;
+        }
         let standing = &self.state.roles[name];
         if let Some(cause) = self.reason_to_leave(name, standing) {
             if cause == Cause::Moves && standing.is_machine() {
@@ -186,6 +196,20 @@ impl Draft<'_> {
         } else if self.is_drained(here) && !self.save(name) && !self.state.roles[name].homeless {
             // It stays for want of another node.
             let name = name.to_owned();
+            self.decide(Command::Homeless { name });
+        }
+    }
+
+    /// Plans for a role that must not move: it is in maintenance mode, or the cluster is stopping.
+    fn keep_or_stop(&mut self, name: &str, here: NodeId, epoch: Epoch) {
+        let standing = &self.state.roles[name];
+        let is_stopped = self.state.is_stopped(name);
+        let blocks_drain = self.is_drained(here) && standing.moving.is_none();
+        let name = name.to_owned();
+        if standing.role.wish == Wish::Offline || is_stopped && !self.stop_later.contains(&name) {
+            let cause = Cause::Offline;
+            self.decide(Command::Stop { name, epoch, cause });
+        } else if blocks_drain && !is_stopped && !standing.homeless {
             self.decide(Command::Homeless { name });
         }
     }
@@ -310,8 +334,13 @@ impl Draft<'_> {
 
     fn place(&mut self, name: &str) {
         let standing = &self.state.roles[name];
-        if standing.role.wish == Wish::Offline
-            || standing.given_up.is_some()
+        if !standing.wants_owner()
+            || self.state.is_stopped(name)
+            || standing
+                .role
+                .after
+                .iter()
+                .any(|first| self.finds_home(first))
             || standing.waits_for_disks(self.seen.now)
             || self.state.awaited(&standing.role, self.seen.now).is_some()
         {
@@ -347,6 +376,14 @@ impl Draft<'_> {
         if self.decide(Command::Place { name, node, wait }) {
             *self.load.entry(node).or_default() += 1;
         }
+    }
+
+    /// Whether a role that no node could run is about to get an owner, as when the first node returns after a shutdown.
+    fn finds_home(&self, name: &str) -> bool {
+        self.state.roles.get(name).is_some_and(|standing| {
+            let waits = standing.at.is_none() && standing.homeless && standing.wants_owner();
+            waits && self.choose(name, standing, None).is_some()
+        })
     }
 
     /// What nodes that were lost with the role may hold on to. `None`: one of them is back and has yet to
@@ -417,7 +454,8 @@ fn failure(standing: &Standing) -> Option<String> {
     let mut all = standing.at.as_ref()?.reached.iter();
     all.find_map(|(resource, reached)| match reached {
         Reached::Failed { why, .. } if standing.role.resources.get(resource)?.kind.is_vital() => {
-            Some(format!("{resource}: {why}"))
+            let is_wanted = !standing.stopped_resources().contains(resource);
+            is_wanted.then(|| format!("{resource}: {why}"))
         }
         _ => None,
     })

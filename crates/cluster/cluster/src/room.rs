@@ -16,7 +16,7 @@ use crate::events::{Code, Note};
 use crate::limits::MACHINE_OVERHEAD;
 use crate::machine::{Firmware, HARDWARE, Machine};
 use crate::model::{
-    Kind, Life, Millis, NetworkRole, Node, NodeId, Order, Placement, Reached, Role, Wish,
+    Kind, Life, Millis, NetworkRole, Node, NodeId, Order, Placement, Reached, Role,
 };
 use crate::state::{Standing, State};
 use crate::uplinks::Uplink;
@@ -586,9 +586,7 @@ impl State {
             // A clock that was set back makes nobody wait.
             (Some(_), Some(since)) => now.checked_sub(since).is_some_and(|ago| ago < pause),
             (Some(at), None) => !at.reached.values().any(Reached::is_failed),
-            (None, _) => {
-                first.role.wish == Wish::Online && first.given_up.is_none() && !first.homeless
-            }
+            (None, _) => first.wants_owner() && !first.homeless,
         };
         let mut first = role.after.iter();
         first

@@ -3,6 +3,7 @@
 mod admin;
 mod definitions;
 mod endings;
+mod maintenance;
 mod moves;
 mod nodes;
 mod records;
@@ -61,6 +62,12 @@ pub struct State {
     pub records: BTreeMap<String, Record>,
     /// Roles, by name.
     pub roles: BTreeMap<String, Standing>,
+    /// The whole cluster is in maintenance mode; see [`Self::in_maintenance`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maintenance: bool,
+    /// An administrator has stopped the cluster; see [`Self::is_stopped`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
     /// The last epoch that was given.
     pub epoch: Epoch,
     /// How often people have changed what stands above, or what roles are.
@@ -153,6 +160,15 @@ pub struct Standing {
     /// The placement in which somebody has paused its machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Epoch>,
+    /// The role's own maintenance mode; see [`State::in_maintenance`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maintenance: bool,
+    /// The role went down in maintenance mode. It gets no owner until the mode ends or an administrator starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
+    /// Resources that an administrator has stopped; see [`Self::stopped_resources`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<String>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
@@ -198,12 +214,13 @@ impl Standing {
         machine.is_some_and(|(name, _)| at.reached.get(name) != Some(&Reached::Running))
     }
 
-    /// Whether all of it runs.
+    /// Whether all resources run, except those that an administrator has stopped.
     #[must_use]
     pub fn runs(&self) -> bool {
         let Some(at) = &self.at else { return false };
         let mut names = self.role.resources.keys();
-        names.all(|name| at.reached.get(name) == Some(&Reached::Running))
+        let stopped = self.stopped_resources();
+        names.all(|name| stopped.contains(name) || at.reached.get(name) == Some(&Reached::Running))
     }
 
     /// Whether it is a virtual machine that somebody has paused, as far as people were told.
@@ -304,6 +321,11 @@ impl State {
              cluster upgrade`";
             return Err(check::senseless(&self.settings.name, why));
         }
+        self.check_maintenance(command)?;
+        self.dispatch(at, command)
+    }
+
+    fn dispatch(&mut self, at: Millis, command: &Command) -> Outcome {
         match command {
             Command::Each { commands } => self.each(at, commands),
             Command::Given { changes, .. } if *changes != self.changes => Err(Refusal::Changed),
@@ -356,6 +378,9 @@ impl State {
             | Command::RemoveSecret { .. }
             | Command::AddDisk { .. }
             | Command::RemoveDisk { .. } => self.change_rest(at, command),
+            Command::SetMaintenance { .. }
+            | Command::WishResource { .. }
+            | Command::WishCluster { .. } => self.change_maintenance(at, command),
             Command::Note { note } => {
                 self.tell(at, note.clone());
                 Ok(Answer::Done)

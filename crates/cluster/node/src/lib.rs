@@ -7,6 +7,7 @@ pub mod beat;
 pub mod connector;
 pub mod guests;
 pub mod home;
+pub mod inspect;
 pub mod jobs;
 mod leader;
 mod leftovers;

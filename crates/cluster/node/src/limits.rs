@@ -35,6 +35,9 @@ pub const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long another host may take to let its connection be used for something that goes on.
 pub const OPEN_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Time for another node to report the output or block device of a resource.
+pub const INSPECT_TIME: Duration = Duration::from_secs(5);
+
 /// Jobs of this node's agent at once.
 pub const JOBS_MAX: usize = 256;
 

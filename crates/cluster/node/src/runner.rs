@@ -196,7 +196,9 @@ impl Runner {
     fn note_gap(&mut self, asked: Instant) {
         let before = self.confirmed.replace(asked);
         let gap = before.map(|before| asked.saturating_duration_since(before));
-        if let Some(gap) = gap.filter(|gap| *gap > self.inner.timing.lease) {
+        if let Some(gap) = gap.filter(|gap| *gap > self.inner.timing.lease)
+            && !self.inner.look(|state| state.stopped)
+        {
             let detail = format!("no quorum for {} s", gap.as_secs());
             let note = Note::new(Code::QuorumLost, &self.inner.options.name, &detail);
             self.inner.member.tell(note);

@@ -72,7 +72,9 @@ fn wish(state: &State, node: NodeId) -> Option<NodeWish> {
 /// It is also needed while another drained node has roles: when a whole site shuts down, they need its vote to stop.
 /// Roles that only run there count while `is_early`, for that node may be drained without shutting down.
 fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
-    let (mut is_busy, mut is_needed) = (false, false);
+    // A cluster stop has its own order, and needs this node's vote until it is complete.
+    let is_stopping = state.is_stopping();
+    let (mut is_busy, mut is_needed) = (is_stopping, is_stopping);
     for standing in state.roles.values() {
         let Some(at) = &standing.at else { continue };
         let stops = at.order == Order::Stop;
@@ -105,7 +107,8 @@ fn next(state: &State, node: NodeId, gives_up: bool) -> Vec<Command> {
     }
     let stop = |(name, standing): (&String, &cluster::Standing)| {
         let at = standing.at.as_ref()?;
-        ((gives_up || standing.homeless) && at.node == node && at.order == Order::Run).then(|| {
+        let cannot_move = standing.homeless && !state.is_stopped(name);
+        ((gives_up || cannot_move) && at.node == node && at.order == Order::Run).then(|| {
             Command::Stop {
                 name: name.clone(),
                 epoch: at.epoch,

@@ -124,9 +124,14 @@ impl Shared {
 
     /// What these processes write. It is there to be read when the place is not any more.
     pub(crate) fn log(&self, place: &Place) -> PathBuf {
-        let name = match self.is_share(place) {
-            true => place.role.clone(),
-            false => format!("{}.{}", place.role, place.resource),
+        self.log_of(&place.role, &place.resource, self.is_share(place))
+    }
+
+    /// The log file of a resource. The shares of a role have one server, and so one log.
+    pub(crate) fn log_of(&self, role: &str, resource: &str, is_share: bool) -> PathBuf {
+        let name = match is_share {
+            true => role.to_owned(),
+            false => format!("{role}.{resource}"),
         };
         self.directory.join("logs").join(name)
     }

@@ -61,6 +61,7 @@ mod family;
 mod growth;
 mod guests;
 mod host;
+mod inspect;
 mod kinds;
 pub mod limits;
 mod log;

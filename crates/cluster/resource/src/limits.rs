@@ -54,6 +54,12 @@ pub const TAIL_BYTES: u64 = 4 << 10;
 /// [`DEFINITION_BYTES_MAX`]: cluster::limits::DEFINITION_BYTES_MAX
 pub const RECORD_BYTES_MAX: u64 = 4 * cluster::limits::DEFINITION_BYTES_MAX as u64;
 
+/// Lines of a resource's output that are shown for a slow or failed start.
+pub const OUTPUT_LINES_MAX: usize = 20;
+
+/// Time for reading those lines from the journal.
+pub const JOURNAL_TIME: Duration = Duration::from_secs(3);
+
 /// Links that are followed on the way to a program.
 pub const LINKS_MAX: u32 = 40;
 

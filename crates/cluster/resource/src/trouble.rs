@@ -170,8 +170,8 @@ pub enum Trouble {
     },
     /// A file system needs a person.
     #[error(
-        "the file system on {} is damaged and cannot be repaired automatically: {said}. Stop the role, attach the \
-         disk and run `e2fsck -f`", device.display()
+        "the file system on {} is damaged and cannot be repaired automatically: {said}. Stop the file system with \
+         `sanctum cluster resource stop`, start the role and run `e2fsck -f`", device.display()
     )]
     Damaged {
         /// Its device.

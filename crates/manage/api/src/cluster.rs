@@ -283,6 +283,9 @@ pub struct NewRole {
     /// Create it without starting it.
     #[serde(default)]
     pub offline: bool,
+    /// Resources that stay stopped, with their dependents, while the rest of the role starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<String>,
 }
 
 /// The destination of a role.
@@ -333,6 +336,12 @@ pub struct ClusterView {
     pub leader: Option<String>,
     /// Whether the cluster has quorum, as seen by the reporting node.
     pub quorum: bool,
+    /// Whether the whole cluster is in maintenance mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maintenance: bool,
+    /// Whether an administrator has stopped the cluster. Roles may still be stopping.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
     /// Voting members.
     pub voters: Vec<VoterView>,
     /// Nodes.
@@ -472,6 +481,12 @@ pub struct RoleView {
     /// Whether the role's VM has changes that take effect at its next start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
+    /// Whether the role is in maintenance mode, by its own setting or by the cluster's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maintenance: bool,
+    /// Resources that an administrator has stopped, with their dependents. The role is `online` if all others run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<String>,
 }
 
 /// A resource.

@@ -8,7 +8,7 @@ use api::cluster::{
     ResourceView, RoleText, RoleView, VoterView,
 };
 use cluster::events::{Event, Severity};
-use cluster::model::{Kind, Life, Node as Known, NodeId, NodeWish, Order, Placement, Role, Wish};
+use cluster::model::{Kind, Life, Node as Known, NodeId, NodeWish, Order, Role, Wish};
 use cluster::{Standing, State};
 use node::beat::PathSeen;
 use node::member::Member;
@@ -18,6 +18,8 @@ use crate::app::App;
 
 /// What names of disks' secrets begin with; the other ones are keys for DNS.
 pub(crate) const OF_DISK: &str = "chap.";
+/// The reason shown for a role that went down in maintenance mode.
+const SUSPENDED: &str = "not restarted in maintenance mode";
 /// Events on one screen.
 const EVENTS_SHOWN: usize = 10;
 
@@ -68,6 +70,8 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
             told_by: app.cluster().options().name,
             leader: leader.map(ToOwned::to_owned),
             quorum: seen.quorum,
+            maintenance: state.maintenance,
+            stopped: state.stopped,
             voters: members.voters.iter().map(voter).collect(),
             nodes: state
                 .nodes
@@ -203,6 +207,8 @@ fn role_view(state: &State, name: &str, standing: &Standing) -> RoleView {
         resources: resources.collect(),
         role: text(state, &standing.wanted()),
         pending: standing.next.is_some(),
+        maintenance: state.in_maintenance(name),
+        stopped: standing.stopped_resources().into_iter().collect(),
     }
 }
 
@@ -227,22 +233,32 @@ pub(crate) fn stands(
         Reached::Failed { why, .. } | Reached::Stuck { why } => Some(format!("{name}: {why}")),
         _ => None,
     });
-    let running = |at: &Placement| {
-        let mut names = standing.role.resources.keys();
-        names.all(|name| at.reached.get(name) == Some(&Reached::Running))
+    let is_suspended = || {
+        let stopped = standing.stopped_resources();
+        let mut wanted = standing
+            .role
+            .resources
+            .keys()
+            .filter(|one| !stopped.contains(*one));
+        state.in_maintenance(name)
+            && wanted.any(|one| at.reached.get(one) == Some(&Reached::Stopped))
     };
     match at.order {
         Order::Stop => ("stopping", trouble),
-        Order::Run if running(at) && standing.is_paused() => ("paused", None),
-        Order::Run if running(at) => ("online", None),
+        Order::Run if standing.runs() && standing.is_paused() => ("paused", None),
+        Order::Run if standing.runs() => ("online", None),
         Order::Run if trouble.is_some() => ("partly", trouble),
+        Order::Run if is_suspended() => ("partly", Some(SUSPENDED.to_owned())),
         Order::Run => ("starting", None),
     }
 }
 
 fn nowhere(state: &State, name: &str, standing: &Standing) -> (&'static str, Option<String>) {
-    if standing.role.wish == Wish::Offline {
+    if standing.role.wish == Wish::Offline || state.is_stopped(name) {
         return ("offline", None);
+    }
+    if standing.suspended {
+        return ("offline", Some(SUSPENDED.to_owned()));
     }
     if let Some(why) = &standing.given_up {
         return ("failed", Some(why.clone()));

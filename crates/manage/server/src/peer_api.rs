@@ -58,6 +58,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/clusters/{cluster}/leave", post(leave))
         .route("/clusters/{cluster}/reach", post(reach))
         .route("/clusters/{cluster}/login", post(login))
+        .route("/clusters/{cluster}/inspect", post(inspect))
         .route("/clusters/{cluster}/heard", post(heard))
         .route("/clusters/{cluster}/guest", post(guest))
         .route("/clusters/{cluster}/log", post(log))
@@ -378,6 +379,18 @@ async fn login(
         .node()
         .ok_or_else(|| refused("this host is not a node"))?;
     Ok(Json(node.logs_in(&disk).await))
+}
+
+/// The recent output and block devices of a role's resources on this node.
+async fn inspect(
+    State(machine): State<PeerState>,
+    Extension(caller): Extension<Caller>,
+    Path(cluster): Path<String>,
+    body: Bytes,
+) -> Answer<node::inspect::Inspected> {
+    of_node(&machine, &caller, &cluster)?;
+    let request = parsed(&body)?;
+    Ok(Json(machine.app.node()?.inspect_local(&request).await))
 }
 
 /// The cluster at a glance, for its nodes, its witness and its SANs: at the cluster's address, too.

@@ -6,11 +6,13 @@ mod events;
 mod file;
 mod key;
 mod log;
+mod maintenance;
 mod network;
 mod node;
 mod process;
 mod role;
 mod settings;
+mod site;
 mod status;
 mod troubles;
 mod validate;
@@ -76,6 +78,22 @@ pub(crate) enum Command {
     /// Manage roles: groups of addresses, disks and services that fail over together
     #[command(subcommand)]
     Role(role::Command),
+    /// Stop or start one resource of a role
+    #[command(subcommand)]
+    Resource(maintenance::Resource),
+    /// Turn maintenance mode on or off, for a role or the whole cluster
+    #[command(subcommand)]
+    Maintenance(maintenance::Mode),
+    /// Stop all roles and VMs in reverse dependency order, for example before a power outage
+    #[command(
+        after_help = "Examples:\n  sanctum cluster stop\n  sanctum cluster stop --yes --wait 300"
+    )]
+    Stop(site::Stop),
+    /// Wait for quorum, then start the roles and VMs of a stopped cluster in dependency order
+    #[command(
+        after_help = "Examples:\n  sanctum cluster start\n  sanctum cluster start --wait 1800"
+    )]
+    Start(site::Start),
     /// Manage the networks that the nodes share
     #[command(subcommand)]
     Network(network::Command),
@@ -217,6 +235,10 @@ impl Command {
             Self::Witness(command) => command.run(context).await,
             Self::Disk(command) => command.run(context).await,
             Self::Role(command) => command.run(context).await,
+            Self::Resource(command) => command.run(context).await,
+            Self::Maintenance(command) => command.run(context).await,
+            Self::Stop(command) => command.run(context).await,
+            Self::Start(command) => command.run(context).await,
             Self::Network(command) => command.run(context).await,
             Self::Key(command) => command.run(context).await,
             Self::Events(command) => command.run(context).await,

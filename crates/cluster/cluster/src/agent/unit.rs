@@ -45,8 +45,24 @@ pub(super) enum Phase {
     Gone,
 }
 
+/// What administrators have requested for a resource.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Control {
+    /// Its role is in maintenance mode.
+    pub(super) maintenance: bool,
+    /// It must not run.
+    pub(super) stopped: bool,
+    /// The number of start requests in this placement.
+    pub(super) starts: u32,
+}
+
 #[derive(Debug)]
 pub(super) struct Unit {
+    control: Control,
+    /// It went down in maintenance mode, and stays down until a start request or the end of the mode.
+    suspended: bool,
+    /// A service restart interrupted its start or stop, so it needs one health check even in maintenance mode.
+    unverified: bool,
     phase: Phase,
     /// The job that runs.
     job: Option<Job>,
@@ -101,6 +117,9 @@ impl Unit {
         Self {
             phase: Phase::Waiting,
             job: None,
+            control: Control::default(),
+            suspended: false,
+            unverified: false,
             kind: None,
             gate: None,
             needs: Vec::new(),
@@ -167,6 +186,7 @@ impl Unit {
     pub(super) const fn holds_address(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running)
             && matches!(self.kind, Some(Kind::Address { .. }))
+            && !self.suspended
     }
 
     pub(super) const fn is_gone(&self) -> bool {
@@ -195,6 +215,45 @@ impl Unit {
             self.phase = Phase::Back;
             self.due = None;
         }
+    }
+
+    /// Applies the administrators' requests. Call it before [`Self::wish`]. `reached` is the state last reported.
+    pub(super) fn control(&mut self, now: Instant, control: Control, reached: Option<&Reached>) {
+        let before = std::mem::replace(&mut self.control, control);
+        let is_new = self.kind.is_none();
+        let has_started = !matches!(reached, None | Some(Reached::Starting));
+        match self.phase {
+            // The node had lost its lease, and has stopped the resource or is stopping it.
+            Phase::Waiting if is_new => self.suspended = has_started,
+            Phase::Ending {
+                after: After::Gone, ..
+            } => self.suspended = has_started,
+            Phase::Running if is_new => self.unverified = reached != Some(&Reached::Running),
+            _ => {}
+        }
+        let is_requested = !is_new && before.starts != control.starts;
+        let is_released = before.maintenance && !control.maintenance;
+        self.suspended &= control.maintenance && !is_requested;
+        if control.stopped || is_requested && matches!(self.phase, Phase::Failed(..)) {
+            self.end(now, After::Again, false);
+        } else if is_released && self.runs() {
+            self.due = Some(now);
+        }
+    }
+
+    /// Whether a failure of the running resource has consequences.
+    const fn is_monitored(&self) -> bool {
+        !self.control.maintenance || self.unverified
+    }
+
+    /// Whether health checks run. Those of disks also report lost paths, and those of VMs notice a guest's shutdown and
+    /// resume a guest after an I/O error, so they continue in maintenance mode.
+    const fn is_polled(&self) -> bool {
+        self.is_monitored() || matches!(self.kind, Some(Kind::Disk { .. } | Kind::Machine { .. }))
+    }
+
+    const fn stays_down(&self) -> bool {
+        self.control.stopped || self.suspended
     }
 
     /// It is wanted, as defined now.
@@ -294,6 +353,12 @@ impl Unit {
             self.due = Some(now + self.watch);
             return;
         }
+        if self.runs() && !self.is_monitored() {
+            // An expired address cannot be renewed.
+            self.suspended = matches!(self.kind, Some(Kind::Address { .. }));
+            self.due = Some(now + self.watch);
+            return;
+        }
         let within = Duration::from_secs(self.restarts.seconds.into());
         self.failures.push_back(now);
         self.failures
@@ -310,7 +375,7 @@ impl Unit {
             .map_or(Code::ResourceFailed, Kind::failure);
         let (event, mut why) = (failed.event.unwrap_or(usual), failed.why);
         cut(&mut why);
-        let after = match failed.lasting || too_often {
+        let after = match failed.lasting || too_often || self.control.maintenance {
             true => After::Failed(event, why),
             false => {
                 self.again = Some((event, why));
@@ -339,6 +404,8 @@ impl Unit {
     ) -> Option<Job> {
         let due = self.due.is_none_or(|due| due <= now);
         let job = match &self.phase {
+            Phase::Waiting if self.stays_down() => return None,
+            Phase::Running if !self.is_polled() => return None,
             Phase::Waiting if may_start && now < self.free_at => {
                 self.due = Some(self.free_at);
                 return None;
@@ -373,6 +440,7 @@ impl Unit {
         self.off = false;
         match (job, result) {
             (Job::Start | Job::Look, Ok(())) => {
+                self.unverified = false;
                 if let Phase::Starting = self.phase {
                     self.phase = Phase::Running;
                 }
@@ -425,6 +493,7 @@ impl Unit {
 
     pub(super) fn reached(&self) -> Reached {
         match &self.phase {
+            Phase::Waiting if self.stays_down() => Reached::Stopped,
             Phase::Waiting | Phase::Starting | Phase::Held | Phase::Back => Reached::Starting,
             Phase::Running => Reached::Running,
             Phase::Ending {

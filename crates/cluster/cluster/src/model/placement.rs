@@ -47,6 +47,9 @@ pub struct Placement {
     /// How often somebody has asked for a failure of a resource, to see what happens.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tests: BTreeMap<String, u32>,
+    /// How often an administrator has asked to start each resource. The owner acts when a count changes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub starts: BTreeMap<String, u32>,
     /// Where its machine has come from while it ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Origin>,
@@ -72,6 +75,7 @@ impl Placement {
             wait,
             reached: BTreeMap::new(),
             tests: BTreeMap::new(),
+            starts: BTreeMap::new(),
             from: None,
             paused: false,
             whole: false,

@@ -53,6 +53,7 @@ impl Standing {
             return;
         }
         let before = self.role.memory_disk().map(ToOwned::to_owned);
+        self.stopped.retain(|name| next.contains_key(name));
         self.role.resources = next;
         // What waits elsewhere for a machine is no longer what it would be.
         self.moving = None;

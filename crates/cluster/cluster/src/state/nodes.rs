@@ -366,6 +366,7 @@ impl State {
         turn: u64,
         boot: Option<&str>,
     ) -> Result<(), Refusal> {
+        let is_planned = self.stopped;
         let node = self.at_turn(id, turn)?;
         if node.life == Life::Down {
             return Err(Refusal::Stale {
@@ -375,7 +376,7 @@ impl State {
         node.turn += 1;
         node.life = Life::Down;
         // Who is drained is about to be switched off.
-        if node.wish != NodeWish::Drained {
+        if node.wish != NodeWish::Drained && !is_planned {
             node.losses.push(at);
         }
         if node.losses.len() > limits::FAILURES_MAX {
@@ -397,17 +398,22 @@ impl State {
                 if standing.kept.is_none() {
                     standing.renew(changes);
                 }
-                roles.push(role.as_str());
+                roles.push(role.clone());
             }
             if rebooted {
                 standing.comes_clean(id);
             }
         }
+        for role in &roles {
+            self.standing(role)?.suspended = self.in_maintenance(role);
+        }
         let detail = match roles.is_empty() {
             true => "it owned no roles".to_owned(),
             false => format!("it owned {}", roles.join(", ")),
         };
-        let code = if rebooted {
+        let code = if is_planned {
+            Code::NodeOff
+        } else if rebooted {
             Code::NodeRebooted
         } else {
             Code::NodeLost

@@ -101,7 +101,10 @@ impl State {
 
     fn set_role(&mut self, at: Millis, name: &str, role: &Role) -> Result<(), Refusal> {
         check::not_core(name)?;
-        self.standing(name)?;
+        if !self.standing(name)?.stopped.is_empty() && role.machine().is_some() {
+            let why = "cannot add a VM to a role with stopped resources: run `sanctum cluster resource start` first";
+            return Err(check::senseless(name, why));
+        }
         check::role(self, name, role)?;
         let (change, may_wait) = (self.changes + 1, self.knows_endings());
         let told = match self.standing(name)?.redefine(role, change, may_wait) {
@@ -145,12 +148,14 @@ impl State {
     }
 
     fn wish_role(&mut self, at: Millis, name: &str, wish: Wish) -> Result<(), Refusal> {
+        let in_maintenance = self.in_maintenance(name);
         let standing = self.standing(name)?;
         standing.role.wish = wish;
-        standing.given_up = None;
-        standing.misses = (0, 0);
-        standing.avoid = None;
-        standing.failures.clear();
+        standing.suspended = false;
+        standing.clear_failures();
+        if in_maintenance && wish == Wish::Online {
+            standing.request_start(&standing.role.resources.keys().cloned().collect());
+        }
         let told = match wish {
             Wish::Online => "start requested",
             Wish::Offline => "stop requested",
@@ -406,7 +411,7 @@ impl State {
         if !keeps && standing.kept.is_none() {
             standing.renew(changes);
         }
-        if standing.role.wish == Wish::Offline {
+        if standing.role.wish == Wish::Offline || self.is_stopped(name) {
             self.note(at, Code::RoleStopped, name, "");
         }
         Ok(())
@@ -422,7 +427,10 @@ impl State {
         let node = standing.at.as_ref().map(|placement| placement.node);
         let on = node.map(|node| format!("on {}", self.node_name(node)));
         // Members of an earlier release do not tell it.
-        let why = (self.settings.feature_level >= crate::MACHINES).then(|| self.obstacles(name));
+        let why = match node.is_some() && self.in_maintenance(name) {
+            true => Some("the role is in maintenance mode".to_owned()),
+            false => (self.settings.feature_level >= crate::MACHINES).then(|| self.obstacles(name)),
+        };
         let code = match node {
             Some(_) => Code::DrainWaits,
             None => Code::RoleHomeless,
@@ -477,7 +485,9 @@ impl State {
         let node = placement.node;
         let goes_on = |other: NodeId| other != node && self.misfit(node, other).is_none();
         let is_of_use = !self.knows_endings() || self.present().any(goes_on);
+        let in_maintenance = self.in_maintenance(name);
         let standing = self.standing(name)?;
+        standing.suspended = in_maintenance;
         standing.moving = None;
         if *cause != Cause::Offline && !is_of_use && standing.keeps_memory() {
             // It could not go on from its memory where it goes.
@@ -485,6 +495,7 @@ impl State {
         }
         let detail = match cause {
             Cause::Offline => return Ok(()),
+            _ if in_maintenance => return Ok(()),
             Cause::Moves => match self.down_uplink(&self.roles[name].role, node) {
                 Some(uplink) => format!("from {}: no link on {uplink}", self.node_name(node)),
                 None => format!("from {}", self.node_name(node)),

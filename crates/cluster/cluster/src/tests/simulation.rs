@@ -3,6 +3,7 @@
 //! `SANCTUM_SEEDS=N` runs so many.
 
 mod guests;
+mod maintenance;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -88,6 +89,8 @@ struct World {
     faults: bool,
     /// Few faults, and a machine that is always on its way.
     travels: bool,
+    /// Administrators also use the maintenance commands.
+    maintains: bool,
 }
 
 impl World {
@@ -147,6 +150,7 @@ impl World {
             seen: Sights::default(),
             faults: true,
             travels: false,
+            maintains: false,
         }
     }
 
@@ -173,6 +177,8 @@ impl World {
             let _ = self.state.apply(self.millis(), &travels);
         } else if self.faults && self.dice.roll(400) == 0 {
             self.administer();
+        } else if self.faults && self.maintains && self.dice.roll(100) == 0 {
+            self.maintain();
         }
     }
 
@@ -235,6 +241,7 @@ impl World {
         for action in actions {
             match action {
                 Action::Do(place, job) => {
+                    self.check_job(&place, job);
                     let takes = Duration::from_millis(self.dice.roll(600));
                     let host = self.hosts.get_mut(&id).unwrap();
                     host.jobs.insert(place, (job, now + takes));
@@ -457,6 +464,9 @@ impl World {
 
     fn heal(&mut self) {
         self.faults = false;
+        if self.maintains {
+            self.end_maintenance();
+        }
         for host in self.hosts.values_mut() {
             host.connected = true;
             host.off = host.off.map(|_| self.now);
@@ -497,9 +507,9 @@ impl World {
     }
 }
 
-fn run(seed: u64, travels: bool) -> Sights {
+fn run(seed: u64, setup: fn(&mut World)) -> Sights {
     let mut world = World::new(seed);
-    world.travels = travels;
+    setup(&mut world);
     for _ in 0..3000 {
         world.step();
         world.count(seed);
@@ -519,17 +529,17 @@ fn run(seed: u64, travels: bool) -> Sights {
 }
 
 /// Runs so many seeds, or those that somebody asks for.
-fn run_all(seeds: u64, travels: bool) -> Sights {
+fn run_all(seeds: u64, setup: fn(&mut World)) -> Sights {
     let number = |name| {
         std::env::var(name)
             .ok()
             .and_then(|text| text.parse::<u64>().ok())
     };
     if let Some(seed) = number("SANCTUM_SEED") {
-        return run(seed, travels);
+        return run(seed, setup);
     }
     let mut all = Sights::default();
-    for seen in (0..number("SANCTUM_SEEDS").unwrap_or(seeds)).map(|seed| run(seed, travels)) {
+    for seen in (0..number("SANCTUM_SEEDS").unwrap_or(seeds)).map(|seed| run(seed, setup)) {
         all.moved += seen.moved;
         all.split += seen.split;
         all.resumed += seen.resumed;
@@ -541,14 +551,19 @@ fn run_all(seeds: u64, travels: bool) -> Sights {
 
 #[test]
 fn seeds() {
-    run_all(60, false);
+    run_all(60, |_| ());
+}
+
+#[test]
+fn seeds_with_maintenance() {
+    run_all(30, |world| world.maintains = true);
 }
 
 /// Guests that went on elsewhere, with all of their memory or before that, that were taken back after the hand-over, and that had
 /// to be started anew: all of it happens, and no guest ever runs with a memory that is older than its disk.
 #[test]
 fn travels() {
-    let all = run_all(40, true);
+    let all = run_all(40, |world| world.travels = true);
     let is_one = std::env::var_os("SANCTUM_SEED").is_some();
     let enough = all.moved > 20 && all.split > 5 && all.resumed > 5 && all.started > 5;
     assert!(is_one || enough, "too little happened: {all:?}");

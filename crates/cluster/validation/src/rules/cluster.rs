@@ -132,8 +132,11 @@ pub(crate) fn nodes(evidence: &Evidence) -> Judged {
 
 /// What is wrong with a role.
 fn trouble(cluster: &State, name: &str, standing: &Standing) -> Option<Seen> {
-    if standing.role.wish == Wish::Offline {
+    if standing.role.wish == Wish::Offline || cluster.is_stopped(name) {
         return None;
+    }
+    if cluster.in_maintenance(name) {
+        return Some(Seen::note("the role is in maintenance mode"));
     }
     let retry = format!("fix the cause, then run `sanctum cluster role start {name}`");
     if let Some(why) = &standing.given_up {
@@ -150,12 +153,7 @@ fn trouble(cluster: &State, name: &str, standing: &Standing) -> Option<Seen> {
             return Some(failed.why("The role is not fully running.").mend(retry));
         }
     }
-    let running = at
-        .reached
-        .values()
-        .filter(|reached| **reached == Reached::Running)
-        .count();
-    if at.order == Order::Stop || running < standing.role.resources.len() {
+    if at.order == Order::Stop || !standing.runs() {
         return Some(Seen::note("the role is starting, stopping or moving"));
     }
     let possible = &standing.role.possible;

@@ -76,7 +76,13 @@ fn known_to_member<R>(app: &App, told: impl FnOnce(&Database) -> R) -> Result<R,
 }
 
 /// Has the cluster do what somebody asks for, on the condition that they name, and notes who it was.
-async fn act(app: &App, by: &By, command: Command, about: &str, what: &str) -> Answer<ClusterView> {
+pub(super) async fn act(
+    app: &App,
+    by: &By,
+    command: Command,
+    about: &str,
+    what: &str,
+) -> Answer<ClusterView> {
     let node = app.node()?;
     let defined = || look(&node, |state| cluster_view::defined(state, about));
     // What others have changed before is none of theirs.
@@ -357,7 +363,19 @@ async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> A
     let role = look(&node, |state| role(state, &new.name, new.role, wish))?;
     let role = Box::new(role);
     let name = new.name.clone();
-    let command = Command::AddRole { name, role };
+    let mut command = Command::AddRole { name, role };
+    if !new.stopped.is_empty() {
+        let stops = new
+            .stopped
+            .into_iter()
+            .map(|resource| Command::WishResource {
+                name: new.name.clone(),
+                resource,
+                wish: Wish::Offline,
+            });
+        let commands = std::iter::once(command).chain(stops).collect();
+        command = Command::Each { commands };
+    }
     let what = format!("created role {}", new.name);
     act(&app, &by, command, &new.name, &what).await
 }

@@ -1,7 +1,190 @@
 //! Handlers for cluster maintenance.
 
+use api::cluster::ClusterView;
+use api::maintenance::{DiskDevice, MaintenanceMode, ResourceOutput};
+use api::operations::table::maintenance as op;
+use api::{Code, Problem};
+use axum::Json;
+use axum::extract::State;
+use changes::By;
+use cluster::Command;
+use cluster::model::{Kind, NodeId, Reached, Wish};
+use cluster_ops::members::look;
+use node::inspect::{Inspect, Inspected};
+use node::node::Node;
+
+use super::cluster::act;
+use crate::app::App;
+use crate::extract::{Body, Names};
+use crate::response::Answer;
 use crate::routes::Routes;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
+        .on(op::set_cluster_maintenance(), set_cluster_maintenance)
+        .on(op::set_role_maintenance(), set_role_maintenance)
+        .on(op::stop_cluster(), stop_cluster)
+        .on(op::start_cluster(), start_cluster)
+        .on(op::stop_resource(), stop_resource)
+        .on(op::start_resource(), start_resource)
+        .on(op::role_output(), role_output)
+        .on(op::cluster_disk_device(), disk_device)
+}
+
+const fn on_or_off(enabled: bool) -> &'static str {
+    if enabled { "on" } else { "off" }
+}
+
+async fn set_cluster_maintenance(
+    State(app): State<App>,
+    by: By,
+    Body(MaintenanceMode { enabled }): Body<MaintenanceMode>,
+) -> Answer<ClusterView> {
+    let what = format!(
+        "turned maintenance mode {} for the cluster",
+        on_or_off(enabled)
+    );
+    let command = Command::SetMaintenance {
+        role: None,
+        enabled,
+    };
+    act(&app, &by, command, "cluster", &what).await
+}
+
+async fn set_role_maintenance(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    by: By,
+    Body(MaintenanceMode { enabled }): Body<MaintenanceMode>,
+) -> Answer<ClusterView> {
+    let what = format!(
+        "turned maintenance mode {} for role {name}",
+        on_or_off(enabled)
+    );
+    let role = Some(name.clone());
+    let command = Command::SetMaintenance { role, enabled };
+    act(&app, &by, command, &name, &what).await
+}
+
+async fn stop_cluster(State(app): State<App>, by: By) -> Answer<ClusterView> {
+    let command = Command::WishCluster {
+        wish: Wish::Offline,
+    };
+    act(&app, &by, command, "cluster", "stopped the cluster").await
+}
+
+async fn start_cluster(State(app): State<App>, by: By) -> Answer<ClusterView> {
+    let command = Command::WishCluster { wish: Wish::Online };
+    act(&app, &by, command, "cluster", "started the cluster").await
+}
+
+async fn stop_resource(
+    State(app): State<App>,
+    Names((role, resource)): Names<(String, String)>,
+    by: By,
+) -> Answer<ClusterView> {
+    let what = format!("stopped resource {resource} of role {role}");
+    let command = Command::WishResource {
+        name: role.clone(),
+        resource,
+        wish: Wish::Offline,
+    };
+    act(&app, &by, command, &role, &what).await
+}
+
+async fn start_resource(
+    State(app): State<App>,
+    Names((role, resource)): Names<(String, String)>,
+    by: By,
+) -> Answer<ClusterView> {
+    let what = format!("started resource {resource} of role {role}");
+    let command = Command::WishResource {
+        name: role.clone(),
+        resource,
+        wish: Wish::Online,
+    };
+    act(&app, &by, command, &role, &what).await
+}
+
+async fn role_output(
+    State(app): State<App>,
+    Names(role): Names<String>,
+) -> Answer<Vec<ResourceOutput>> {
+    let node = app.node()?;
+    let standing = look(&node, |state| state.roles.get(&role).cloned());
+    let standing = standing.ok_or_else(|| not_found("role", &role))?;
+    let at = standing.at.as_ref();
+    let Some(owner) = at.map(|at| at.node).or(standing.avoid) else {
+        return Ok(Json(Vec::new()));
+    };
+    let is_unsettled = |name: &&String| {
+        let reached = at.and_then(|at| at.reached.get(*name));
+        !matches!(reached, Some(Reached::Running | Reached::Stopped))
+    };
+    let resources = standing
+        .role
+        .resources
+        .keys()
+        .filter(is_unsettled)
+        .cloned()
+        .collect();
+    let (name, inspected) = inspect(&node, owner, &Inspect { role, resources }).await?;
+    let outputs = inspected
+        .into_iter()
+        .map(|(resource, details)| ResourceOutput {
+            node: name.clone(),
+            resource,
+            lines: details.output,
+        });
+    Ok(Json(outputs.filter(|one| !one.lines.is_empty()).collect()))
+}
+
+async fn disk_device(State(app): State<App>, Names(disk): Names<String>) -> Answer<DiskDevice> {
+    let node = app.node()?;
+    if !look(&node, |state| state.disks.contains_key(&disk)) {
+        return Err(not_found("disk", &disk).into());
+    }
+    let owned = look(&node, |state| {
+        let role = state.role_of_disk(&disk)?.to_owned();
+        let standing = state.roles.get(&role)?;
+        let kind = Kind::Disk { disk: disk.clone() };
+        let (name, _) = standing
+            .role
+            .resources
+            .iter()
+            .find(|(_, one)| one.kind == kind)?;
+        let resources = vec![name.clone()];
+        Some((standing.at.as_ref()?.node, Inspect { role, resources }))
+    });
+    let Some((owner, request)) = owned else {
+        return Ok(Json(DiskDevice::default()));
+    };
+    let (name, inspected) = inspect(&node, owner, &request).await?;
+    Ok(Json(DiskDevice {
+        node: Some(name),
+        device: inspected.into_values().find_map(|details| details.device),
+    }))
+}
+
+/// Queries a node. Returns its name and its response.
+async fn inspect(
+    node: &Node,
+    owner: NodeId,
+    request: &Inspect,
+) -> Result<(String, Inspected), Problem> {
+    let name = look(node, |state| state.node_name(owner));
+    match node.inspect(owner, request).await {
+        Ok(inspected) => Ok((name, inspected)),
+        Err(error) => Err(Problem::new(
+            Code::Refused,
+            format!("cannot query node {name}: {error}"),
+        )
+        .next("check the node's state and version with `sanctum cluster node list`")),
+    }
+}
+
+fn not_found(noun: &str, name: &str) -> Problem {
+    Problem::new(Code::NotFound, format!("{noun} {name} does not exist")).next(format!(
+        "list the {noun}s with `sanctum cluster {noun} list`"
+    ))
 }

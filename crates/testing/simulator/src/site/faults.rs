@@ -200,11 +200,29 @@ impl Site {
         self.later(millis, async move { site.start(host).await });
     }
 
+    /// A random change of maintenance mode, of a stopped resource or of the whole cluster.
+    fn maintenance_command(&self, name: String) -> Command {
+        let enabled = self.dice(2) == 0;
+        let wish = if enabled { Wish::Offline } else { Wish::Online };
+        match self.dice(4) {
+            0 => Command::WishCluster { wish },
+            1 => Command::WishResource {
+                name,
+                resource: "address".to_owned(),
+                wish,
+            },
+            scope => Command::SetMaintenance {
+                role: (scope == 2).then_some(name),
+                enabled,
+            },
+        }
+    }
+
     /// Somebody asks any node for something.
     async fn administer(self: &Arc<Self>) {
         let name = ROLES[self.any(ROLES.len())].to_owned();
         let node = node_of(self.any(self.plan.nodes));
-        let command = match self.dice(7) {
+        let command = match self.dice(10) {
             0..=2 => Command::Move {
                 name,
                 to: None,
@@ -222,6 +240,7 @@ impl Site {
                 node,
                 wish: NodeWish::Drained,
             },
+            7..=9 => self.maintenance_command(name),
             _ => Command::WishNode {
                 node,
                 wish: NodeWish::Active,

@@ -588,7 +588,22 @@ async fn content(site: Arc<Site>) {
         name: (*name).to_owned(),
         wish: Wish::Online,
     });
-    let commands: Vec<Command> = nodes.chain(roles).collect();
+    let wish = Wish::Online;
+    let scopes = ROLES
+        .iter()
+        .map(|name| Some((*name).to_owned()))
+        .chain([None]);
+    let modes = scopes.map(|role| Command::SetMaintenance {
+        role,
+        enabled: false,
+    });
+    let resources = ROLES.iter().map(|name| Command::WishResource {
+        name: (*name).to_owned(),
+        resource: "address".to_owned(),
+        wish,
+    });
+    let mut commands = vec![Command::WishCluster { wish }];
+    commands.extend(modes.chain(resources).chain(nodes).chain(roles));
     loop {
         for command in &commands {
             if let Some(service) = site.machines[0].service() {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use api::cluster::{ClusterDiskView, NewDisk};
+use api::maintenance::DiskDevice;
 use api::{Code, Problem, Secret};
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -19,7 +20,7 @@ pub(crate) enum Command {
     /// List cluster disks
     #[command(after_help = "Examples:\n  sanctum cluster disk list")]
     List,
-    /// Show a cluster disk and its owner
+    /// Show a cluster disk, its owner and its block device
     #[command(after_help = "Examples:\n  sanctum cluster disk show data")]
     Show {
         /// Cluster disk name
@@ -98,7 +99,7 @@ impl Command {
                     Problem::new(Code::NotFound, what)
                         .next("list the disks with `sanctum cluster disk list`")
                 })?;
-                context.output.one(&disk, fields(&disk))
+                show(context, disk).await
             }
             Self::Add(add) => add.run(context).await,
             Self::Remove { disk } => {
@@ -137,6 +138,41 @@ impl Add {
         let sentence = format!("cluster disk {} added", new.name);
         process::tell(context.output, &report, &sentence)
     }
+}
+
+/// The JSON of `disk show`.
+#[derive(serde::Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    disk: ClusterDiskView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    device: Option<PathBuf>,
+}
+
+async fn show(context: &Context, disk: ClusterDiskView) -> Result<(), Failure> {
+    let attached = match disk.owner {
+        Some(_) => context.client.cluster_disk_device(&disk.name).await,
+        None => Ok(DiskDevice::default()),
+    };
+    let (text, device) = match attached {
+        Ok(DiskDevice {
+            node: Some(node),
+            device: Some(device),
+        }) if disk.owner.as_ref() == Some(&node) => {
+            (format!("{} on {node}", device.display()), Some(device))
+        }
+        Ok(_) => (
+            "none (the disk is offline or belongs to a VM)".to_owned(),
+            None,
+        ),
+        Err(error) => (
+            format!("unknown ({})", Failure::from(error).problem.what),
+            None,
+        ),
+    };
+    let mut fields = fields(&disk);
+    fields.push(("device", text));
+    context.output.one(&Shown { disk, device }, fields)
 }
 
 /// Columns of cluster disks.

@@ -2,10 +2,12 @@
 
 pub(super) mod define;
 pub(super) mod settle;
+mod tail;
 
 use api::cluster::{
     ClusterView, FailResource, MoveRole, Reached, ResourceView, RoleText, RoleView,
 };
+use api::maintenance::ResourceOutput;
 use api::{Code, Problem};
 use clap::{Args, Subcommand};
 
@@ -194,6 +196,15 @@ pub(super) fn find(view: ClusterView, name: &str) -> Result<RoleView, Failure> {
     })
 }
 
+/// The JSON of `role show`.
+#[derive(serde::Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    role: RoleView,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    output: Vec<ResourceOutput>,
+}
+
 async fn show(context: &Context, name: &str, definition: bool) -> Result<(), Failure> {
     let role = find(context.client.cluster().await?, name)?;
     if definition {
@@ -205,10 +216,13 @@ async fn show(context: &Context, name: &str, definition: bool) -> Result<(), Fai
         }
         return context.output.done(&role.role, text.trim_end());
     }
+    let output = tail::fetch(context, &role).await;
     if context.output.format == Format::Json {
-        return context.output.one(&role, Vec::new());
+        return context.output.one(&Shown { role, output }, Vec::new());
     }
-    output::text(&told(&role))
+    let mut parts = vec![told(&role)];
+    parts.extend(output.iter().map(|one| tail::block(one) + "\n"));
+    output::text(&parts.join("\n"))
 }
 
 async fn absolve(context: &Context, name: &str, consent: Consent) -> Result<(), Failure> {
@@ -236,13 +250,22 @@ pub(super) fn row(role: &RoleView) -> Vec<String> {
         role.name.clone(),
         state_word(&role.state).to_owned(),
         role.node.clone().unwrap_or_default(),
-        role.why.clone().unwrap_or_default(),
+        role.why.clone().unwrap_or_else(|| remarks(role)),
     ]
+}
+
+/// The maintenance mode and stopped resources of a role; empty in normal operation.
+fn remarks(role: &RoleView) -> String {
+    let mode = role.maintenance.then(|| "maintenance mode".to_owned());
+    let stopped =
+        (!role.stopped.is_empty()).then(|| format!("stopped: {}", role.stopped.join(", ")));
+    Vec::from_iter(mode.into_iter().chain(stopped)).join("; ")
 }
 
 /// How a role stands.
 pub(super) fn mood(role: &RoleView) -> Mood {
     match role.state.as_str() {
+        "online" if role.maintenance || !role.stopped.is_empty() => Mood::Care,
         "online" => Mood::Well,
         "offline" if role.why.is_none() => Mood::Well,
         "starting" | "stopping" | "paused" => Mood::Care,
@@ -263,6 +286,15 @@ fn told(role: &RoleView) -> String {
     ];
     if let Some(why) = &role.why {
         fields.push(("reason", why.clone()));
+    }
+    if role.maintenance {
+        fields.push((
+            "maintenance",
+            "on: not monitored, restarted or moved".to_owned(),
+        ));
+    }
+    if !role.stopped.is_empty() {
+        fields.push(("stopped", role.stopped.join(", ")));
     }
     if role.pending {
         let next = format!("sanctum vm restart {}", role.name);

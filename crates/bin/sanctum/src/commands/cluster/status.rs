@@ -215,6 +215,8 @@ pub(super) mod tests {
             told_by: "a".to_owned(),
             leader: Some("a".to_owned()),
             quorum: true,
+            maintenance: false,
+            stopped: false,
             voters: vec![voter("a", false), voter("b", false), voter("san1", true)],
             nodes: vec![node("a", 11, &["db"]), node("b", 12, &[])],
             networks: vec![
@@ -244,6 +246,8 @@ pub(super) mod tests {
                 }],
                 role: RoleText::default(),
                 pending: false,
+                maintenance: false,
+                stopped: Vec::new(),
             }],
             moves: Moves::default(),
             shortage: None,

@@ -36,6 +36,9 @@ pub(crate) struct Add {
     /// Do not start the role
     #[arg(long)]
     offline: bool,
+    /// Leave this resource and its dependents stopped until `sanctum cluster resource start`; repeatable
+    #[arg(long, value_name = "RESOURCE")]
+    stopped: Vec<String>,
     #[command(flatten)]
     patience: Patience,
     #[command(flatten)]
@@ -65,15 +68,37 @@ impl Add {
                 role
             }
         };
+        if let Some(unknown) = self
+            .stopped
+            .iter()
+            .find(|name| !role.resources.contains_key(*name))
+        {
+            let names: Vec<&str> = role.resources.keys().map(String::as_str).collect();
+            return Err(Failure::usage(
+                format!(
+                    "cannot create role {}: it has no resource {unknown}",
+                    self.role
+                ),
+                format!("give --stopped one of: {}", names.join(", ")),
+            ));
+        }
         let new = NewRole {
             name: self.role,
             role,
             offline: self.offline,
+            stopped: self.stopped,
         };
         let view = context.client.add_role(&new).await?;
         if new.offline {
             let name = &new.name;
             let sentence = format!("role {name} created\nnext: sanctum cluster role start {name}");
+            return context.output.done(&view, &sentence);
+        }
+        if view.stopped {
+            let sentence = format!(
+                "role {} created; the cluster is stopped\nnext: sanctum cluster start",
+                new.name
+            );
             return context.output.done(&view, &sentence);
         }
         settle::wait(context, &new.name, Goal::Online, self.patience).await

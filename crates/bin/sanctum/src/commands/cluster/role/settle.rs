@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use api::cluster::{Kind, RoleView};
+use api::cluster::{Kind, Reached, RoleView};
 use api::{Code, Problem};
 use clap::Args;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::super::status::state_word;
-use super::find;
+use super::{find, remarks, tail};
 use crate::cli::Context;
 use crate::failure::{Exit, Failure};
 use crate::{limits, output, progress};
@@ -31,7 +31,7 @@ impl Patience {
     /// How long is waited for a role.
     fn bound(self, role: &RoleView, goal: Goal) -> Duration {
         let usual = || match goal {
-            Goal::Online => limits::ROLE_TIME,
+            Goal::Online | Goal::ResourcesStopped => limits::ROLE_TIME,
             Goal::Moved { .. } | Goal::Offline => limits::ROLE_TIME.max(time_to_end(role)),
         };
         let seconds = self.seconds.map(u64::from).map(Duration::from_secs);
@@ -61,6 +61,8 @@ pub(in super::super) enum Goal {
     },
     /// Nothing of it runs.
     Offline,
+    /// The resources that an administrator has stopped no longer run.
+    ResourcesStopped,
 }
 
 impl Goal {
@@ -70,13 +72,17 @@ impl Goal {
             Self::Online => matches!(role.state.as_str(), "online" | "paused"),
             Self::Moved { before } => Self::Online.is_reached(role) && role.epoch != before,
             Self::Offline => role.state == "offline",
+            Self::ResourcesStopped => role.resources.iter().all(|one| {
+                !role.stopped.contains(&one.name) || one.reached == Some(Reached::Stopped)
+            }),
         }
     }
 
     /// It was given up. Anything else may still come to what is wanted: a role also waits offline until
     /// what a lost node had of it must have ended.
     fn is_missed(self, role: &RoleView) -> bool {
-        self != Self::Offline && role.state == "failed"
+        let is_not_retried = self == Self::Online && role.maintenance && role.state == "partly";
+        self != Self::Offline && role.state == "failed" || is_not_retried
     }
 
     /// Why it runs on where it was: it could not move.
@@ -90,6 +96,7 @@ impl Goal {
             Self::Online => "online",
             Self::Moved { .. } => "online again",
             Self::Offline => "offline",
+            Self::ResourcesStopped => "partly stopped",
         }
     }
 }
@@ -116,6 +123,7 @@ pub(in super::super) async fn wait_on(
     let mut looks = tokio::time::interval(limits::ROLE_LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut missed_since = None;
+    let mut follower = tail::Follower::new();
     let (role, patience) = loop {
         looks.tick().await;
         let role = find(context.client.cluster().await?, name)?;
@@ -126,6 +134,11 @@ pub(in super::super) async fn wait_on(
         let is_over = goal.is_reached(&role) || goal.stays(&role).is_some();
         if is_over || began.elapsed() >= patience {
             break (role, patience);
+        }
+        if context.output.format == output::Format::Table {
+            for line in follower.next(context, &role).await {
+                bar.suspend(|| eprintln!("{line}"));
+            }
         }
         // At first it may still show what was before.
         missed_since = goal
@@ -148,7 +161,15 @@ pub(in super::super) async fn wait_on(
     }
     Err(match goal.stays(&role) {
         Some(why) => stayed(name, Some(why.clone())),
-        None => not_reached(&role, goal),
+        None => {
+            let mut failure = not_reached(&role, goal);
+            let output = tail::fetch(context, &role).await;
+            failure
+                .problem
+                .details
+                .extend(output.iter().map(tail::block));
+            failure
+        }
     })
 }
 
@@ -184,8 +205,12 @@ pub(in super::super) fn stayed(name: &str, why: Option<String>) -> Failure {
 
 fn told(role: &RoleView, took: Duration) -> String {
     let on = role.node.iter().map(|node| format!(" on {node}"));
+    let remarks = match remarks(role).as_str() {
+        "" => String::new(),
+        text => format!(" ({text})"),
+    };
     format!(
-        "role {} is {}{} after {:.1} s",
+        "role {} is {}{} after {:.1} s{remarks}",
         role.name,
         role.state,
         on.collect::<String>(),

@@ -123,6 +123,7 @@ impl Create {
                     name,
                     role,
                     offline,
+                    stopped: Vec::new(),
                 };
                 context.client.add_role(&new).await?
             }
