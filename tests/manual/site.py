@@ -23,6 +23,7 @@ _PLACEHOLDERS = {
     "JOIN_TOKEN": ("host token", r"(sanctum-join-[\w-]+)"),
     "WITNESS_TOKEN": ("host token", r"(sanctum-witness-[\w-]+)"),
     "DISK_TOKEN": ("host token", r"(sanctum-disk-[\w-]+)"),
+    "BLOCK_DEVICE": ("cluster disk show", r"(/dev/\S+)"),
     "TARGET_IQN": ("(lun|target) create", r"(iqn\.[\w.:-]*\w)"),
     "CHAP_USER": ("lun create", r"CHAP user +(\S+)"),
     "CHAP_SECRET": ("lun create", r"CHAP secret +(\w+)"),
