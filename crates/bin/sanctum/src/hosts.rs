@@ -3,6 +3,8 @@
 //! `~/.config/sanctum/hosts.toml`, for its owner alone. Two commands that change it at once: the later one's
 //! change stays.
 
+pub(crate) mod behind;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};

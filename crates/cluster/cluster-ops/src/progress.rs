@@ -90,6 +90,7 @@ impl From<NodeError> for StepError {
 pub struct Progress {
     report: Report,
     observer: Box<dyn FnMut(&Step) + Send>,
+    start_observer: Box<dyn FnMut(&str) + Send>,
 }
 
 impl fmt::Debug for Progress {
@@ -104,7 +105,15 @@ impl Progress {
         Self {
             report: Report::default(),
             observer: Box::new(observer),
+            start_observer: Box::new(|_| {}),
         }
+    }
+
+    /// Also calls `observer` with the description of each step that starts.
+    #[must_use]
+    pub fn on_start(mut self, observer: impl FnMut(&str) + Send + 'static) -> Self {
+        self.start_observer = Box::new(observer);
+        self
     }
 
     /// The report so far.
@@ -126,6 +135,8 @@ impl Progress {
         what: impl Into<String>,
         work: impl Future<Output = Result<String, StepError>>,
     ) -> Result<(), StepError> {
+        let what: String = what.into();
+        (self.start_observer)(&what);
         let start = node::now();
         let result = work.await;
         let detail = match &result {
@@ -136,7 +147,7 @@ impl Progress {
             }
         };
         self.record(Step {
-            what: what.into(),
+            what,
             detail,
             duration: start.elapsed(),
             failed: result.is_err(),

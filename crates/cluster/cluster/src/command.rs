@@ -164,6 +164,11 @@ pub enum Command {
         /// All of them.
         moves: Moves,
     },
+    /// Sets or removes the DNS name of the cluster.
+    SetDnsName {
+        /// The registration.
+        dns: Option<crate::model::DnsName>,
+    },
     /// Uses what all members can do.
     Upgrade,
     /// A quorum was forced, and a node goes on alone with a new voter. SANs may know later epochs than this side
@@ -537,6 +542,7 @@ impl Command {
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,
             Self::HandOver { paused, .. } if *paused => return crate::MOVES,
             Self::SetRecord { .. }
+            | Self::SetDnsName { .. }
             | Self::SetMaintenance { .. }
             | Self::WishResource { .. }
             | Self::WishCluster { .. } => return crate::UNATTENDED,
@@ -581,6 +587,7 @@ impl Command {
                 Self::Change { .. }
                     | Self::SetDiskTimeout { .. }
                     | Self::SetMoves { .. }
+                    | Self::SetDnsName { .. }
                     | Self::Upgrade
                     | Self::RemoveNode { .. }
                     | Self::WishNode { .. }

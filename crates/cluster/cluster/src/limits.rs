@@ -42,6 +42,10 @@ pub const CARDS_MAX: u8 = 8;
 pub const SECRETS_MAX: usize = 4096;
 /// A sealed secret, in bytes.
 pub const SECRET_BYTES_MAX: usize = 8 << 10;
+/// A Kerberos keytab, in bytes. Encoded and sealed, it fits into [`SECRET_BYTES_MAX`].
+pub const KEYTAB_BYTES_MAX: usize = 4 << 10;
+/// Interval between attempts to register a DNS name that has failed.
+pub const DNS_RETRY: Duration = Duration::from_secs(15);
 /// Shared records. All of them fit into the part of a snapshot that [`STATE_BYTES_MAX`] leaves free.
 pub const RECORDS_MAX: usize = 16;
 /// Size of one encrypted shared record.

@@ -75,6 +75,48 @@ pub struct Settings {
     /// See [`Self::disk_timeout`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_timeout: Option<u32>,
+    /// The DNS name of the first address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsName>,
+}
+
+/// Marks a stored DNS key as a Kerberos keytab. The principal, a colon and the keytab in Base64 follow.
+pub const KEYTAB_PREFIX: &str = "gss-tsig:";
+
+/// The DNS name of the first cluster address, registered by dynamic update (RFC 2136).
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct DnsName {
+    /// Fully qualified domain name.
+    pub name: String,
+    /// DNS server that accepts the updates.
+    #[serde(deserialize_with = "user_text::de::socket::<53, _>")]
+    pub server: SocketAddr,
+    /// Name of the TSIG key or keytab, as stored with `sanctum cluster key set`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+impl DnsName {
+    /// The resource of the core role that registers the name.
+    pub const RESOURCE: &str = "dns-name";
+
+    pub(crate) fn resource(&self) -> Resource {
+        Resource::new(Kind::Name {
+            name: self.name.clone(),
+            on: "address-1".to_owned(),
+            server: self.server,
+            key: self.key.clone(),
+        })
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        let name = self.name.strip_suffix('.').unwrap_or(&self.name);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+        let is_label =
+            |label: &str| (1..64).contains(&label.len()) && label.chars().all(is_allowed);
+        name.len() < 254 && name.contains('.') && name.split('.').all(is_label)
+    }
 }
 
 impl Settings {
@@ -510,7 +552,7 @@ pub enum Kind {
         /// DNS server that accepts the updates.
         #[serde(deserialize_with = "user_text::de::socket::<53, _>")]
         server: SocketAddr,
-        /// Name of the TSIG key, as stored with `sanctum cluster key set`.
+        /// Name of the TSIG key or keytab, as stored with `sanctum cluster key set`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
     },

@@ -369,6 +369,7 @@ impl State {
             Command::Change { .. }
             | Command::SetDiskTimeout { .. }
             | Command::SetMoves { .. }
+            | Command::SetDnsName { .. }
             | Command::Upgrade
             | Command::SetHelper { .. }
             | Command::RemoveHelper { .. }

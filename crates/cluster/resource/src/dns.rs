@@ -1,16 +1,19 @@
-//! Names in DNS, by dynamic updates (RFC 2136) signed with TSIG (RFC 8945).
+//! Names in DNS, by dynamic updates (RFC 2136) signed with TSIG (RFC 8945) or GSS-TSIG (RFC 3645).
 //!
 //! `nsupdate` sends them: whoever has a server that takes updates has it at hand to try keys with, and
 //! its words are the ones to look for. A name stays when its role stops; it leads to the address, and that
 //! moves with the role.
 
+mod kerberos;
+
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
 use cluster::Place;
-use cluster::model::Kind;
+use cluster::model::{KEYTAB_PREFIX, Kind};
 use secrecy::{ExposeSecret, SecretString};
 
+use self::kerberos::Ticket;
 use crate::host::Shared;
 use crate::tool::Tool;
 use crate::{Secret, Trouble, limits, log};
@@ -34,12 +37,23 @@ pub(crate) struct Name<'a> {
 impl Name<'_> {
     /// Gives it its address, and no other one of the same family.
     pub(crate) async fn start(self, host: &Shared) -> Result<(), Trouble> {
-        let script = self.script(self.address(host)?)?;
+        let address = self.address(host)?;
         let seconds = limits::DNS_TIME.as_secs().to_string();
-        let update = Tool::new("nsupdate", PACKAGE)?
-            .args(["-t", &seconds])
-            .input(script);
-        update.run(limits::DNS_TIME * 2).await.map(drop)
+        let update = Tool::new("nsupdate", PACKAGE)?.args(["-t", &seconds]);
+        let secret = self.key.map(|(_, secret)| secret.expose_secret());
+        let Some(keytab) = secret.and_then(|secret| secret.strip_prefix(KEYTAB_PREFIX)) else {
+            let update = update.input(self.script(address)?);
+            return update.run(limits::DNS_TIME * 2).await.map(drop);
+        };
+        let script = Self { key: None, ..self }.script(address)?;
+        let ticket = Ticket::request(&host.directory, keytab, self.server.ip()).await?;
+        let update = ticket.give_to(update).arg("-g").input(script);
+        let result = update.status(limits::DNS_TIME * 2).await?;
+        // Samba's internal DNS server applies the update, but nsupdate can reject the signature of the response.
+        if result.words().contains("tsig verify failure") && self.look(host, true).await.is_ok() {
+            return Ok(());
+        }
+        result.good().map(drop)
     }
 
     /// Asks the server for it, where there is time.

@@ -55,6 +55,11 @@ impl Tool {
         self
     }
 
+    pub(crate) fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+        self.command.env(name, value);
+        self
+    }
+
     /// What it reads.
     pub(crate) fn input(mut self, text: SecretString) -> Self {
         self.input = text;

@@ -8,9 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use cluster::limits::KEYTAB_BYTES_MAX;
 pub use cluster::model::{
-    Failback, Kind, Network, NetworkRole, NodeWish, Priority, Reached, Resource, Sensitivity,
-    Threshold,
+    DnsName, Failback, Kind, Network, NetworkRole, NodeWish, Priority, Reached, Resource,
+    Sensitivity, Threshold,
 };
 
 pub use cluster::guest::{Moves, Way};
@@ -131,6 +132,12 @@ pub struct ClusterChange {
     /// New addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Vec<String>>,
+    /// New DNS name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsName>,
+    /// Stop registering the DNS name. The record stays on the DNS server.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remove_dns: bool,
     /// New heartbeat timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sensitivity: Option<Sensitivity>,
@@ -173,12 +180,15 @@ pub struct NetworkChange {
     pub role: NetworkRole,
 }
 
-/// A TSIG key (RFC 8945) for the DNS updates of roles.
+/// A TSIG key (RFC 8945) or a Kerberos keytab (RFC 3645) for DNS updates.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyText {
     /// The secret in Base64. Prefix it with `ALGORITHM:` for an algorithm other than `hmac-sha256`.
     pub secret: Secret,
+    /// Kerberos principal, as `ACCOUNT@REALM`. If set, `secret` is a keytab in Base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
 }
 
 /// A request to force quorum: this node continues without the unreachable members.
@@ -316,6 +326,9 @@ pub struct ClusterView {
     pub name: String,
     /// Unique identifier.
     pub id: String,
+    /// DNS name of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsName>,
     /// Cluster addresses.
     pub addresses: Vec<String>,
     /// Heartbeat timeout, from which the other cluster timeouts are derived.

@@ -37,6 +37,7 @@ pub mod alerts;
 pub mod branch;
 pub mod client;
 pub mod cluster;
+pub mod creation;
 pub mod health;
 pub mod history;
 pub mod initiator;

@@ -32,6 +32,7 @@ struct Inner {
     health: Arc<health::Monitor>,
     history: Arc<History>,
     certificate: Arc<Certificate>,
+    creation: crate::creation::Tracker,
     repeats: Once,
     validator: Validator,
 }
@@ -46,6 +47,7 @@ impl App {
             health: Arc::default(),
             history,
             certificate: Arc::default(),
+            creation: crate::creation::Tracker::default(),
             repeats: Once::default(),
         })))
     }
@@ -74,6 +76,11 @@ impl App {
     /// TLS certificate of the console and the API.
     pub(crate) fn certificate(&self) -> &Arc<Certificate> {
         &self.0.certificate
+    }
+
+    /// Progress and report of creating a cluster.
+    pub(crate) fn creation(&self) -> &crate::creation::Tracker {
+        &self.0.creation
     }
 
     /// Stored answers to requests with an idempotency key.

@@ -57,6 +57,7 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
         ClusterView {
             name: state.settings.name.clone(),
             id: member.cluster().to_owned(),
+            dns: state.settings.dns.clone(),
             addresses: state
                 .settings
                 .addresses

@@ -9,6 +9,7 @@ mod app;
 mod certificate;
 mod cluster_view;
 mod console;
+mod creation;
 mod extract;
 mod handlers;
 mod https;

@@ -1,5 +1,7 @@
 //! `sanctum apply --to …`: settings fixed on many hosts at once.
 
+mod catch_up;
+
 use std::path::{Path, PathBuf};
 
 use api::request::{Change, PolicyText};
@@ -7,11 +9,13 @@ use api::view::{Difference, SettingsApplied};
 use api::{Client, Code, Problem};
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _};
+use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::cli::Context;
 use crate::commands::count;
 use crate::failure::{Exit, Failure};
+use crate::hosts::behind::{self, Behind, Missed};
 use crate::hosts::{HERE, Hosts};
 use crate::output::Format;
 use crate::{input, limits};
@@ -20,13 +24,15 @@ use crate::{input, limits};
 #[command(after_help = "Examples:\n  \
     sanctum apply branches.toml --to branches --dry-run\n  \
     sanctum apply branches.toml --to branches --to local\n  \
-    sanctum apply --remove --to san1")]
+    sanctum apply --remove --to san1\n  \
+    sanctum apply --status\n  \
+    sanctum apply --retry")]
 pub(crate) struct Apply {
     /// Policy file: the part of a settings file to enforce (`-` reads standard input)
-    #[arg(required_unless_present = "remove")]
+    #[arg(required_unless_present_any = ["remove", "status", "retry"])]
     file: Option<PathBuf>,
     /// Host or host group from `sanctum host list`, `all` for all added hosts, or `local` for this host (repeatable)
-    #[arg(long, value_name = "HOSTS", required = true)]
+    #[arg(long, value_name = "HOSTS", required_unless_present_any = ["status", "retry"])]
     to: Vec<String>,
     /// Name of the policy (default: the file name without its extension)
     #[arg(long, value_name = "NAME", conflicts_with = "remove")]
@@ -37,6 +43,20 @@ pub(crate) struct Apply {
     /// Remove the policy from the hosts; their settings keep the current values
     #[arg(long, conflicts_with = "file")]
     remove: bool,
+    #[command(flatten)]
+    catch_up: CatchUp,
+}
+
+/// Options for hosts that are behind.
+#[derive(Args, Debug)]
+#[group(multiple = false, conflicts_with_all = ["file", "name", "dry_run", "remove"])]
+struct CatchUp {
+    /// Check the hosts that were unreachable when you applied or removed a policy; exit code 1 if any is still behind
+    #[arg(long)]
+    status: bool,
+    /// Send the missed policy or removal to each host that is behind; exit code 1 if any is still behind
+    #[arg(long)]
+    retry: bool,
 }
 
 /// What is done with each host.
@@ -69,6 +89,9 @@ enum Outcome {
 
 impl Apply {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        if self.catch_up.status || self.catch_up.retry {
+            return catch_up::run(context, &self.to, self.catch_up.retry).await;
+        }
         let names = Hosts::load()?.chosen_by(&self.to)?;
         let work = self.work()?;
         let asked = names.into_iter().map(|host| {
@@ -93,6 +116,10 @@ impl Apply {
             .buffered(limits::HOSTS_AT_ONCE)
             .collect()
             .await;
+        if let Err(failure) = behind::update(|list| work.record(&rows, list)) {
+            // The exit code reports the result on the hosts.
+            eprint!("{}", failure.render(context.output.format, false));
+        }
         show(context, &rows, self.dry_run)?;
         let failed: Vec<&Row> = rows.iter().filter(|row| row.failed()).collect();
         if failed.is_empty() {
@@ -105,9 +132,15 @@ impl Apply {
             true => first,
             false => Exit::Failed,
         };
-        let mut problem = Problem::new(Code::Refused, what).next(
-            "fix the error on each failed host, then run the command again; hosts that succeeded do not change",
-        );
+        let next = match exit == Exit::Unreachable && !self.dry_run {
+            true => {
+                "the unreachable hosts are behind: when they are back, run `sanctum apply --retry`"
+            }
+            false => {
+                "fix the error on each failed host, then run the command again; hosts that succeeded do not change"
+            }
+        };
+        let mut problem = Problem::new(Code::Refused, what).next(next);
         if context.output.format == Format::Table {
             problem.details = failed.iter().flat_map(|row| row.why()).collect();
         }
@@ -149,6 +182,28 @@ fn client(host: &str, context: &Context) -> Result<Client, Failure> {
 }
 
 impl Work {
+    /// Marks unreachable hosts as behind, and clears the hosts that took the change. A refusal changes nothing.
+    fn record(&self, rows: &[Row], list: &mut Behind) {
+        let policy = match self {
+            Self::Look(_) => return,
+            Self::Set(policy) => Some(policy),
+            Self::Remove => None,
+        };
+        for row in rows {
+            if !row.failed() {
+                list.remove(&row.host);
+            } else if row.was_missed() {
+                let earlier = list.get(&row.host);
+                let missed = Missed {
+                    time: Timestamp::now(),
+                    removal: policy.is_none() || earlier.is_some_and(|earlier| earlier.removal),
+                    policy: policy.cloned(),
+                };
+                list.insert(row.host.clone(), missed);
+            }
+        }
+    }
+
     async fn on(&self, client: &Client) -> Result<Outcome, Failure> {
         Ok(match self {
             Self::Look(policy) => Outcome::WouldChange(client.diff_policy(policy).await?),
@@ -165,6 +220,11 @@ impl Work {
 impl Row {
     const fn failed(&self) -> bool {
         matches!(self.outcome, Outcome::Failed(_))
+    }
+
+    /// Whether the host gave no verdict: it was unreachable, or the request broke off.
+    fn was_missed(&self) -> bool {
+        matches!(&self.outcome, Outcome::Failed(problem) if matches!(problem.code, Code::Internal | Code::Busy))
     }
 
     fn words(&self) -> String {
@@ -186,13 +246,17 @@ impl Row {
         let Outcome::Failed(problem) = &self.outcome else {
             return Vec::new();
         };
-        let mut lines = vec![format!("{}: {}", self.host, problem.what)];
-        lines.extend(problem.details.iter().map(|detail| format!("  {detail}")));
-        if !problem.next_step.is_empty() {
-            lines.push(format!("  what to do: {}", problem.next_step));
-        }
-        lines
+        failure_lines(&self.host, problem)
     }
+}
+
+fn failure_lines(host: &str, problem: &Problem) -> Vec<String> {
+    let mut lines = vec![format!("{host}: {}", problem.what)];
+    lines.extend(problem.details.iter().map(|detail| format!("  {detail}")));
+    if !problem.next_step.is_empty() {
+        lines.push(format!("  what to do: {}", problem.next_step));
+    }
+    lines
 }
 
 fn show(context: &Context, rows: &[Row], dry_run: bool) -> Result<(), Failure> {

@@ -64,6 +64,7 @@ pub(crate) enum Command {
     /// Change cluster settings; either all changes apply or none
     #[command(after_help = "Examples:\n  \
         sanctum cluster set --heartbeat-timeout relaxed --disk-timeout 1800\n  \
+        sanctum cluster set --dns-name web.example.com --dns-server 10.0.1.2 --dns-key roles\n  \
         sanctum cluster set --name web --address 10.0.1.100/24")]
     Set(settings::Set),
     /// Manage the nodes: the hosts that run roles
@@ -97,7 +98,7 @@ pub(crate) enum Command {
     /// Manage the networks that the nodes share
     #[command(subcommand)]
     Network(network::Command),
-    /// Manage TSIG keys for dynamic DNS updates
+    /// Manage TSIG keys and Kerberos keytabs for dynamic DNS updates
     #[command(subcommand)]
     Key(key::Command),
     /// List cluster events, newest last

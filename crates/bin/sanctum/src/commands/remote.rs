@@ -11,7 +11,7 @@ use crate::cli::Context;
 use crate::commands::host::PORT;
 use crate::commands::listed;
 use crate::failure::Failure;
-use crate::hosts::{ALL, HERE, Hosts, Known};
+use crate::hosts::{ALL, HERE, Hosts, Known, behind};
 use crate::prompt;
 
 /// Arguments of `host add`.
@@ -219,22 +219,27 @@ struct Row<'a> {
     address: &'a str,
     groups: &'a [String],
     used: bool,
+    /// Whether the host has missed a policy change.
+    behind: bool,
 }
 
 pub(crate) fn list(context: &Context) -> Result<(), Failure> {
     let hosts = Hosts::load()?;
     let chosen = hosts.chosen.as_deref().unwrap_or(HERE);
+    let missed = behind::load()?;
     let here = Row {
         name: HERE,
         address: "this host",
         groups: &[],
         used: chosen == HERE,
+        behind: missed.contains_key(HERE),
     };
     let others = hosts.all.iter().map(|(name, known)| Row {
         name,
         address: &known.address,
         groups: &known.groups,
         used: chosen == name,
+        behind: missed.contains_key(name),
     });
     let rows: Vec<Row<'_>> = std::iter::once(here).chain(others).collect();
     let cells = rows.iter().map(|row| {
@@ -244,12 +249,18 @@ pub(crate) fn list(context: &Context) -> Result<(), Failure> {
             row.address.to_owned(),
             row.groups.join(", "),
             used.to_owned(),
+            missed
+                .get(row.name)
+                .map(behind::Missed::summary)
+                .unwrap_or_default(),
         ]
     });
     let cells = cells.collect();
-    context
-        .output
-        .list(&rows, &["name", "address", "groups", "default"], cells)
+    context.output.list(
+        &rows,
+        &["name", "address", "groups", "default", "policy"],
+        cells,
+    )
 }
 
 /// Sets the groups of a host.
@@ -290,6 +301,7 @@ pub(crate) async fn remove(context: &Context, name: &str) -> Result<(), Failure>
         Ok(client) => client.sign_out().await.is_err(),
         Err(_) => true,
     };
+    behind::update(|list| drop(list.remove(name)))?;
     hosts.all.remove(name);
     if hosts.chosen.as_deref() == Some(name) {
         hosts.chosen = None;

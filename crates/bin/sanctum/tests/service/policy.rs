@@ -33,21 +33,22 @@ impl<'a> Other<'a> {
     }
 }
 
-#[test]
-fn a_policy_is_kept_on_all_hosts() {
-    let (here, there) = (Site::new(), Site::new());
-    let desk = Other::new(&here);
-    let other = there.start();
+/// The service opens the port up to half a second late. Each status request paces the loop.
+fn wait_for_console(service: &Running, port: u16) {
+    let opened = (0..10_000).any(|_| {
+        service.run("status").ok();
+        TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
+    assert!(opened, "the console's port does not open");
+}
+
+/// Adds a service to the desk's hosts as `other`, in the group `branches`. Returns its port.
+fn add_host(desk: &Other<'_>, other: &Running) -> u16 {
     let port = free_port();
     other
         .run(&format!("host set --console 127.0.0.1:{port}"))
         .ok();
-    // The service opens the port up to half a second later. Each status request paces the loop.
-    let opened = (0..10_000).any(|_| {
-        other.run("status").ok();
-        TcpStream::connect(("127.0.0.1", port)).is_ok()
-    });
-    assert!(opened, "the console's port does not open");
+    wait_for_console(other, port);
     let password = "twelve and more letters";
     let mut add = other.command("user create anna --role administrator --password-stdin");
     run_with(&mut add, password).ok();
@@ -61,6 +62,77 @@ fn a_policy_is_kept_on_all_hosts() {
         password,
     )
     .ok();
+    port
+}
+
+#[test]
+fn a_host_that_was_off_is_behind_until_it_has_caught_up() {
+    let (here, there) = (Site::new(), Site::new());
+    let desk = Other::new(&here);
+    let port = add_host(&desk, &there.start());
+    let start = || {
+        let other = there.start();
+        wait_for_console(&other, port);
+        other
+    };
+    let file = here.scratch("branches.toml");
+    std::fs::write(&file, POLICY).unwrap();
+    let apply = format!("apply {} --to all --to local", file.display());
+    let listed = || desk.manages("host list").ok().out;
+
+    desk.manages(&format!("{apply} --dry-run")).fails(3, &[]);
+    desk.manages("apply --status").ok();
+    desk.manages(&apply).fails(3, &["apply --retry"]);
+    assert_eq!(listed().matches("missed policy branches").count(), 1);
+    desk.manages("apply --status --to local").ok();
+    desk.manages("apply --retry")
+        .fails(1, &["other: cannot reach"]);
+
+    // A retry sends the policy as it was applied, not the file as it is now.
+    std::fs::write(&file, POLICY.replace("20", "30")).unwrap();
+    let other = start();
+    desk.manages("apply --status")
+        .fails(1, &["1 host behind", "apply --retry"]);
+    desk.manages("apply --retry").ok();
+    other.run("settings rollback 1").fails(4, &["to be 20"]);
+    assert!(!listed().contains("behind"));
+
+    drop(other);
+    desk.manages("apply --remove --to other").fails(3, &[]);
+    assert!(listed().contains("missed the policy removal"));
+    let other = start();
+    desk.manages("apply --retry").ok();
+    let policy = desk.manages("apply --remove --to other").ok();
+    assert!(policy.out.contains("no policy"), "{policy:?}");
+
+    // Another workstation applies a newer policy, and then the missed one.
+    drop(other);
+    desk.manages(&apply).fails(3, &[]);
+    let other = Other {
+        site: &there,
+        service: start(),
+    };
+    let locally = format!("apply {} --to local", file.display());
+    std::fs::write(&file, POLICY.replace("20", "40")).unwrap();
+    other.manages(&locally).ok();
+    desk.manages("apply --retry").fails(1, &["a newer policy"]);
+    std::fs::write(&file, POLICY.replace("20", "30")).unwrap();
+    other.manages(&locally).ok();
+    desk.manages("apply --status").ok();
+    assert!(!listed().contains("behind"));
+
+    drop(other);
+    desk.manages(&apply).fails(3, &[]);
+    desk.manages("host remove other").ok();
+    desk.manages("apply --status").ok();
+}
+
+#[test]
+fn a_policy_is_kept_on_all_hosts() {
+    let (here, there) = (Site::new(), Site::new());
+    let desk = Other::new(&here);
+    let other = there.start();
+    add_host(&desk, &other);
     let file = here.scratch("branches.toml");
     std::fs::write(&file, POLICY).unwrap();
     let file = file.display();

@@ -74,6 +74,8 @@ pub(super) struct Unit {
     restarts: Threshold,
     watch: Duration,
     failures: VecDeque<Instant>,
+    /// The failure of a DNS name that is being retried. It stays reported until a start succeeds.
+    retried: Option<Reached>,
     tests: Option<u32>,
     /// It may have ended since the job began that runs.
     doubted: bool,
@@ -126,6 +128,7 @@ impl Unit {
             restarts: Threshold::default(),
             watch: Duration::from_secs(1),
             failures: VecDeque::new(),
+            retried: None,
             tests: None,
             doubted: false,
             off: false,
@@ -275,6 +278,15 @@ impl Unit {
             .as_ref()
             .is_some_and(|kind| *kind != definition.kind);
         self.kind = Some(definition.kind.clone());
+        // No failover repairs a DNS name, so it is retried on this node.
+        if matches!(self.phase, Phase::Failed(..))
+            && !definition.kind.is_vital()
+            && (other || self.due.is_none_or(|due| due <= now))
+        {
+            self.retried = (!other).then(|| self.reached());
+            self.phase = Phase::Waiting;
+            self.due = None;
+        }
         match &mut self.phase {
             // It was to go, and is wanted again: it is ended and started.
             Phase::Ending { after, .. } if *after == After::Gone => *after = After::Again,
@@ -375,13 +387,15 @@ impl Unit {
             .map_or(Code::ResourceFailed, Kind::failure);
         let (event, mut why) = (failed.event.unwrap_or(usual), failed.why);
         cut(&mut why);
-        let after = match failed.lasting || too_often || self.control.maintenance {
-            true => After::Failed(event, why),
-            false => {
-                self.again = Some((event, why));
-                After::Again
-            }
-        };
+        let after =
+            match failed.lasting || too_often || self.control.maintenance || self.retried.is_some()
+            {
+                true => After::Failed(event, why),
+                false => {
+                    self.again = Some((event, why));
+                    After::Again
+                }
+            };
         self.end(now, after, true);
     }
 
@@ -443,6 +457,7 @@ impl Unit {
                 self.unverified = false;
                 if let Phase::Starting = self.phase {
                     self.phase = Phase::Running;
+                    self.retried = None;
                 }
                 if let Phase::Running = self.phase {
                     let doubted = std::mem::take(&mut self.doubted);
@@ -468,7 +483,10 @@ impl Unit {
             After::Failed(event, why) => Phase::Failed(*event, why.clone()),
         };
         // One that fails at once is not started with every breath.
-        let pause = if self.failures.is_empty() {
+        let is_name = self.kind.as_ref().is_some_and(|kind| !kind.is_vital());
+        let pause = if is_name && matches!(self.phase, Phase::Failed(..)) {
+            limits::DNS_RETRY
+        } else if self.failures.is_empty() {
             Duration::ZERO
         } else {
             limits::TRY_AGAIN
@@ -492,6 +510,11 @@ impl Unit {
     }
 
     pub(super) fn reached(&self) -> Reached {
+        if let Some(failure) = &self.retried
+            && !matches!(self.phase, Phase::Failed(..) | Phase::Gone)
+        {
+            return failure.clone();
+        }
         match &self.phase {
             Phase::Waiting if self.stays_down() => Reached::Stopped,
             Phase::Waiting | Phase::Starting | Phase::Held | Phase::Back => Reached::Starting,

@@ -7,7 +7,7 @@ use crate::command::{Answer, Command, Refusal};
 use crate::events::Code;
 use crate::guest::Moves;
 use crate::model::{
-    Account, Disk, Helper, Kind, Millis, Network, NetworkRole, Priority, Resource, Role,
+    Account, Disk, DnsName, Helper, Kind, Millis, Network, NetworkRole, Priority, Resource, Role,
     Sensitivity, Threshold, Wish,
 };
 use crate::{check, limits};
@@ -22,6 +22,7 @@ impl State {
             } => self.change(at, name.as_deref(), addresses.as_deref(), *sensitivity)?,
             Command::SetDiskTimeout { seconds } => self.set_disk_timeout(at, *seconds)?,
             Command::SetMoves { moves } => self.set_moves(at, moves)?,
+            Command::SetDnsName { dns } => self.set_dns_name(at, dns.as_ref())?,
             Command::Upgrade => self.upgrade(at)?,
             Command::SetHelper { helper } => self.set_helper(at, helper)?,
             Command::RemoveHelper { name } => self.remove_helper(at, name)?,
@@ -84,6 +85,20 @@ impl State {
         Ok(())
     }
 
+    fn set_dns_name(&mut self, at: Millis, dns: Option<&DnsName>) -> Result<(), Refusal> {
+        if let Some(dns) = dns.filter(|dns| !dns.is_valid()) {
+            let why = "invalid DNS name: use a fully qualified name such as cluster.example.com";
+            return Err(check::senseless(&format!("{:?}", dns.name), why));
+        }
+        let before = std::mem::replace(&mut self.settings.dns, dns.cloned());
+        let carried = self.carry(&self.settings.addresses.clone());
+        carried.inspect_err(|_| self.settings.dns = before)?;
+        let about = self.settings.name.clone();
+        let detail = format!("DNS name set to {}", dns.map_or("none", |dns| &dns.name));
+        self.note(at, Code::Changed, &about, &detail);
+        Ok(())
+    }
+
     fn set_moves(&mut self, at: Millis, moves: &Moves) -> Result<(), Refusal> {
         check::moves(moves)?;
         let before = std::mem::replace(&mut self.settings.moves, *moves);
@@ -113,6 +128,15 @@ impl State {
             };
             role.resources
                 .insert(format!("address-{}", index + 1), Resource::new(kind));
+        }
+        if let Some(dns) = &self.settings.dns {
+            if addresses.is_empty() {
+                let why =
+                    "a DNS name needs a cluster address: set an address, or remove the DNS name";
+                return Err(check::senseless(&dns.name, why));
+            }
+            role.resources
+                .insert(DnsName::RESOURCE.to_owned(), dns.resource());
         }
         if role.resources.is_empty() {
             // Where it runs it is stopped first; the planner removes nothing.
@@ -288,6 +312,14 @@ impl State {
             return Err(Refusal::Needed {
                 name: name.to_owned(),
                 by: format!("disk {disk}"),
+            });
+        }
+        let dns = self.settings.dns.as_ref();
+        if dns.is_some_and(|dns| dns.key.as_deref() == Some(name)) {
+            return Err(Refusal::Needed {
+                name: name.to_owned(),
+                by: "the cluster's DNS name: change it first with `sanctum cluster set --dns-key`"
+                    .to_owned(),
             });
         }
         let of_role = |standing: &Standing| {

@@ -366,6 +366,8 @@ impl State {
             });
         }
         let (changes, knows_endings) = (self.changes, self.knows_endings());
+        // A failed DNS name must not delay the next start or count as a failover. Earlier releases count it.
+        let counts_names = self.settings.feature_level < crate::UNATTENDED;
         let standing = self.standing(name)?;
         standing.moving = None;
         let was_paused = standing.is_paused();
@@ -376,6 +378,10 @@ impl State {
         let failed: Vec<&String> = reached
             .iter()
             .filter(|(_, one)| one.is_failed())
+            .filter(|(name, _)| {
+                let resource = standing.role.resources.get(*name);
+                counts_names || resource.is_some_and(|one| one.kind.is_vital())
+            })
             .map(|(name, _)| name)
             .collect();
         let ends_well = knows_endings && failed.is_empty() && standing.ran.is_some();

@@ -327,6 +327,8 @@ operations! {
     cluster_view() query(ClusterQuery) -> ClusterView = get("/cluster");
     /// Create a cluster
     create_cluster() body(NewCluster) -> ProcessReport = action(Post, "/cluster");
+    /// Show the progress or the report of creating the cluster
+    cluster_creation() -> crate::creation::CreationShown = get("/cluster/creation");
     /// Change the cluster settings
     change_cluster() body(ClusterChange) -> ClusterView = govern(Patch, "/cluster");
     /// Destroy the cluster

@@ -1,5 +1,6 @@
 //! `/cluster`: the failover cluster that this host is a node of.
 
+mod dns;
 mod vm_console;
 mod vms;
 mod workflows;
@@ -220,6 +221,7 @@ async fn change(
         },
         None => command,
     };
+    let command = dns::with_name(command, change.dns, change.remove_dns)?;
     act(&app, &by, command, "cluster", &what).await
 }
 
@@ -268,12 +270,13 @@ async fn set_key(
     State(app): State<App>,
     Names(name): Names<String>,
     by: By,
-    Body(KeyText { secret }): Body<KeyText>,
+    Body(key): Body<KeyText>,
 ) -> Answer<ClusterView> {
     let node = app.node()?;
     not_of_disk(&name)?;
     let keyring = node.keyring();
-    let sealed = keyring.seal(&name, secret.expose().trim().as_bytes());
+    let secret = dns::stored_key(&key, look(&node, |state| state.settings.feature_level))?;
+    let sealed = keyring.seal(&name, secret.expose().as_bytes());
     let sealed = sealed.map_err(|error| tasks::internal(&error))?;
     let about = name.clone();
     let command = Command::SetSecret { name, sealed };

@@ -207,6 +207,7 @@ pub(super) mod tests {
         ClusterView {
             name: "web".to_owned(),
             id: "0123abcd".to_owned(),
+            dns: None,
             addresses: vec!["10.0.0.100/24".to_owned()],
             sensitivity: Sensitivity::Normal,
             disk_timeout: None,

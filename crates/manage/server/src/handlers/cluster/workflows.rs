@@ -1,6 +1,7 @@
 //! Operations that span several hosts. Each runs a workflow of `cluster_ops` and answers with its report.
 
-use api::cluster::{Admit, ForceQuorum, NewCluster, NewDisk, ProcessReport, ProcessStep, Removal};
+use api::cluster::{Admit, ForceQuorum, NewCluster, NewDisk, ProcessReport, Removal};
+use api::creation::CreationShown;
 use api::operations::table as op;
 use api::{Code, Problem, Secret};
 use attach::Proven;
@@ -8,19 +9,21 @@ use attach::wanted::Secrets;
 use axum::Json;
 use axum::extract::State;
 use changes::By;
-use cluster_ops::{Progress, Step, StepError, disks, lifecycle, nodes, witness};
+use cluster_ops::{Progress, StepError, disks, lifecycle, nodes, witness};
 use node::node::{Node, initiator_name, initiator_prefix};
 use services::attachments::find_trouble;
 
 use super::tell;
 use crate::app::App;
+use crate::creation::step_view;
 use crate::extract::{Body, Names, Params};
-use crate::response::Answer;
+use crate::response::{Answer, cluster_problem};
 use crate::routes::Routes;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .on(op::create_cluster(), create)
+        .on(op::cluster_creation(), creation)
         .on(op::destroy_cluster(), destroy)
         .on(op::add_node(), add_node)
         .on(op::evict_node(), remove_node)
@@ -49,14 +52,8 @@ async fn report(
         false => "",
     };
     tell(app, by, subject, &format!("{what}{rest}"), "").await;
-    let view = |step: &Step| ProcessStep {
-        what: step.what.clone(),
-        detail: step.detail.clone(),
-        milliseconds: u64::try_from(step.duration.as_millis()).unwrap_or(u64::MAX),
-        failed: step.failed,
-    };
     Json(ProcessReport {
-        steps: report.steps.iter().map(view).collect(),
+        steps: report.steps.iter().map(step_view).collect(),
         next_steps: report.next_steps.clone(),
     })
 }
@@ -73,10 +70,18 @@ async fn create(
         node_tokens: new.nodes.iter().map(Secret::expose).collect(),
         witness_token: new.witness.as_ref().map(Secret::expose),
     };
-    let mut progress = progress();
-    lifecycle::create(app.cluster(), cluster, &mut progress).await?;
+    let mut progress = app.creation().begin(&new.name)?;
+    let created = lifecycle::create(app.cluster(), cluster, &mut progress).await;
+    created.inspect_err(|error| app.creation().fail(&cluster_problem(error)))?;
     let what = format!("created cluster {}", new.name);
-    Ok(report(&app, &by, &new.name, &what, progress).await)
+    let report = report(&app, &by, &new.name, &what, progress).await;
+    app.creation().finish(app.cluster(), &report).await;
+    Ok(report)
+}
+
+async fn creation(State(app): State<App>) -> Answer<CreationShown> {
+    let creation = app.creation().current(app.cluster()).await;
+    Ok(Json(CreationShown { creation }))
 }
 
 async fn destroy(
