@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -73,6 +74,15 @@ class Site:
                     self.values[name] = found[1]
         assert outputs, "the manual has no such commands"
         return outputs
+
+    def wipe(self, name: str) -> None:
+        """Cuts a host's power and erases its disk. Its next use boots it with freshly installed packages."""
+        booted = self._hosts.pop(name).machine
+        booted.power_off()
+        shutil.rmtree(booted.directory)
+        # The new host has other hardware addresses.
+        for other in self._hosts.values():
+            other.check("ip neighbour flush all")
 
     def _answer(self, prompt: str) -> str | None:
         if re.search(r"\(yes or no\).*: $|\[Y/n\] $", prompt):

@@ -167,6 +167,8 @@ enum Noun {
     Console(console::Console),
     /// Check that this host is ready for its role, and fix problems
     Doctor(Box<doctor::Doctor>),
+    /// Collect status, settings, events and logs into an archive, without secrets
+    SupportBundle(crate::commands::support_bundle::SupportBundle),
     /// Decode iSCSI and SCSI traffic from a capture file or a network interface
     Trace(Box<trace::Trace>),
     /// Benchmark a LUN of any iSCSI target
@@ -288,6 +290,7 @@ impl Cli {
             Noun::Bench(measure) => measure.run(output).await,
             Noun::Trace(trace) => trace.run(output).await,
             Noun::Doctor(doctor) => doctor.run(output),
+            Noun::SupportBundle(bundle) => Box::pin(bundle.run(&context)).await,
             Noun::Setup(setup) => setup.run(output),
         }
     }

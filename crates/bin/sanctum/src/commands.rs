@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod apply;
+mod backup_file;
 pub(crate) mod bench;
 pub(crate) mod branch;
 pub(crate) mod chap;
@@ -26,6 +27,7 @@ pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod setup;
 pub(crate) mod status;
+pub(crate) mod support_bundle;
 pub(crate) mod target;
 pub(crate) mod token;
 pub(crate) mod trace;

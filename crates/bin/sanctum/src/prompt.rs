@@ -89,6 +89,10 @@ impl Consent {
 
 /// Reads a secret from standard input: its first line, without the line's end.
 pub(crate) fn secret_from_stdin() -> Result<Secret, Failure> {
+    secret_from_file(Path::new("-"))
+}
+
+fn first_line_of_stdin() -> Result<Secret, Failure> {
     let secret = typed(limits::SECRET_BYTES_MAX)?;
     if secret.is_empty() {
         return Err(Failure::usage(
@@ -96,20 +100,23 @@ pub(crate) fn secret_from_stdin() -> Result<Secret, Failure> {
             "pipe the secret in as one line",
         ));
     }
-    warn_of_blanks(&secret);
     Ok(Secret::new(secret))
 }
 
 /// Reads a secret from a file: its first line, without the line's end. `-` is standard input.
 pub(crate) fn secret_from_file(file: &Path) -> Result<Secret, Failure> {
+    first_line(file).inspect(|secret| warn_of_blanks(secret.expose()))
+}
+
+/// As [`secret_from_file`], without the warning about surrounding spaces.
+pub(crate) fn first_line(file: &Path) -> Result<Secret, Failure> {
     if file == Path::new("-") {
-        return secret_from_stdin();
+        return first_line_of_stdin();
     }
     let from = file.display().to_string();
     let opened = File::open(file)
         .map_err(|error| Failure::local(format!("cannot read the secret from {from}"), &error))?;
     let secret = line(BufReader::new(opened), &from, limits::SECRET_BYTES_MAX)?;
-    warn_of_blanks(&secret);
     if secret.is_empty() {
         return Err(Failure::usage(
             format!("the first line of {from} is empty"),

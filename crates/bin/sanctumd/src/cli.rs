@@ -50,6 +50,12 @@ enum Command {
         #[arg(long = "revision", alias = "generation", value_name = "N")]
         generation: Option<u64>,
     },
+    /// Restore a host backup from standard input (internal: started by `sanctum host restore`)
+    #[command(hide = true)]
+    RestoreBackup {
+        #[command(flatten)]
+        dir: Dir,
+    },
     /// Serve one attachment (internal: started by the service)
     #[command(hide = true)]
     Attach {
@@ -180,6 +186,11 @@ impl Cli {
             }
             Command::Init(init) => return init.run(),
             Command::Restore { dir, generation } => repair::restore(&dir.data_dir, generation),
+            Command::RestoreBackup { dir } => {
+                let result = repair::restore_backup(&dir.data_dir);
+                println!("{}", serde_json::json!(result));
+                result.map(drop)
+            }
             Command::Adopt { dir } => repair::adopt(&dir.data_dir),
             Command::Attach { directory } => {
                 log("info", None);

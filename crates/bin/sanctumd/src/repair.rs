@@ -5,7 +5,8 @@ use std::path::Path;
 use api::{Code, Problem};
 use auth::Caller;
 use changes::data_dir::{DataDir, Lock};
-use changes::errors;
+use changes::{errors, host_backup};
+use settings::backup::{Backup, FILE_BYTES_MAX};
 use settings::{Document, LoadError, Secrets, Store};
 
 /// Brings a generation back; the newest that is whole unless one is named.
@@ -69,9 +70,22 @@ pub(crate) fn adopt(data_dir: &Path) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Restores a host backup and returns notes. Standard input has the passphrase on its first line, then the backup.
+pub(crate) fn restore_backup(data_dir: &Path) -> Result<Vec<String>, Problem> {
+    let input = user_text::read(std::io::stdin().lock(), 2 * FILE_BYTES_MAX);
+    let input = input.map_err(|error| tasks::internal(&error))?;
+    let (passphrase, text) = input.split_once('\n').unwrap_or_default();
+    let backup = Backup::parse(text).and_then(|file| file.open(passphrase));
+    host_backup::restore(
+        data_dir,
+        &backup.map_err(|error| host_backup::problem(&error))?,
+    )
+}
+
 fn open(data_dir: &Path) -> Result<(DataDir, Lock, Store, Secrets), Problem> {
     let dir = DataDir::open(data_dir)?;
     let lock = dir.lock()?;
+    host_backup::finish_restore(&dir)?;
     let store = Store::open(dir.path()).map_err(|error| tasks::internal(&error))?;
     let secrets = Secrets::load(dir.path()).map_err(|error| errors::secrets(&error))?;
     Ok((dir, lock, store, secrets))

@@ -50,6 +50,7 @@ use crate::{limits, watchdog};
 pub(crate) fn run(flags: &Run) -> Result<(), Problem> {
     let dir = DataDir::open(&flags.data_dir)?;
     let _lock = dir.lock()?;
+    changes::host_backup::finish_restore(&dir)?;
     let store = Store::open(dir.path()).map_err(|error| tasks::internal(&error))?;
     let loaded = store
         .load()

@@ -46,6 +46,20 @@ pub enum Error {
     /// The first node could not be started. Holds the reason.
     #[error("cannot create the cluster")]
     NotCreated(String),
+    /// The backup could not be restored on the first node. Holds the reason.
+    #[error("cannot restore the cluster: {0}")]
+    NotRestored(String),
+    /// This host cannot take part in a restore.
+    #[error("cannot restore the cluster: {0} is already a cluster node")]
+    AlreadyNode(String),
+    /// The cluster of a backup still runs. Holds the evidence.
+    #[error("cannot restore the cluster while it is running: {0}")]
+    StillRunning(String),
+    /// This SAN did not report its sessions and epochs for a restore.
+    #[error(
+        "cannot restore the cluster: SAN {0} did not confirm that the cluster disks are unused"
+    )]
+    SanUnreachable(String),
     /// The cluster has no node with this name.
     #[error("node {0} does not exist")]
     UnknownNode(String),
@@ -111,7 +125,16 @@ impl Error {
                 "on that host, check the service with `sanctum status` and its addresses with `sanctum host show`"
             }
             Self::InvalidAddress(_) => "use the form 10.0.0.100/24",
-            Self::NotCreated(_) => {
+            Self::AlreadyNode(_) => {
+                "nothing was changed; to replace the cluster with the backup, run `sanctum cluster forget` on every node first"
+            }
+            Self::StillRunning(_) => {
+                "nothing was changed; power off the old nodes or run `sanctum cluster forget` on them, then wait a minute"
+            }
+            Self::SanUnreachable(_) => {
+                "nothing was changed; start, restore or upgrade the SAN first. If it is lost or has new addresses, use `--force`"
+            }
+            Self::NotCreated(_) | Self::NotRestored(_) => {
                 "nothing was changed; fix the reported problem, then repeat the command"
             }
             Self::UnknownNode(_) => "list the nodes with `sanctum cluster node list`",

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use cluster::events::{Code as Event, Note};
 use node::consensus::Failure;
 use node::home::Home;
-use node::node::{Node, NodeError, Options};
+use node::node::{ClusterBackup, Node, NodeError, Options};
 use node::trust::{Purpose, Token, Tokens, Trust};
 use node::wire::{Introduction, Join, Joined};
 use node::witness::Witness;
@@ -202,6 +202,14 @@ impl ClusterHost {
     pub async fn found(&self, new: &node::node::NewCluster) -> Result<Node, NodeError> {
         let _changing = self.0.changing.lock().await;
         let node = Node::found(self.options(), new).await?;
+        self.keep(node.clone());
+        Ok(node)
+    }
+
+    /// Makes this host the first node of a restored cluster.
+    pub(crate) async fn restore(&self, backup: ClusterBackup) -> Result<Node, NodeError> {
+        let _changing = self.0.changing.lock().await;
+        let node = Node::restore(self.options(), self.introduction(), backup).await?;
         self.keep(node.clone());
         Ok(node)
     }

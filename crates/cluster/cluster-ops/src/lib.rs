@@ -13,6 +13,7 @@ mod limits;
 pub mod members;
 pub mod nodes;
 mod progress;
+pub mod restore;
 pub mod witness;
 
 pub use error::Error;

@@ -7,3 +7,6 @@ pub(crate) const VOTE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Interval at which the set of voters is checked while a member is being removed.
 pub(crate) const VOTERS_POLL: Duration = Duration::from_millis(100);
+
+/// How long a restore waits for the added nodes before it starts the roles.
+pub(crate) const RESTORED_NODES_TIME_MAX: Duration = Duration::from_secs(30);

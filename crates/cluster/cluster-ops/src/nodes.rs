@@ -48,7 +48,8 @@ pub async fn evict(
     let (id, voter, place, is_up) = look(&node, |state| {
         let id = node_named(state, name)?;
         let known = &state.nodes[&id];
-        let place = place_of(name, &known.host, &known.addresses)?;
+        let place = (!known.is_vacant()).then(|| place_of(name, &known.host, &known.addresses));
+        let place = place.transpose()?;
         Ok::<_, Error>((id, known.voter, place, known.life != Life::Down))
     })?;
     if !is_up && !force {
@@ -56,6 +57,7 @@ pub async fn evict(
     }
     node.member().ask(Command::RemoveNode { node: id }).await?;
     progress.done(format!("evict node {name}"));
+    let Some(place) = place else { return Ok(()) };
     let is_own = place.host == host.trust().fingerprint();
     // A node that is down cannot be notified. That is not a failed step.
     let has_left = match is_up && wait_until_not_voter(&node, voter).await {

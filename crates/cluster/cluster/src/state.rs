@@ -7,6 +7,7 @@ mod maintenance;
 mod moves;
 mod nodes;
 mod records;
+mod restore;
 mod roles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -70,6 +71,10 @@ pub struct State {
     pub stopped: bool,
     /// The last epoch that was given.
     pub epoch: Epoch,
+    /// The epoch at which the cluster was last restored from a backup. It is part of the nodes' initiator names, so
+    /// that a SAN can tell a node from a surviving old node of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_at: Option<Epoch>,
     /// How often people have changed what stands above, or what roles are.
     #[serde(default)]
     pub changes: u64,
@@ -564,7 +569,7 @@ impl State {
         let mut nodes = self.nodes.values();
         let helper = self.helpers.get(name).filter(|helper| helper.host != host);
         let serves = |disk: &crate::model::Disk| disk.gate.as_deref() == Some(name);
-        nodes.any(|node| node.name == name && node.host != host)
+        nodes.any(|node| node.name == name && node.host != host && !node.is_vacant())
             || helper.is_some_and(|one| one.voter.is_some() || self.disks.values().any(serves))
     }
 

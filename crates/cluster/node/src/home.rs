@@ -91,6 +91,18 @@ impl Home {
         notes: Notes,
         keyring: Option<&Keyring>,
     ) -> Result<(Self, Store), HomeError> {
+        let (home, store) = Self::prepare(parent, cluster, identity, keyring)?;
+        home.note(notes)?;
+        Ok((home, store))
+    }
+
+    /// Creates the files of a membership, which counts only after [`Self::note`].
+    pub(crate) fn prepare(
+        parent: &Path,
+        cluster: &str,
+        identity: Identity,
+        keyring: Option<&Keyring>,
+    ) -> Result<(Self, Store), HomeError> {
         let path = parent.join(cluster);
         let home = Self {
             cluster: cluster.to_owned(),
@@ -102,7 +114,6 @@ impl Home {
             keyring.save(&home.path.join("keyring"))?;
         }
         let store = Store::create(&home.store_path(), identity)?;
-        home.note(notes)?;
         Ok((home, store))
     }
 

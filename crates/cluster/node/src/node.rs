@@ -1,5 +1,7 @@
 //! A node: its voter, its heartbeats, and what it runs.
 
+mod backup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use trust::{Keyring, Membership, Office, Trust};
 use zeroize::Zeroizing;
 
+pub use self::backup::{Activity, ClusterBackup};
 use crate::beat::Key;
 use crate::home::{Home, HomeError, Notes};
 use crate::links::Place as Whereabouts;
@@ -362,6 +365,12 @@ impl Node {
         &self.inner.options.name
     }
 
+    /// The iSCSI initiator name of this node.
+    #[must_use]
+    pub fn initiator(&self) -> String {
+        self.inner.initiator()
+    }
+
     /// The cluster's identity.
     #[must_use]
     pub fn cluster(&self) -> &str {
@@ -537,7 +546,11 @@ impl Inner {
 
     /// The name that SANs know this node by.
     pub(crate) fn initiator(&self) -> String {
-        initiator_name(&self.home.cluster, &self.options.name)
+        let name = initiator_name(&self.home.cluster, &self.options.name);
+        match self.look(|state| state.restored_at) {
+            Some(epoch) => format!("{name}.r{epoch}"),
+            None => name,
+        }
     }
 
     /// Where others reach this host, as members know it.

@@ -80,6 +80,7 @@ pub mod limits;
 pub mod report;
 pub mod rules;
 pub mod show;
+pub mod support;
 pub mod wishes;
 
 pub use collect::{Roots, gather};

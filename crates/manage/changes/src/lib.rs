@@ -5,6 +5,7 @@
 mod admin;
 pub mod data_dir;
 pub mod errors;
+pub mod host_backup;
 pub mod limits;
 pub mod path_probe;
 pub mod removals;

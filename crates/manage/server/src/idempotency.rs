@@ -40,7 +40,7 @@ pub(crate) async fn do_once(
             .into());
     }
     let (parts, body) = request.into_parts();
-    let documents = ["/settings/apply", "/settings/diff"];
+    let documents = ["/settings/apply", "/settings/diff", "/cluster/restore"];
     let most = match documents.iter().any(|end| parts.uri.path().ends_with(end)) {
         true => api::limits::SETTINGS_BODY_BYTES_MAX,
         false => api::limits::BODY_BYTES_MAX,

@@ -1,5 +1,6 @@
 //! The API between cluster hosts. Callers authenticate with a certificate or a one-time token.
 
+mod activity;
 pub(crate) mod disk_grant;
 mod vm_console;
 
@@ -52,6 +53,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/witness", post(witness))
         .route("/disk", post(disk_grant::disk))
         .route("/validation", post(test))
+        .route("/clusters/{cluster}/activity", post(activity::activity))
         .route("/clusters/{cluster}/message", post(message))
         .route("/clusters/{cluster}/advance", post(disk_grant::advance))
         .route("/clusters/{cluster}/portals", post(disk_grant::portals))

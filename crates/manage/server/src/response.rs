@@ -44,7 +44,7 @@ pub fn cluster_problem(error: &Error) -> Problem {
         | Error::WrongPurpose { .. }
         | Error::InvalidAddress(_)
         | Error::NotConfirmed(_) => Code::InvalidRequest,
-        Error::RolesRunning(_) => Code::InUse,
+        Error::RolesRunning(_) | Error::AlreadyNode(_) | Error::StillRunning(_) => Code::InUse,
         Error::Command(AskError::Refused(refusal)) => match refusal {
             Refusal::Unknown { .. } => Code::NotFound,
             Refusal::Exists { .. } => Code::AlreadyExists,
@@ -59,6 +59,8 @@ pub fn cluster_problem(error: &Error) -> Problem {
         | Error::MakeToken(_)
         | Error::Unreachable(_)
         | Error::NotCreated(_)
+        | Error::NotRestored(_)
+        | Error::SanUnreachable(_)
         | Error::NodeDown(_)
         | Error::HasQuorum
         | Error::Command(_) => Code::Refused,

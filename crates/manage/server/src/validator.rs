@@ -119,7 +119,7 @@ pub(crate) fn about(validator: &Validator) -> Result<About, Problem> {
     let mut disks: Vec<String> = attached.collect();
     let mut initiator = document.initiator.name.clone();
     if let Some(node) = clustered.node() {
-        initiator = Some(node::node::initiator_name(node.cluster(), &options.name));
+        initiator = Some(node.initiator());
         // What roles use is no test's, wherever it is now.
         let known = node.member().voter().look(|state| {
             let used = state

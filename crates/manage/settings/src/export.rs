@@ -112,7 +112,7 @@ pub fn export(
 ) -> Result<String, ExportError> {
     let mut document = document.clone();
     document.sealed_secrets = match with_secrets {
-        Some((secrets, passphrase)) => Some(seal(secrets, passphrase)?),
+        Some((secrets, passphrase)) => Some(encrypt(secrets.to_text().as_bytes(), "", passphrase)?),
         None => None,
     };
     let note = if document.sealed_secrets.is_some() {
@@ -154,7 +154,12 @@ pub fn import(bytes: &[u8], passphrase: Option<&SecretString>) -> Result<Importe
     })
 }
 
-fn seal(secrets: &Secrets, passphrase: &SecretString) -> Result<SealedSecrets, ExportError> {
+/// Encrypts `plain`. `context` is authenticated with it, but not stored.
+pub(crate) fn encrypt(
+    plain: &[u8],
+    context: &str,
+    passphrase: &SecretString,
+) -> Result<SealedSecrets, ExportError> {
     if passphrase.expose_secret().chars().count() < limits::PASSPHRASE_CHARS {
         return Err(ExportError::WeakPassphrase);
     }
@@ -173,10 +178,9 @@ fn seal(secrets: &Secrets, passphrase: &SecretString) -> Result<SealedSecrets, E
     let key = key(passphrase, &salt, sealed.rounds).ok_or(ExportError::Crypto)?;
     // Encrypted in place; what capacity is left for the tag keeps it from being moved and left
     // behind.
-    let text = secrets.to_text();
-    let mut data = Zeroizing::new(Vec::with_capacity(text.len() + AES_256_GCM.tag_len()));
-    data.extend_from_slice(text.as_bytes());
-    let aad = Aad::from(sealed.authenticated());
+    let mut data = Zeroizing::new(Vec::with_capacity(plain.len() + AES_256_GCM.tag_len()));
+    data.extend_from_slice(plain);
+    let aad = Aad::from(sealed.authenticated(context));
     let nonce = Nonce::assume_unique_for_key(nonce);
     key.seal_in_place_append_tag(nonce, aad, &mut *data)
         .map_err(crypto)?;
@@ -188,6 +192,15 @@ fn open(
     sealed: &SealedSecrets,
     passphrase: &SecretString,
 ) -> Result<Vec<(String, SecretString)>, ImportError> {
+    Secrets::read_text(&decrypt(sealed, "", passphrase)?).map_err(ImportError::Secrets)
+}
+
+/// Reverses [`encrypt`].
+pub(crate) fn decrypt(
+    sealed: &SealedSecrets,
+    context: &str,
+    passphrase: &SecretString,
+) -> Result<Zeroizing<Vec<u8>>, ImportError> {
     let wrong = |key, reason: &str| ImportError::Sealed {
         key,
         reason: reason.to_owned(),
@@ -215,11 +228,11 @@ fn open(
     let mut data = Zeroizing::new(data);
 
     let key = key(passphrase, &salt, sealed.rounds).ok_or(ImportError::WrongPassphrase)?;
-    let aad = Aad::from(sealed.authenticated());
+    let aad = Aad::from(sealed.authenticated(context));
     let text = key
         .open_in_place(nonce, aad, &mut data)
         .map_err(|_| ImportError::WrongPassphrase)?;
-    Secrets::read_text(text).map_err(ImportError::Secrets)
+    Ok(Zeroizing::new(text.to_vec()))
 }
 
 fn key(passphrase: &SecretString, salt: &[u8], rounds: u32) -> Option<LessSafeKey> {
@@ -240,7 +253,7 @@ fn key(passphrase: &SecretString, salt: &[u8], rounds: u32) -> Option<LessSafeKe
 
 impl SealedSecrets {
     /// What cannot be changed without the passphrase, beside the data.
-    fn authenticated(&self) -> Vec<u8> {
-        format!("{}\n{}\n{}", self.method, self.rounds, self.salt).into_bytes()
+    fn authenticated(&self, context: &str) -> Vec<u8> {
+        format!("{}\n{}\n{}{context}", self.method, self.rounds, self.salt).into_bytes()
     }
 }

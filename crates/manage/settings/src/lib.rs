@@ -73,6 +73,7 @@
 #![forbid(unsafe_code)]
 
 mod alert;
+pub mod backup;
 mod change;
 mod diff;
 mod document;

@@ -10,6 +10,7 @@ mod maintenance;
 mod network;
 mod node;
 mod process;
+mod restore;
 mod role;
 mod settings;
 mod site;
@@ -26,6 +27,7 @@ use ipnet::IpNet;
 use user_text::address::with_prefix as address;
 
 use crate::cli::Context;
+use crate::commands::backup_file::{BackupFile, Scope};
 use crate::commands::host::{self, Purpose};
 use crate::commands::nothing_done;
 use crate::commands::{count, listed};
@@ -138,6 +140,16 @@ pub(crate) enum Command {
     /// Raise the cluster's feature level after all nodes and the witness have been upgraded
     #[command(after_help = "Examples:\n  sanctum cluster upgrade")]
     Upgrade,
+    /// Save the cluster's roles, VMs, disks, users and keys to an encrypted file
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster backup site.backup\n  \
+        sanctum cluster backup /mnt/backup/site.backup --passphrase-file /root/passphrase")]
+    Backup(BackupFile),
+    /// Restore a cluster from a backup after all its nodes were lost
+    #[command(after_help = "Examples:\n  \
+        sanctum cluster restore site.backup --node - --witness -\n  \
+        sanctum cluster restore site.backup --check")]
+    Restore(restore::Restore),
     /// Force quorum on this node after a majority of voters is permanently lost
     #[command(after_help = "Examples:\n  sanctum cluster force-quorum")]
     ForceQuorum {
@@ -267,6 +279,8 @@ impl Command {
                 let sentence = format!("cluster upgraded to feature level {}", view.feature_level);
                 context.output.done(&view, &sentence)
             }
+            Self::Backup(file) => file.write(context, Scope::Cluster).await,
+            Self::Restore(command) => command.run(context).await,
             Self::ForceQuorum { consent } => force_quorum(context, consent).await,
             Self::Destroy { force, consent } => destroy(context, force, consent).await,
             Self::Forget {

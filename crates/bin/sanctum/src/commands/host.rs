@@ -1,5 +1,7 @@
 //! `sanctum host`: what other machines know this host by, and what they may ask of it.
 
+mod restore;
+
 use std::net::SocketAddr;
 
 use api::Secret;
@@ -8,6 +10,7 @@ use api::people::ConsoleAt;
 use clap::{ArgGroup, Subcommand, ValueEnum};
 
 use crate::cli::Context;
+use crate::commands::backup_file::{BackupFile, Scope};
 use crate::commands::{duration, listed, portal, remote};
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -60,6 +63,16 @@ pub(crate) enum Command {
         #[arg(long = "for", value_enum, value_name = "PURPOSE")]
         purpose: Purpose,
     },
+    /// Save this host's settings, secrets, users and host key to an encrypted file
+    #[command(after_help = "Examples:\n  \
+        sanctum host backup san1.backup\n  \
+        sanctum host backup /mnt/backup/san1.backup --passphrase-file /root/passphrase")]
+    Backup(BackupFile),
+    /// Restore this host's configuration from a backup, while its service is stopped
+    #[command(
+        after_help = "Examples:\n  sanctum host restore san1.backup\n  sanctum host restore san1.backup --check"
+    )]
+    Restore(restore::Restore),
     /// Add a remote host to manage from here
     Add(Box<remote::Add>),
     /// List the hosts that you can manage from here
@@ -213,6 +226,8 @@ impl Command {
             Self::Set { listen, console } => set(context, &listen, &console).await,
             Self::Listen { addresses } => set(context, &addresses, &[]).await,
             Self::Console { addresses } => set(context, &[], &addresses).await,
+            Self::Backup(file) => file.write(context, Scope::Host).await,
+            Self::Restore(restore) => restore.run(context),
             Self::Add(host) => host.run(context).await,
             Self::List => remote::list(context),
             Self::Use { name } => remote::choose(context, &name),

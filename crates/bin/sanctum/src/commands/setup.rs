@@ -362,7 +362,7 @@ fn read_output(child: &mut Child) -> io::Result<String> {
 }
 
 /// The service binary: beside this one where it is, else wherever the search path has it.
-fn service_program() -> OsString {
+pub(crate) fn service_program() -> OsString {
     let beside = std::env::current_exe()
         .ok()
         .map(|own| own.with_file_name("sanctumd"));

@@ -102,7 +102,13 @@ impl State {
             }
             return Ok(id);
         }
-        if self.node_named(&node.name).is_some() || self.helpers.contains_key(&node.name) {
+        let namesake = self.node_named(&node.name);
+        if let Some(id) = namesake.filter(|id| self.nodes[id].is_vacant()) {
+            // Roles name their preferred and possible owners by this ID.
+            self.nodes.insert(id, node.clone());
+            return Ok(id);
+        }
+        if namesake.is_some() || self.helpers.contains_key(&node.name) {
             return Err(Refusal::Exists {
                 what: "host".to_owned(),
                 name: node.name.clone(),

@@ -108,7 +108,7 @@ async fn export(
 }
 
 /// The event of a deed is on disk; where it is not, an event more says that nothing was handed out.
-async fn traced(admin: &Admin, deed: &AuditEntry) -> Result<(), Problem> {
+pub(super) async fn traced(admin: &Admin, deed: &AuditEntry) -> Result<(), Problem> {
     let events = admin.events().clone();
     // It has a bound of its own.
     let synced = blocking(move || events.sync(limits::EVENTS_SYNC_MAX)).await?;

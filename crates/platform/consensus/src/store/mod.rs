@@ -7,6 +7,7 @@
 
 mod log;
 mod memory;
+mod seed;
 mod tables;
 #[cfg(test)]
 mod tests;

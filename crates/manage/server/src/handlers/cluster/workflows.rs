@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use changes::By;
 use cluster_ops::{Progress, StepError, disks, lifecycle, nodes, witness};
-use node::node::{Node, initiator_name, initiator_prefix};
+use node::node::{Node, initiator_prefix};
 use services::attachments::find_trouble;
 
 use super::tell;
@@ -39,7 +39,7 @@ fn progress() -> Progress {
 }
 
 /// Records who ran the workflow, and returns its report.
-async fn report(
+pub(crate) async fn report(
     app: &App,
     by: &By,
     subject: &str,
@@ -177,7 +177,7 @@ async fn add_disk(
 
 /// Logs in to a third-party array and reads the identity of the LUN.
 async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String, Problem> {
-    let name = initiator_name(node.cluster(), &app.cluster().options().name);
+    let name = node.initiator();
     let proven = Proven {
         user: new.chap_user.clone(),
         mutual_user: None,

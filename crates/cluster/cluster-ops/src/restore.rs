@@ -1,0 +1,164 @@
+//! The workflow that restores a cluster from a backup.
+
+use cluster::model::{Epoch, Life, Wish};
+use cluster::{Command, State};
+use node::admit::Guest;
+use node::links::CallError;
+use node::node::{ClusterBackup, Node};
+use node::trust::Purpose;
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::host::ClusterHost;
+use crate::members::{contact, look};
+use crate::progress::{Progress, StepError};
+use crate::{limits, nodes, witness};
+
+/// A cluster to restore.
+#[expect(missing_debug_implementations, reason = "holds tokens")]
+pub struct Restore<'a> {
+    /// The decrypted backup.
+    pub backup: ClusterBackup,
+    /// Seconds since the backup was made.
+    pub age_seconds: u32,
+    /// Join tokens of the other nodes.
+    pub node_tokens: Vec<&'a str>,
+    /// Token of the witness.
+    pub witness_token: Option<&'a str>,
+    /// Continue if a SAN does not answer.
+    pub force: bool,
+}
+
+/// Restores a cluster with this host as its first node. All hosts are contacted before anything is changed.
+pub async fn restore(
+    host: &ClusterHost,
+    wanted: Restore<'_>,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    host.is_itself()?;
+    if host.options().listen.is_empty() {
+        return Err(Error::NotListening);
+    }
+    if host.needs_membership().is_ok() {
+        return Err(Error::AlreadyNode(host.options().name));
+    }
+    let mut guests = Vec::new();
+    for token in wanted.node_tokens {
+        let guest = contact(host, token, Purpose::Join).await?;
+        if guest.introduction.cluster.is_some() {
+            return Err(Error::AlreadyNode(guest.introduction.name));
+        }
+        guests.push(guest);
+    }
+    let witness = match wanted.witness_token {
+        Some(token) => Some(contact(host, token, Purpose::Witness).await?),
+        None => None,
+    };
+    let mut backup = wanted.backup;
+    let seen = last_epoch(host, &backup, wanted.force).await?;
+    progress.done("check that the old cluster is not running".to_owned());
+    if witness.is_none() && backup.state.witness().is_some() {
+        progress.advise("set the witness again with `sanctum cluster witness set`");
+    }
+    let state = backup.state.restored(seen, wanted.age_seconds);
+    backup.state = state.ok_or_else(|| Error::NotRestored("no epochs are left".to_owned()))?;
+    // Roles wait for the other nodes, so that each starts on its preferred owner.
+    let was_stopped = std::mem::replace(&mut backup.state.stopped, true);
+    let node = Box::pin(host.restore(backup)).await;
+    let node = node.map_err(|error| Error::NotRestored(error.to_string()))?;
+    progress.done(format!("restore the cluster database on {}", node.name()));
+    add_members(&node, &guests, witness.as_ref(), progress).await;
+    if was_stopped
+        || progress
+            .step("start the roles", start(&node))
+            .await
+            .is_err()
+    {
+        progress.advise("the cluster is stopped: start it with `sanctum cluster start`");
+    }
+    if look(&node, |state| {
+        state.disks.values().any(|disk| disk.gate.is_none())
+    }) {
+        let example = node.initiator();
+        progress.advise(format!(
+            "on third-party arrays, allow the nodes' new initiator names, such as {example}"
+        ));
+    }
+    progress.advise("check the roles with `sanctum cluster status`, then make a new backup");
+    Ok(())
+}
+
+/// Verifies that the old cluster is not running, and returns the highest epoch that its members have seen.
+async fn last_epoch(
+    host: &ClusterHost,
+    backup: &ClusterBackup,
+    force: bool,
+) -> Result<Epoch, Error> {
+    let answers = backup.survey(&host.options()).await;
+    let answers = answers.map_err(|error| Error::NotRestored(error.to_string()))?;
+    let (state, mut epoch) = (&backup.state, 0);
+    for (address, answer) in &answers {
+        let is_node = state
+            .nodes
+            .values()
+            .any(|node| node.addresses.contains(address));
+        match answer {
+            Ok(activity) => match &activity.running {
+                Some(evidence) => return Err(Error::StillRunning(evidence.clone())),
+                None => epoch = activity.epoch.max(epoch),
+            },
+            // An earlier release does not know the request, but has shown a certificate of the cluster.
+            Err(CallError::Refused { .. }) if is_node => {
+                return Err(Error::StillRunning(format!("a node answers at {address}")));
+            }
+            Err(_) => {}
+        }
+    }
+    for (name, san) in &state.helpers {
+        let has_disks = state
+            .disks
+            .values()
+            .any(|disk| disk.gate.as_ref() == Some(name));
+        let mut own = answers.iter().filter(|(at, _)| san.addresses.contains(at));
+        if has_disks && !force && !own.any(|(_, answer)| answer.is_ok()) {
+            return Err(Error::SanUnreachable(name.clone()));
+        }
+    }
+    Ok(Epoch(epoch))
+}
+
+async fn add_members(
+    node: &Node,
+    guests: &[Guest],
+    voter: Option<&Guest>,
+    progress: &mut Progress,
+) {
+    for guest in guests {
+        nodes::join(node, guest, progress).await;
+    }
+    if let Some(guest) = voter {
+        witness::join(node, guest, progress).await;
+    }
+    let nodes = look(node, |state| state.nodes.clone());
+    for missing in nodes.values().filter(|one| one.is_vacant()) {
+        let name = &missing.name;
+        progress.advise(format!(
+            "node {name} is missing: add a host of that name with `sanctum cluster node add`, or run \
+             `sanctum cluster node evict {name} --force`"
+        ));
+    }
+}
+
+/// Starts the roles when all nodes are up and have reported their capacity, or after a timeout.
+async fn start(node: &Node) -> Result<String, StepError> {
+    let is_ready = |state: &State| {
+        let mut present = state.nodes.values().filter(|one| !one.is_vacant());
+        present.all(|one| one.life != Life::Down && one.capacity.is_some())
+    };
+    let mut changes = node.member().voter().watch();
+    let ready = async { while !look(node, is_ready) && changes.changed().await.is_ok() {} };
+    let _ = timeout(limits::RESTORED_NODES_TIME_MAX, ready).await;
+    let start = Command::WishCluster { wish: Wish::Online };
+    node.member().ask(start).await.map_err(Error::Command)?;
+    Ok(String::new())
+}

@@ -1,0 +1,50 @@
+//! Tells a host that is about to restore a cluster whether that cluster is still running.
+
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use node::node::{Activity, initiator_prefix};
+use node::trust::Caller;
+
+use super::{Answer, PeerState, refused};
+
+/// The caller is not in the database. It has certified itself with the keys in the backup.
+pub(super) async fn activity(
+    State(peer): State<PeerState>,
+    Extension(caller): Extension<Caller>,
+    Path(cluster): Path<String>,
+) -> Answer<Activity> {
+    if !matches!(&caller, Caller::Member { cluster: shown, .. } if *shown == cluster) {
+        return Err(refused(
+            "this request requires a certificate of the cluster",
+        ));
+    }
+    let (host, san) = (&peer.clustered, peer.app.san());
+    let (name, witness) = (host.options().name, host.witness().member(&cluster));
+    let running = if host.node().is_some_and(|node| node.cluster() == cluster) {
+        Some(format!("{name} is still one of its nodes"))
+    } else if witness
+        .as_ref()
+        .is_some_and(|one| one.voter().state().quorum)
+    {
+        Some(format!("its witness {name} still has quorum"))
+    } else {
+        let (prefix, mut sessions) = (initiator_prefix(&cluster), san.sessions().into_iter());
+        let session = sessions.find(|session| session.initiator.starts_with(&prefix));
+        session.map(|session| {
+            format!(
+                "{} is still connected to its disks on {name}",
+                session.peer.ip()
+            )
+        })
+    };
+    let gates = san
+        .devices()
+        .into_iter()
+        .filter_map(|device| device.cluster);
+    let epochs = gates
+        .filter(|gate| gate.id == cluster)
+        .map(|gate| gate.epoch);
+    let voted = witness.map_or(0, |one| one.voter().look(|state| state.epoch.0));
+    let epoch = epochs.fold(voted, u32::max);
+    Ok(Json(Activity { running, epoch }))
+}
