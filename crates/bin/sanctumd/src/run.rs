@@ -219,6 +219,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         if let Ok(branched) = app.branch_cache() {
             branched.stop().await;
         }
+        monitoring::history::close(app.usage()).await;
     });
     // The last of it removes the socket, which lies on a disk, too.
     let gone = tokio::task::spawn_blocking(move || drop(app));
@@ -391,6 +392,9 @@ async fn open_branch_cache(
 /// Starts the performance history, the alerts and the check of image files. They end when the set is dropped.
 fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let mut monitors = JoinSet::new();
+    let (usage, cluster) = (Arc::clone(app.usage()), app.cluster().clone());
+    let sampling = monitoring::history::follow(usage, Admin::clone(app), cluster);
+    monitors.spawn_on(sampling, runtime);
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
     monitors.spawn_on(alerts::follow(Admin::clone(app)), runtime);

@@ -3,12 +3,14 @@
 //! The node that has its role asks its QEMU; any other node passes the question on to that one, once.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::command::Command;
 use cluster::guest::{Ask, Guest, GuestState};
 use cluster::model::{Kind, NodeId};
 use cluster::{Place, Standing, State};
 use resource::Trouble;
+pub use resource::{VmUsage, is_guest_tap};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -73,6 +75,11 @@ impl Node {
         };
         let answer = self.inner.asked.answer(&role, number, work).await;
         answer.unwrap_or_default()
+    }
+
+    /// Measures the VMs on this node. A VM whose QEMU does not respond within `limit` is left out.
+    pub async fn vm_usage(&self, limit: Duration) -> Vec<VmUsage> {
+        self.host.vm_usage(limit).await
     }
 
     async fn guest_here(&self, role: &str, ask: &Ask) -> Result<Guest, GuestError> {

@@ -82,6 +82,7 @@ mod trouble;
 mod trusted;
 mod unit;
 mod until;
+mod usage;
 mod wall;
 
 pub use cluster::Place;
@@ -94,4 +95,5 @@ pub use orders::{Confirm, DiskOrders, Orders, Secret};
 pub use qmp;
 pub use trouble::Trouble;
 pub use unit::is_host_stopping;
+pub use usage::VmUsage;
 pub use vm::console::Connector;

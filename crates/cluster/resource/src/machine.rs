@@ -437,7 +437,7 @@ impl<'a> Guest<'a> {
             .ok_or_else(|| Trouble::Senseless(why()))
     }
 
-    fn tap(self, number: u8) -> String {
+    pub(crate) fn tap(self, number: u8) -> String {
         format!("vm{}n{number}", self.place.epoch)
     }
 

@@ -6,6 +6,7 @@
 //!   settings/          crate settings: current.toml, generations/
 //!   secrets/           0700, crate settings: secrets.toml, 0600
 //!   events/            crate events
+//!   history/           0700, crate monitoring: usage history of the host and its VMs
 //!   images/            image files made without a path of their own
 //!   people/            0700: people.json, 0600, users and tokens of the API over the network
 //!   branch/            0700, crate branch: caches, the key and the certificate of a branch cache
@@ -152,6 +153,11 @@ impl DataDir {
     /// Where attachments have their directories.
     pub fn attachments(&self) -> PathBuf {
         self.0.join("attachments")
+    }
+
+    /// The directory of the usage history.
+    pub fn history(&self) -> PathBuf {
+        self.0.join("history")
     }
 
     /// Where events are kept.

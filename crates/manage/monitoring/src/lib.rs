@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod alerts;
+pub mod history;
 mod limits;
 pub mod log_file;
 pub mod metrics;

@@ -34,6 +34,7 @@ struct Inner {
     certificate: Arc<Certificate>,
     creation: crate::creation::Tracker,
     repeats: Once,
+    usage: Arc<monitoring::history::Store>,
     validator: Validator,
 }
 
@@ -49,6 +50,7 @@ impl App {
             certificate: Arc::default(),
             creation: crate::creation::Tracker::default(),
             repeats: Once::default(),
+            usage: Arc::default(),
         })))
     }
 
@@ -71,6 +73,11 @@ impl App {
     /// I/O history of the devices.
     pub fn history(&self) -> &Arc<History> {
         &self.0.history
+    }
+
+    /// Usage history of the host and its VMs.
+    pub fn usage(&self) -> &Arc<monitoring::history::Store> {
+        &self.0.usage
     }
 
     /// TLS certificate of the console and the API.

@@ -2,6 +2,7 @@
 
 mod activity;
 pub(crate) mod disk_grant;
+mod history;
 mod vm_console;
 
 use std::net::SocketAddr;
@@ -63,6 +64,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/clusters/{cluster}/inspect", post(inspect))
         .route("/clusters/{cluster}/heard", post(heard))
         .route("/clusters/{cluster}/guest", post(guest))
+        .route("/clusters/{cluster}/vm-history", post(history::of_vm))
         .route("/clusters/{cluster}/log", post(log))
         .route("/clusters/{cluster}/status", post(status))
         .route("/clusters/{cluster}/validation", post(test_member))

@@ -22,6 +22,7 @@
 //! | [`command`] | a type for each command that we use, with the type of its answer |
 //! | [`migration`] | everything about moves |
 //! | [`job`] | work that goes on after its command is answered: what is needed to keep a machine's memory on a disk |
+//! | [`stats`] | I/O statistics of drives |
 //! | [`agent`] | the agent in a guest, which speaks much the same |
 //! | [`limits`] | every bound |
 //!
@@ -53,6 +54,7 @@ pub mod job;
 pub mod limits;
 pub mod message;
 pub mod migration;
+pub mod stats;
 
 pub use command::Command;
 pub use message::{Lines, Malformed, Message, Refusal, Version};
