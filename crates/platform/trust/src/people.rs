@@ -170,7 +170,15 @@ impl Seen {
 /// # Errors
 /// [`TrustError::Crypto`]
 pub fn client_of(host: Fingerprint) -> Result<ClientConfig, TrustError> {
-    client(Some(host), Seen::default())
+    client_of_any(&[host])
+}
+
+/// TLS client configuration for an address that moves between the hosts with these keys.
+///
+/// # Errors
+/// [`TrustError::Crypto`]
+pub fn client_of_any(hosts: &[Fingerprint]) -> Result<ClientConfig, TrustError> {
+    client(hosts.to_vec(), Seen::default())
 }
 
 /// How a client learns who answers. Each handshake ends there: nothing is sent to somebody unknown.
@@ -179,10 +187,10 @@ pub fn client_of(host: Fingerprint) -> Result<ClientConfig, TrustError> {
 /// [`TrustError::Crypto`]
 pub fn client_that_looks() -> Result<(ClientConfig, Seen), TrustError> {
     let seen = Seen::default();
-    Ok((client(None, seen.clone())?, seen))
+    Ok((client(Vec::new(), seen.clone())?, seen))
 }
 
-fn client(wanted: Option<Fingerprint>, seen: Seen) -> Result<ClientConfig, TrustError> {
+fn client(wanted: Vec<Fingerprint>, seen: Seen) -> Result<ClientConfig, TrustError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let judge = Pinned {
         wanted,
@@ -243,7 +251,7 @@ fn vouched(
 /// Judges by the key alone.
 #[derive(Debug)]
 struct Pinned {
-    wanted: Option<Fingerprint>,
+    wanted: Vec<Fingerprint>,
     seen: Seen,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -260,8 +268,8 @@ impl ServerCertVerifier for Pinned {
         let refused = |stranger| Error::Other(OtherError(Arc::new(stranger)));
         let found = bearer(certificate).ok_or_else(|| refused(Stranger::Unreadable))?;
         self.seen.0.get_or_init(|| found);
-        match self.wanted {
-            Some(wanted) if wanted == found => Ok(ServerCertVerified::assertion()),
+        match self.wanted.first().copied() {
+            Some(_) if self.wanted.contains(&found) => Ok(ServerCertVerified::assertion()),
             Some(wanted) => Err(refused(Stranger::Other { found, wanted })),
             None => Err(refused(Stranger::Unknown(found))),
         }
