@@ -157,6 +157,9 @@ enum Noun {
     /// Manage users of the web console and the API
     #[command(subcommand)]
     User(user::Command),
+    /// Configure sign-in with Active Directory or LDAP accounts
+    #[command(subcommand)]
+    Directory(crate::commands::directory::Command),
     /// Manage API tokens
     #[command(subcommand)]
     Token(token::Command),
@@ -279,6 +282,7 @@ impl Cli {
             Noun::Vm(command) => Box::pin(command.run(&context)).await,
             Noun::Branch(command) => Box::pin(command.run(&context)).await,
             Noun::User(command) => command.run(&context).await,
+            Noun::Directory(command) => Box::pin(command.run(&context)).await,
             Noun::Token(command) => command.run(&context).await,
             Noun::Host(command) => Box::pin(command.run(&context)).await,
             Noun::Settings(command) => command.run(context).await,

@@ -47,6 +47,9 @@ pub(crate) struct Known {
     /// File with the authorities that do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) authorities: Option<PathBuf>,
+    /// For a cluster's address: the keys of the other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) other_nodes: Vec<Fingerprint>,
     /// Groups that it belongs to, for what is done with many hosts at once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) groups: Vec<String>,
@@ -59,7 +62,7 @@ impl Known {
     /// A client of its service.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let known_by = match (&self.fingerprint, &self.authorities) {
-            (Some(key), _) => KnownBy::Key(*key),
+            (Some(key), _) => KnownBy::AnyKey([&[*key], &self.other_nodes[..]].concat()),
             (None, Some(file)) => KnownBy::Authorities(file.clone()),
             (None, None) => {
                 let what = format!(
@@ -237,6 +240,7 @@ mod tests {
         let known = Known {
             address: "10.0.0.5:7260".to_owned(),
             fingerprint: Some("ab".repeat(32).parse().unwrap()),
+            other_nodes: Vec::new(),
             authorities: None,
             groups: vec!["north".to_owned()],
             token: Some(Secret::new("a token")),

@@ -81,6 +81,8 @@ impl fmt::Display for Place {
 pub enum KnownBy {
     /// Its key.
     Key(Fingerprint),
+    /// The key of any node of a cluster, whose address moves between the nodes.
+    AnyKey(Vec<Fingerprint>),
     /// A certificate for its name, by one of the authorities in this PEM file.
     Authorities(PathBuf),
 }
@@ -135,6 +137,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let tls = match known_by {
             KnownBy::Key(key) => trust::client_of(*key),
+            KnownBy::AnyKey(keys) => trust::client_of_any(keys),
             KnownBy::Authorities(file) => trust::client_by(file),
         };
         let tls = tls.map_err(|error| ClientError::Setup(error.into()))?;

@@ -56,6 +56,12 @@ pub struct Session {
     /// CSRF token for the header [`GUARD`]. Returned only at sign-in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
+    /// Whether the user comes from the directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub directory: bool,
+    /// Whether two-factor authentication is enabled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub totp: bool,
 }
 
 /// Whether the first administrator must still be created.
@@ -87,6 +93,9 @@ pub struct SignIn {
     pub user: String,
     /// Password.
     pub password: Secret,
+    /// A one-time code or a recovery code. If one is needed and missing, the error's `details` contain `totp-required`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<Secret>,
 }
 
 /// A change of the caller's own password.
@@ -110,6 +119,15 @@ pub struct UserView {
     pub sessions: usize,
     /// Names of the user's API tokens.
     pub tokens: Vec<String>,
+    /// Whether the user comes from the directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub directory: bool,
+    /// Whether two-factor authentication is enabled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub totp: bool,
+    /// Whether the directory denies the user access.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disabled: bool,
 }
 
 /// A user to create.
@@ -188,6 +206,9 @@ pub struct OwnAccess {
     pub user: String,
     /// Password.
     pub password: Secret,
+    /// A one-time code or a recovery code. If one is needed and missing, the error's `details` contain `totp-required`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<Secret>,
     /// Description of the client, such as the program and its host.
     pub name: String,
 }

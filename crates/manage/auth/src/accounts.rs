@@ -1,7 +1,12 @@
 //! Stored users and API tokens.
 //!
 //! They are kept in `people/people.json` (mode 0600) and not in the settings: a rollback, or the import of an old
-//! export, must not restore a removed user, password or token.
+//! export, must not restore a removed user, password or token. On a cluster node, the file is a copy of the
+//! cluster's accounts.
+
+mod file;
+mod linked;
+mod merge;
 
 use std::collections::BTreeSet;
 
@@ -10,8 +15,12 @@ use api::{Code, Problem, Secret};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::linked::Link;
+pub use self::merge::{Clash, ClashKind, Origin, Version};
+use crate::directory::Directory;
 use crate::limits;
 use crate::sessions::{same, sum};
+use crate::totp::Totp;
 
 /// A person.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -20,8 +29,27 @@ pub struct User {
     pub name: String,
     /// The user's role.
     pub role: UserRole,
-    /// The argon2id hash of their password.
+    /// The argon2id hash of their password. A directory user has a random value instead.
     pub password: Secret,
+    /// The second factor, if it is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub totp: Option<Totp>,
+    /// Set for a directory user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<Link>,
+}
+
+impl User {
+    /// A local user with a password hash and no second factor.
+    pub fn local(name: &str, role: UserRole, password: Secret) -> Self {
+        Self {
+            name: name.to_owned(),
+            role,
+            password,
+            totp: None,
+            directory: None,
+        }
+    }
 }
 
 /// A program, or a person's command line on another host.
@@ -62,6 +90,17 @@ pub struct Accounts {
     pub users: Vec<User>,
     /// All API tokens.
     pub tokens: Vec<Token>,
+    /// The directory whose users can sign in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<Directory>,
+    /// Name clashes between the accounts of cluster nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clashes: Vec<Clash>,
+    /// Set in a host's copy of a cluster's accounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+    #[serde(default, skip_serializing_if = "merge::Imports::is_empty")]
+    imports: merge::Imports,
 }
 
 impl Accounts {
@@ -120,15 +159,76 @@ impl Accounts {
 
     /// Changes a user's role. One administrator must remain.
     pub fn set_role(&mut self, name: &str, role: UserRole) -> Result<(), Problem> {
-        self.find(name)?.role = role;
+        self.find_local(name)?.role = role;
         self.keeps_an_administrator()
     }
 
     /// Whoever knows the one of before is out: sessions end with it, and so do the user's tokens.
     pub fn set_password(&mut self, name: &str, hash: Secret) -> Result<(), Problem> {
+        self.find_local(name)?;
+        self.replace_password(name, hash)
+    }
+
+    fn replace_password(&mut self, name: &str, hash: Secret) -> Result<(), Problem> {
         self.find(name)?.password = hash;
         self.tokens.retain(|token| !token.is_of(name));
+        self.drop_resolved_clashes();
         Ok(())
+    }
+
+    /// Gives a second factor to a user who has none.
+    pub fn enable_totp(&mut self, name: &str, totp: Totp) -> Result<(), Problem> {
+        self.can_enable_totp(name)?;
+        self.find(name)?.totp = Some(totp);
+        Ok(())
+    }
+
+    /// Checks that a user exists and has no second factor.
+    pub fn can_enable_totp(&self, name: &str) -> Result<(), Problem> {
+        if self
+            .user(name)
+            .ok_or_else(|| none("user", name))?
+            .totp
+            .is_none()
+        {
+            return Ok(());
+        }
+        let what = format!("two-factor authentication is already enabled for {name}");
+        Err(Problem::new(Code::AlreadyExists, what)
+            .next("disable it first, or have an administrator run `sanctum user totp reset NAME`"))
+    }
+
+    /// Removes a user's second factor.
+    pub fn disable_totp(&mut self, name: &str) -> Result<(), Problem> {
+        self.find(name)?.totp = None;
+        Ok(())
+    }
+
+    /// Accepts a one-time code or a recovery code, and marks it as used.
+    pub fn spend_code(&mut self, name: &str, code: &Secret) -> Result<(), Problem> {
+        let totp = self.find(name)?.totp.as_mut();
+        totp.map_or(Ok(()), |totp| totp.spend(code, Timestamp::now()))
+    }
+
+    /// Marks the codes as used that `other` has accepted. Returns whether any was new.
+    pub(crate) fn keep_spent(&mut self, other: &Self) -> bool {
+        let mut changed = false;
+        for ours in self.users.iter_mut().filter_map(|user| user.totp.as_mut()) {
+            for theirs in other.users.iter().filter_map(|user| user.totp.as_ref()) {
+                changed |= ours.keep_spent(theirs);
+            }
+        }
+        changed
+    }
+
+    fn drop_resolved_clashes(&mut self) {
+        let mut clashes = std::mem::take(&mut self.clashes);
+        clashes.retain(|clash| match clash.kind {
+            ClashKind::User => self.user(&clash.new).is_some(),
+            ClashKind::Token => self.token(&clash.new).is_some(),
+            ClashKind::Directory => true,
+        });
+        self.clashes = clashes;
     }
 
     /// Their tokens go with them.
@@ -136,6 +236,7 @@ impl Accounts {
         let role = self.find(name)?.role;
         self.users.retain(|user| user.name != name);
         self.tokens.retain(|token| !token.is_of(name));
+        self.drop_resolved_clashes();
         match role {
             UserRole::Administrator => self.keeps_an_administrator(),
             _ => Ok(()),
@@ -172,6 +273,7 @@ impl Accounts {
         let found = self.tokens.iter().position(|token| token.name == name);
         let found = found.ok_or_else(|| none("token", name))?;
         self.tokens.remove(found);
+        self.drop_resolved_clashes();
         Ok(())
     }
 
@@ -180,15 +282,25 @@ impl Accounts {
         found.ok_or_else(|| none("user", name))
     }
 
+    fn find_local(&mut self, name: &str) -> Result<&mut User, Problem> {
+        let user = self.find(name)?;
+        if user.directory.is_none() {
+            return Ok(user);
+        }
+        let what = format!("the password and role of {name} come from the directory");
+        Err(Problem::new(Code::Refused, what)
+            .next("change the account or its groups in the directory"))
+    }
+
     /// Or nobody could mend it over the network.
     fn keeps_an_administrator(&self) -> Result<(), Problem> {
-        let mut users = self.users.iter();
+        let mut users = self.users.iter().filter(|user| user.directory.is_none());
         if users.any(|user| user.role == UserRole::Administrator) {
             return Ok(());
         }
         let what = "the last administrator cannot be deleted or given another role";
         Err(Problem::new(Code::Refused, what).next(
-            "first make another user an administrator with `sanctum user set NAME --role administrator`",
+            "first make another local user an administrator with `sanctum user set NAME --role administrator`",
         ))
     }
 
@@ -224,6 +336,15 @@ pub fn check_new_name(kind: &str, name: &str) -> Result<(), Problem> {
     })
 }
 
+/// The first of `name`, `name-2`, `name-3` and so on that is not taken.
+fn unused(name: &str, taken: impl Fn(&str) -> bool) -> String {
+    let numbered = (2_u32..).map(|number| format!("{name}-{number}"));
+    std::iter::once(name.to_owned())
+        .chain(numbered)
+        .find(|name| !taken(name))
+        .unwrap_or_default()
+}
+
 fn room(have: usize, most: usize, things: &str) -> Result<(), Problem> {
     if have < most {
         return Ok(());
@@ -245,11 +366,7 @@ mod tests {
     use super::*;
 
     fn user(name: &str, role: UserRole) -> User {
-        User {
-            name: name.to_owned(),
-            role,
-            password: Secret::new("hash"),
-        }
+        User::local(name, role, Secret::new("hash"))
     }
 
     fn token(name: &str, of: Option<&str>) -> Token {

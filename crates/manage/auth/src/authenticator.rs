@@ -11,25 +11,30 @@
 //!
 //! Rights are checked for each request, and again when a queued change starts, so a revocation takes effect at once.
 
+mod copy;
+mod verify;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use api::people::{COOKIE, GUARD, GUARD_PROTOCOL};
 use api::{Code, Problem, Secret};
-use events::Draft;
 use hyper::{HeaderMap, header};
 use parking_lot::{Mutex, RwLock};
-use tasks::blocking;
 use tokio::sync::Semaphore;
 use trust::files;
 
-use crate::accounts::{Accounts, User, check_name};
-use crate::caller::{Address, Caller, Credential};
+pub use self::copy::SET_ASIDE_FILE;
+pub use self::verify::Verified;
+use crate::accounts::{Accounts, User};
+use crate::caller::{Caller, Credential};
 use crate::quota::Quota;
 use crate::sessions::{Opened, Sessions, same, sum};
 use crate::throttle::{Attempts, Of};
-use crate::{limits, password, sessions};
+use crate::{limits, sessions};
 
 /// What a token begins with, so that people and scanners know one where it does not belong.
 pub const TOKEN_MARK: &str = "sanctum_";
@@ -46,6 +51,13 @@ pub struct Authenticator {
     unread: Mutex<Option<Problem>>,
     /// Held while the file is written, on threads that may wait for the disk.
     writing: Mutex<()>,
+    /// The accounts in memory are newer than the file.
+    unsaved: AtomicBool,
+    /// Held during a change of the accounts, so that it cannot overlap their import into a cluster.
+    pub changing: tokio::sync::Mutex<()>,
+    /// Directory users whose sessions and tokens are refused, because their stored access is not confirmed.
+    pub suspended: RwLock<BTreeSet<String>>,
+    directory_slots: Semaphore,
     sessions: Mutex<Sessions>,
     attempts: Mutex<Attempts>,
     /// Places of passwords that are looked at: each takes a processor and 19 MiB.
@@ -72,6 +84,10 @@ impl Authenticator {
             book: RwLock::default(),
             unread: Mutex::default(),
             writing: Mutex::default(),
+            unsaved: AtomicBool::default(),
+            changing: tokio::sync::Mutex::default(),
+            suspended: RwLock::default(),
+            directory_slots: Semaphore::new(limits::DIRECTORY_SIGN_INS_MAX),
             sessions: Mutex::default(),
             attempts: Mutex::default(),
             looking: Arc::new(Semaphore::new(limits::PASSWORDS_LOOKED_AT)),
@@ -103,9 +119,7 @@ impl Authenticator {
         files::make_directory(&self.directory).map_err(|error| failed(&error))?;
         let file = self.file();
         if file.exists() {
-            let text = files::read(&file).map_err(|error| failed(&error))?;
-            let book: Accounts = serde_json::from_slice(&text).map_err(|error| failed(&error))?;
-            book.check().map_err(|error| failed(&error))?;
+            let book = Accounts::read(&file).map_err(|error| failed(&error))?;
             *self.book.write() = Arc::new(book);
         }
         if self.book().users.is_empty() {
@@ -131,7 +145,12 @@ impl Authenticator {
         Arc::clone(&self.book.read())
     }
 
-    /// Changes them: all of it, or nothing. Waits for the disk.
+    /// Fails if the file could not be read at the start.
+    pub fn is_loaded(&self) -> Result<(), Problem> {
+        self.unread.lock().clone().map_or(Ok(()), Err)
+    }
+
+    /// Changes them on this host alone: all of it, or nothing. Waits for the disk.
     pub fn edit<T>(
         &self,
         caller: &Caller,
@@ -139,13 +158,19 @@ impl Authenticator {
     ) -> Result<T, Problem> {
         let _turn = self.writing.lock();
         self.still(caller)?;
-        if let Some(problem) = self.unread.lock().clone() {
-            return Err(problem);
-        }
+        self.is_loaded()?;
         let mut book = (*self.book()).clone();
         let value = edit(&mut book)?;
-        let text = serde_json::to_vec_pretty(&book).map_err(|error| tasks::internal(&error))?;
-        files::write(&self.file(), &text).map_err(|error| {
+        book.mark_as_diverged();
+        self.write(&book)?;
+        let mut current = self.book.write();
+        book.keep_spent(&current);
+        *current = Arc::new(book);
+        Ok(value)
+    }
+
+    fn write(&self, book: &Accounts) -> Result<(), Problem> {
+        book.write(&self.file()).map_err(|error| {
             Problem::new(
                 Code::Internal,
                 "cannot write the users and tokens; nothing was changed",
@@ -153,18 +178,16 @@ impl Authenticator {
             .detail(error.to_string())
             .next("check the disk of the data directory, then try again")
         })?;
-        let has_begun = !book.users.is_empty();
-        *self.book.write() = Arc::new(book);
-        if has_begun && self.setup.lock().take().is_some() {
+        if !book.users.is_empty() && self.setup.lock().take().is_some() {
             // It makes nobody any more, whether or not the file goes.
             let _ = std::fs::remove_file(self.setup_file());
         }
-        Ok(value)
+        Ok(())
     }
 
     /// Whether a secret makes the first administrator, at this moment.
-    pub fn may_begin(&self, secret: &Secret) -> Result<(), Problem> {
-        let wanted = self.setup.lock().clone();
+    pub fn may_begin(&self, book: &Accounts, secret: &Secret) -> Result<(), Problem> {
+        let wanted = self.setup.lock().clone().filter(|_| book.users.is_empty());
         let wanted = wanted.ok_or_else(|| {
             let next =
                 "sign in, or create a user on the host with `sanctum user create NAME --role administrator`";
@@ -201,49 +224,6 @@ impl Authenticator {
         Ok((now, before.collect()))
     }
 
-    /// The user with this name and password.
-    pub async fn prove(
-        &self,
-        events: &events::Store,
-        from: Address,
-        name: &str,
-        password: Secret,
-    ) -> Result<User, Problem> {
-        check_name(name)?;
-        let of = Of::all(from.0, name);
-        let (noted, before) = self.let_try(&of)?;
-        let user = self.book().user(name).cloned();
-        let hash = user.as_ref().map(|user| user.password.clone());
-        let place = Arc::clone(&self.looking).acquire_owned().await;
-        let looked = blocking(move || {
-            let _place = place;
-            password::matches(&password, hash.as_ref())
-        });
-        match (looked.await?, user) {
-            (true, Some(user)) => {
-                let mut attempts = self.attempts.lock();
-                for (of, before) in of.iter().zip(before) {
-                    attempts.succeeded(of, noted, before);
-                }
-                Ok(user)
-            }
-            (_, user) => {
-                // A name that is none may be a password.
-                let subject = user.map_or_else(|| "sign-in".to_owned(), |user| user.name);
-                let message = format!(
-                    "Sign-in from {} failed: incorrect user name or password",
-                    from.0
-                );
-                let draft = Draft::warning("sign-in-refused", &subject, &message);
-                events.record(draft.provoked());
-                Err(
-                    Problem::new(Code::Unauthorized, "incorrect user name or password")
-                        .next("try again"),
-                )
-            }
-        }
-    }
-
     /// Opens a session for who has proven who they are.
     pub fn open(&self, user: &User) -> Result<Opened, Problem> {
         let opened = self
@@ -270,6 +250,23 @@ impl Authenticator {
     /// # Errors
     /// Nobody who is known.
     pub fn caller(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
+        let caller = self.identify(headers)?;
+        if self.is_suspended(&caller) {
+            return Err(unknown(
+                "the directory has not confirmed this user's access",
+            ));
+        }
+        Ok(caller)
+    }
+
+    fn is_suspended(&self, caller: &Caller) -> bool {
+        caller
+            .proof
+            .user()
+            .is_some_and(|user| self.suspended.read().contains(user))
+    }
+
+    fn identify(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
         let book = self.book();
         if headers.contains_key(header::AUTHORIZATION) {
             let token = book.shown(bearer(headers));
@@ -313,7 +310,7 @@ impl Authenticator {
                 .map(|user| user.role),
             Credential::Token(name, _) => book.token(name).and_then(|token| book.role_of(token)),
         };
-        if now >= caller.role {
+        if now >= caller.role && !self.is_suspended(caller) {
             return Ok(());
         }
         let what = format!(
@@ -410,11 +407,7 @@ mod tests {
             role: Some(UserRole::Administrator),
             proof: Credential::Here,
         };
-        let anna = User {
-            name: "anna".to_owned(),
-            role: UserRole::Operator,
-            password: Secret::new("hash"),
-        };
+        let anna = User::local("anna", UserRole::Operator, Secret::new("hash"));
         let added = people.edit(&root, |book| book.add_user(anna.clone()));
         added.unwrap();
         let opened = || {
@@ -447,11 +440,7 @@ mod tests {
             proof,
         };
         let root = by(Credential::Here, UserRole::Administrator);
-        let user = |name: &str| User {
-            name: name.to_owned(),
-            role: UserRole::Administrator,
-            password: Secret::new("hash"),
-        };
+        let user = |name: &str| User::local(name, UserRole::Administrator, Secret::new("hash"));
         people
             .edit(&root, |book| book.add_user(user("anna")))
             .unwrap();
@@ -474,7 +463,10 @@ mod tests {
         again.load().unwrap();
         assert_eq!(again.book().users.len(), 3);
         assert_eq!(
-            again.may_begin(&Secret::new("")).unwrap_err().code,
+            again
+                .may_begin(&again.book(), &Secret::new(""))
+                .unwrap_err()
+                .code,
             Code::Refused
         );
     }

@@ -51,6 +51,14 @@ impl Credential {
         }
     }
 
+    /// The user who signed in, or who owns the token.
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::User(user, _) | Self::Token(_, Some(user)) => Some(user),
+            _ => None,
+        }
+    }
+
     /// The credential of a user who signed in with the current password.
     pub fn of(user: &User) -> Self {
         Self::User(user.name.clone(), sum(user.password.expose()))

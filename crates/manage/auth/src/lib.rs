@@ -6,6 +6,7 @@ pub mod accounts;
 mod authenticator;
 mod caller;
 pub mod connections;
+pub mod directory;
 pub mod limits;
 pub mod password;
 pub mod peer;
@@ -14,6 +15,7 @@ pub mod sessions;
 pub mod socket;
 pub mod socket_access;
 mod throttle;
+pub mod totp;
 
-pub use authenticator::{Authenticator, TOKEN_MARK, unknown};
+pub use authenticator::{Authenticator, SET_ASIDE_FILE, TOKEN_MARK, Verified, unknown};
 pub use caller::{Address, Caller, Credential};

@@ -111,3 +111,63 @@ pub const SESSION_TIME_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// Tokens of one user.
 pub(crate) const OWN_TOKENS_MAX: usize = 20;
+
+/// Recovery codes of one user.
+pub(crate) const RECOVERY_CODES: usize = 8;
+
+/// Imports of nodes' accounts that a cluster remembers, so that a repeated import has no effect.
+pub(crate) const IMPORTS_KEPT: usize = 64;
+
+/// Directory servers.
+pub(crate) const DIRECTORY_SERVERS_MAX: usize = 4;
+
+/// Directory groups that are mapped to roles.
+pub(crate) const MAPPED_GROUPS_MAX: usize = 64;
+
+/// LDAP groups of one user, including nested groups, and results of one search.
+pub(crate) const USER_GROUPS_MAX: u16 = 1024;
+
+/// Longest directory user name with its domain, in bytes.
+pub(crate) const DIRECTORY_NAME_BYTES: usize = 256;
+
+/// Concurrent sign-ins at the directory. Local users do not wait for them.
+pub(crate) const DIRECTORY_SIGN_INS_MAX: usize = 8;
+
+/// Time for one directory server to accept the service account, before the next server is tried.
+pub(crate) const DIRECTORY_CONNECT_TIME: Duration = Duration::from_secs(5);
+
+/// Time for a directory sign-in, a test, or the recheck of one user.
+pub(crate) const DIRECTORY_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Default interval between checks of directory users.
+pub(crate) const RECHECK_DEFAULT: Duration = Duration::from_secs(120);
+
+/// Longest interval between checks of directory users.
+pub(crate) const RECHECK_MAX: Duration = Duration::from_secs(1800);
+
+/// Interval between checks while the directory is unavailable.
+pub const RECHECK_RETRY: Duration = Duration::from_secs(10);
+
+/// How long sessions and tokens of directory users work while the directory is unavailable.
+pub const DIRECTORY_GRACE: Duration = Duration::from_secs(3600);
+
+/// Size of a cluster's accounts as JSON, before compression.
+pub const SHARED_ACCOUNTS_BYTES_MAX: usize = 768 << 10;
+
+/// Longest interval between a node's checks for changes to the cluster's accounts.
+pub const ACCOUNTS_POLL: Duration = Duration::from_millis(500);
+
+/// How long other nodes let the cluster's first node import its accounts first, so that its users keep their names.
+pub const FIRST_IMPORT_WAIT: Duration = Duration::from_secs(5);
+
+/// How long a change of a cluster's accounts waits for quorum.
+pub const QUORUM_WAIT: Duration = Duration::from_secs(10);
+
+/// Attempts to change the cluster's accounts while other nodes change them too.
+pub const ACCOUNTS_ATTEMPTS: usize = 16;
+
+/// How long a sign-in waits for the cluster, or for the disk, to record a used one-time code.
+pub const ACCOUNTS_SAVE_WAIT: Duration = Duration::from_secs(5);
+
+/// Terms in the directory's user filter.
+pub(crate) const FILTER_TERMS_MAX: usize = 32;

@@ -21,7 +21,7 @@ pub fn sum(secret: impl AsRef<[u8]>) -> String {
     hex(digest(&SHA256, secret.as_ref()).as_ref())
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -15,6 +15,8 @@ pub(crate) enum Of {
     Network(IpAddr),
     /// Everybody on this host who tries a name.
     Here(String),
+    /// One-time codes of a user, from any address. Only a caller with the password gets this far.
+    Code(String),
 }
 
 impl Of {
@@ -34,7 +36,7 @@ impl Of {
     /// How many are free, and the longest pause after that.
     const fn patience(&self) -> (u32, Duration) {
         match self {
-            Self::Name(..) => (limits::FREE_ATTEMPTS, limits::NETWORK_WAITS_MAX),
+            Self::Name(..) | Self::Code(_) => (limits::FREE_ATTEMPTS, limits::NETWORK_WAITS_MAX),
             Self::Network(_) => (limits::NETWORK_FREE_ATTEMPTS, limits::OFFICE_WAITS_MAX),
             Self::Here(_) => (limits::FREE_ATTEMPTS, limits::HERE_WAITS_MAX),
         }

@@ -2,7 +2,7 @@
 //!
 //! Both share a port. Hosts ask for a special server name (SNI) and present certificates; all other clients get the
 //! console's certificate and sign in. Separate settings enable each kind on an address, so a cluster network need not
-//! expose the console. Cluster addresses serve hosts, and also users once the console is on any network. They are bound
+//! expose the console. Cluster addresses serve hosts, and also users once any node's console is on a network. They are bound
 //! before they are assigned to this host, so the new owner answers at once.
 //!
 //! Users are served on the API's runtime, so their requests cannot delay votes and heartbeats.
@@ -39,7 +39,7 @@ use tower::ServiceExt as _;
 use crate::app::App;
 use crate::peer_api::PeerState;
 use crate::router::{Routers, answer_network_request};
-use crate::{certificate, limits, peer_api};
+use crate::{accounts, certificate, limits, peer_api};
 
 /// What somebody hears who forgot the `s` of `https`.
 const PLAIN: &[u8] =
@@ -92,6 +92,7 @@ impl Listeners {
             ),
             &api,
         );
+        tasks.spawn_on(accounts::follow(app.clone()), &api);
         let front = Front {
             machines: peer_api::router(PeerState::new(&app)),
             people: Routers::of(&app),
@@ -162,9 +163,6 @@ fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {
             open.entry(*address).or_default().people = true;
         }
     }
-    let on_a_network = open
-        .iter()
-        .any(|(address, open)| open.people && !address.ip().is_loopback());
     if let Some(node) = clustered.node() {
         let own = node
             .member()
@@ -172,7 +170,7 @@ fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {
             .look(|state| state.settings.addresses.clone());
         let here = Open {
             machines: true,
-            people: on_a_network,
+            people: accounts::console_access::is_open(app),
         };
         open.extend(
             own.iter()

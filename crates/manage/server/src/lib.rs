@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod app;
 mod certificate;
 mod cluster_view;

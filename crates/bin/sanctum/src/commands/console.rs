@@ -22,6 +22,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
 
 use crate::commands::remote::{self, Newcomer};
+use crate::commands::remote_access::OneTimeCode;
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 
@@ -149,6 +150,7 @@ struct NewHost {
     address: String,
     user: String,
     password: Secret,
+    code: Option<Secret>,
     /// The key that somebody has compared; without it the one that answers there is told, and nothing sent.
     fingerprint: Option<Fingerprint>,
 }
@@ -179,7 +181,14 @@ async fn connect(request: Request) -> Result<Json<Met>, Problem> {
             });
         };
         let known_by = KnownBy::Key(fingerprint);
-        let token = remote::own_token(&address, &known_by, &new.user, new.password).await?;
+        let token = remote::own_token(
+            &address,
+            &known_by,
+            &new.user,
+            new.password,
+            OneTimeCode::Given(new.code),
+        )
+        .await?;
         let newcomer = Newcomer {
             name,
             address,

@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::cli::Context;
 use crate::commands::host::PORT;
 use crate::commands::listed;
+use crate::commands::remote_access::{OneTimeCode, other_nodes, personal_token};
 use crate::failure::Failure;
 use crate::hosts::{ALL, HERE, Hosts, Known, behind};
 use crate::prompt;
@@ -41,6 +42,9 @@ pub(crate) struct Add {
     /// Read your password from the first line of FILE; `-` reads standard input (default: prompt)
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
+    /// Read the one-time code from the first line of FILE; `-` reads standard input (default: prompt if needed)
+    #[arg(long, value_name = "FILE", requires = "user")]
+    code_file: Option<PathBuf>,
     /// Authenticate with the API token in the first line of FILE, instead of a password; `-` reads standard input
     #[arg(long, value_name = "FILE", conflicts_with = "user")]
     token_file: Option<PathBuf>,
@@ -116,7 +120,8 @@ impl Add {
             file,
             "--password-file",
         )?;
-        own_token(&self.address, known_by, user, password).await
+        let code = OneTimeCode::Ask(self.code_file.as_deref());
+        own_token(&self.address, known_by, user, password, code).await
     }
 }
 
@@ -133,16 +138,15 @@ pub(crate) async fn own_token(
     known_by: &KnownBy,
     user: &str,
     password: Secret,
+    code: OneTimeCode<'_>,
 ) -> Result<Secret, Failure> {
     let own = OwnAccess {
         user: user.to_owned(),
         password,
         name: token_name(user),
+        code: None,
     };
-    let made = Client::remote(address, known_by, None)?
-        .own_token(&own)
-        .await?;
-    Ok(made.token)
+    personal_token(&Client::remote(address, known_by, None)?, own, code).await
 }
 
 /// A host that this user may use, not known yet.
@@ -163,9 +167,12 @@ impl Newcomer {
         let who = client.session().await?;
         let (fingerprint, authorities) = match self.known_by {
             KnownBy::Key(key) => (Some(key), None),
+            KnownBy::AnyKey(keys) => (keys.first().copied(), None),
             KnownBy::Authorities(file) => (None, Some(std::path::absolute(&file).unwrap_or(file))),
         };
+        let others = other_nodes(&client, &self.address, fingerprint).await;
         let known = Known {
+            other_nodes: others.unwrap_or_default(),
             address: self.address,
             fingerprint,
             authorities,

@@ -1,11 +1,13 @@
 //! `sanctum user`: people who may use the console and the API over the network.
 
+mod totp;
+
 use api::Secret;
 use api::people::{NewUser, UserChange, UserRole};
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::Context;
-use crate::commands::listed;
+use crate::commands::{listed, yes_no};
 use crate::failure::Failure;
 use crate::prompt;
 
@@ -54,6 +56,12 @@ pub(crate) enum Command {
         /// User name
         name: String,
     },
+    /// Manage two-factor authentication with one-time codes (TOTP)
+    #[command(subcommand)]
+    Totp(totp::Command),
+    /// Keep the users and tokens that were renamed when nodes formed a cluster, and clear the warnings
+    #[command(after_help = "Examples:\n  sanctum user acknowledge")]
+    Acknowledge,
 }
 
 /// What somebody may do.
@@ -116,6 +124,11 @@ impl Command {
         let (client, output) = (&context.client, &context.output);
         match self {
             Self::List => list(context).await,
+            Self::Totp(command) => command.run(context).await,
+            Self::Acknowledge => {
+                client.acknowledge_clashes().await?;
+                output.done(&(), "name clashes acknowledged")
+            }
             Self::Create { name, role, source } => {
                 let password = source.password(&name)?;
                 let role = role.into();
@@ -178,13 +191,19 @@ async fn list(context: &Context) -> Result<(), Failure> {
     let rows = users.iter().map(|user| {
         vec![
             user.name.clone(),
-            word(user.role).to_owned(),
+            if user.disabled {
+                "none"
+            } else {
+                word(user.role)
+            }
+            .to_owned(),
             user.sessions.to_string(),
             listed(&user.tokens, "none"),
+            yes_no(user.totp),
         ]
     });
     let rows = rows.collect();
-    let header = ["name", "role", "sessions", "tokens"];
+    let header = ["name", "role", "sessions", "tokens", "totp"];
     context.output.list(&users, &header, rows)
 }
 

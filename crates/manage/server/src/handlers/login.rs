@@ -4,17 +4,20 @@ use api::operations::table as op;
 use api::people::{
     AccessMade, Begin, Beginning, COOKIE, OwnAccess, OwnPassword, Session, SignIn, UserRole,
 };
+use api::sign_in::TOTP_REQUIRED;
 use api::{Code, Problem, Secret};
 use auth::accounts::{User, check_new_name};
-use auth::{Address, Caller, Credential, sessions};
+use auth::{Address, Caller, Credential, Verified, sessions};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{AppendHeaders, IntoResponse};
 use axum::{Extension, Json};
-use changes::{Admin, AuditEntry, By};
+use changes::{AuditEntry, By};
 
 use super::users;
 use super::users::NewToken;
+use crate::accounts;
+use crate::app::App;
 use crate::extract::Body;
 use crate::limits;
 use crate::response::{Answer, Failed};
@@ -32,16 +35,16 @@ pub(super) fn routes() -> Routes {
 }
 
 /// Whether a first administrator is to be made.
-async fn beginning(State(admin): State<Admin>) -> Answer<Beginning> {
+async fn beginning(State(app): State<App>) -> Answer<Beginning> {
     Ok(Json(Beginning {
-        needed: admin.auth().book().users.is_empty(),
-        host: admin.current()?.document.service.name.clone(),
+        needed: app.auth().book().users.is_empty(),
+        host: app.current()?.document.service.name.clone(),
     }))
 }
 
 /// Makes the first administrator, who is signed in then.
 async fn begin(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     Extension(from): Extension<Address>,
     Body(Begin {
         secret,
@@ -49,27 +52,28 @@ async fn begin(
         password,
     }): Body<Begin>,
 ) -> Result<impl IntoResponse, Failed> {
-    admin.auth().may_begin(&secret)?;
+    app.auth().may_begin(&app.auth().book(), &secret)?;
     check_new_name("user", &name)?;
-    let user = User {
-        role: UserRole::Administrator,
-        password: users::hashed(password.clone()).await?,
-        name: name.clone(),
-    };
+    let user = User::local(
+        &name,
+        UserRole::Administrator,
+        users::hashed(password).await?,
+    );
+    let created = user.clone();
     let by = on_own_behalf(&name, Credential::Here, UserRole::Administrator);
     let deed = AuditEntry {
         code: "user-added",
         subject: name.clone(),
         what: format!("was created as the first administrator, from {}", from.0),
     };
-    let deciding = admin.clone();
-    users::change_accounts(&admin, by, deed, move |book| {
+    let deciding = app.clone();
+    users::change_accounts(&app, by, deed, move |book| {
         // Of two at once the second finds that it is done.
-        deciding.auth().may_begin(&secret)?;
-        book.add_user(user)
+        deciding.auth().may_begin(book, &secret)?;
+        book.add_user(user.clone())
     })
     .await?;
-    opened(&admin, from, &name, password).await
+    opened(&app, from, created)
 }
 
 /// Who changes something of their own, without being signed in.
@@ -87,35 +91,72 @@ fn on_own_behalf(name: &str, proof: Credential, role: UserRole) -> By {
 
 /// Signs somebody in.
 async fn sign_in(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     Extension(from): Extension<Address>,
     headers: HeaderMap,
-    Body(SignIn { user, password }): Body<SignIn>,
+    Body(SignIn {
+        user,
+        password,
+        code,
+    }): Body<SignIn>,
 ) -> Result<impl IntoResponse, Failed> {
-    let answer = opened(&admin, from, &user, password).await?;
+    let user = authenticate(&app, from, &user, password, code).await?;
+    let answer = opened(&app, from, user)?;
     // Whoever had this browser before is signed out.
-    admin.auth().close(&headers);
+    app.auth().close(&headers);
     Ok(answer)
 }
 
-async fn opened(
-    admin: &Admin,
+/// Checks the password of a local or directory user, then the second factor.
+pub(super) async fn authenticate(
+    app: &App,
     from: Address,
-    user: &str,
+    name: &str,
     password: Secret,
-) -> Result<impl IntoResponse + use<>, Failed> {
-    let user = admin
-        .auth()
-        .prove(admin.events(), from, user, password)
-        .await?;
-    let opened = admin.auth().open(&user)?;
+    code: Option<Secret>,
+) -> Result<User, Problem> {
+    let (auth, events) = (app.auth(), app.events());
+    let user = match Box::pin(auth.verify_password(events, from, name, password)).await? {
+        Verified::Local(user) => user,
+        Verified::Directory(person) => {
+            let user = match auth.book().linked(&person.id) {
+                Some(user) if user.name == person.name && user.agrees_with(Some(&person)) => {
+                    user.clone()
+                }
+                _ => {
+                    accounts::change(app, accounts::service(), move |book| book.admit(&person))
+                        .await?
+                }
+            };
+            auth.suspended.write().remove(&user.name);
+            user
+        }
+    };
+    if user.totp.is_some() {
+        let code = code
+            .filter(|code| !code.expose().is_empty())
+            .ok_or_else(|| {
+                Problem::new(Code::Unauthorized, "a one-time code is required")
+                    .detail(TOTP_REQUIRED)
+                    .next("enter the code from your authenticator app, or a recovery code")
+            })?;
+        let spend = Box::pin(accounts::spend_code(app, &user.name, &code));
+        auth.verify_code(events, from, &user.name, spend).await?;
+    }
+    Ok(user)
+}
+
+fn opened(app: &App, from: Address, user: User) -> Result<impl IntoResponse + use<>, Failed> {
+    let opened = app.auth().open(&user)?;
     let message = format!("{} signed in from {}", user.name, from.0);
     let draft = events::Draft::info("signed-in", &user.name, &message);
-    admin.events().record(draft.by(&user.name).provoked());
+    app.events().record(draft.by(&user.name).provoked());
     let session = Session {
         name: user.name,
         role: user.role,
         guard: Some(opened.guard),
+        directory: user.directory.is_some(),
+        totp: user.totp.is_some(),
     };
     let cookie = format!(
         "{COOKIE}={}; Path=/; Secure; HttpOnly; SameSite=Strict",
@@ -125,25 +166,29 @@ async fn opened(
 }
 
 /// Who asks.
-async fn show(Extension(caller): Extension<Caller>) -> Answer<Session> {
+async fn show(State(app): State<App>, Extension(caller): Extension<Caller>) -> Answer<Session> {
+    let book = app.auth().book();
+    let user = caller.proof.user().and_then(|name| book.user(name));
     Ok(Json(Session {
         role: caller.role.unwrap_or(UserRole::Viewer),
         name: caller.name,
         guard: None,
+        directory: user.is_some_and(|user| user.directory.is_some()),
+        totp: user.is_some_and(|user| user.totp.is_some()),
     }))
 }
 
 /// Signs out. A token that belongs to a user is given up.
 async fn sign_out(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     headers: HeaderMap,
     by: By,
 ) -> Result<impl IntoResponse, Failed> {
-    admin.auth().close(&headers);
+    app.auth().close(&headers);
     if let Credential::Token(name, _) = by.caller.proof.clone() {
-        let book = admin.auth().book();
+        let book = app.auth().book();
         if book.token(&name).is_some_and(|token| token.user.is_some()) {
-            users::end_token(&admin, by, name).await?;
+            users::end_token(&app, by, name).await?;
         }
     }
     let gone = format!("{COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0");
@@ -152,7 +197,7 @@ async fn sign_out(
 
 /// Gives oneself another password. One is signed out everywhere.
 async fn set_password(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     Extension(from): Extension<Address>,
     by: By,
     Body(OwnPassword { old, new }): Body<OwnPassword>,
@@ -162,25 +207,25 @@ async fn set_password(
         let next = "use `sanctum user set-password NAME`";
         return Err(Problem::new(Code::Refused, what).next(next).into());
     };
-    admin.auth().prove(admin.events(), from, &name, old).await?;
-    users::set_password(&admin, by, name, new).await?;
+    app.auth()
+        .verify_password(app.events(), from, &name, old)
+        .await?;
+    users::set_password(&app, by, name, new).await?;
     Ok(Json(()))
 }
 
 /// A token of one's own, for a program that is given one's password once.
 async fn own_token(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     Extension(from): Extension<Address>,
     Body(OwnAccess {
         user,
         password,
+        code,
         name,
     }): Body<OwnAccess>,
 ) -> Answer<AccessMade> {
-    let user = admin
-        .auth()
-        .prove(admin.events(), from, &user, password)
-        .await?;
+    let user = authenticate(&app, from, &user, password, code).await?;
     let by = on_own_behalf(&user.name, Credential::of(&user), user.role);
     // The same name on another machine is another token.
     let chance = sessions::chance().map_err(|error| tasks::internal(&error))?;
@@ -193,5 +238,5 @@ async fn own_token(
         days: Some(limits::OWN_TOKEN_DAYS),
         user: Some(user.name),
     };
-    Ok(Json(users::make_token(&admin, by, new).await?))
+    Ok(Json(users::make_token(&app, by, new).await?))
 }

@@ -1,7 +1,251 @@
 //! Handlers for directory sign-in and one-time codes.
 
+use api::operations::table::sign_in as op;
+use api::sign_in::{
+    ClusterFingerprints, DirectoryChange, DirectoryTest, DirectoryTested, DirectoryView,
+    DisableTotp, EnableTotp, RecoveryCodes, TotpKey,
+};
+use api::{Code, Problem, Secret};
+use auth::accounts::{Accounts, User};
+use auth::directory::Directory;
+use auth::totp::{self, Totp};
+use auth::{Address, Caller, Credential};
+use axum::extract::State;
+use axum::{Extension, Json};
+use changes::By;
+use jiff::Timestamp;
+
+use super::login;
+use super::users::{change_accounts, deed};
+use crate::app::App;
+use crate::extract::{Body, Names};
+use crate::response::Answer;
 use crate::routes::Routes;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
+        .on(op::directory(), directory)
+        .on(op::set_directory(), set_directory)
+        .on(op::remove_directory(), remove_directory)
+        .on(op::test_directory(), test_directory)
+        .on(op::new_totp_key(), new_totp_key)
+        .on(op::enable_totp(), enable_totp)
+        .on(op::disable_totp(), disable_totp)
+        .on(op::reset_totp(), reset_totp)
+        .on(op::acknowledge_clashes(), acknowledge_clashes)
+        .on(op::cluster_fingerprints(), cluster_fingerprints)
+}
+
+async fn directory(State(app): State<App>) -> Answer<DirectoryView> {
+    let settings = app
+        .auth()
+        .book()
+        .directory
+        .clone()
+        .map(|directory| directory.settings);
+    Ok(Json(DirectoryView { settings }))
+}
+
+async fn set_directory(
+    State(app): State<App>,
+    by: By,
+    Body(mut change): Body<DirectoryChange>,
+) -> Answer<DirectoryView> {
+    let old = app.auth().book().directory.clone();
+    let new = &mut change.settings;
+    if old
+        .as_ref()
+        .is_some_and(|old| old.settings.domain != new.domain || old.settings.kind != new.kind)
+    {
+        // Groups have other identifiers in another directory.
+        new.groups.iter_mut().for_each(|mapping| mapping.id = None);
+    }
+    let stored = old.map(|directory| directory.bind_password);
+    let password = change
+        .bind_password
+        .or(stored)
+        .unwrap_or_else(|| Secret::new(""));
+    let new = Directory::configure(change.settings, password).await?;
+    let settings = &new.settings;
+    let groups: Vec<String> = settings
+        .groups
+        .iter()
+        .map(|mapping| format!("; a member of {} is {}", mapping.group, mapping.role.name()))
+        .collect();
+    let what = format!(
+        "set the directory {} at {}{}",
+        settings.domain,
+        settings.servers.join(", "),
+        groups.concat()
+    );
+    let deed = deed("directory-changed", "directory", what);
+    change_accounts(&app, by, deed, move |book| book.set_directory(new.clone())).await?;
+    directory(State(app)).await
+}
+
+async fn remove_directory(State(app): State<App>, by: By) -> Answer<()> {
+    let deed = deed(
+        "directory-removed",
+        "directory",
+        "deleted the directory settings".to_owned(),
+    );
+    Ok(Json(
+        change_accounts(&app, by, deed, Accounts::remove_directory).await?,
+    ))
+}
+
+async fn test_directory(
+    State(app): State<App>,
+    Body(test): Body<DirectoryTest>,
+) -> Answer<DirectoryTested> {
+    let book = app.auth().book();
+    Ok(Json(
+        book.configured_directory()?
+            .test(test.user.as_deref())
+            .await?,
+    ))
+}
+
+/// A second factor is set up by its user, or on the management socket.
+fn check_own(caller: &Caller, name: &str) -> Result<(), Problem> {
+    if caller.proof == Credential::Here || caller.proof.user() == Some(name) {
+        return Ok(());
+    }
+    let what = format!("only {name} can set up the two-factor authentication of this account");
+    Err(Problem::new(Code::Forbidden, what)
+        .next("sign in as that user, or run the command on the host"))
+}
+
+/// Asks a network caller for the credentials again, so that a stolen session or token cannot change the second factor.
+async fn confirm(
+    app: &App,
+    by: &By,
+    from: Address,
+    name: &str,
+    password: Secret,
+    code: Option<Secret>,
+) -> Result<(), Problem> {
+    if by.caller.proof == Credential::Here {
+        return Ok(());
+    }
+    match login::authenticate(app, from, name, password, code).await {
+        Ok(User { name: found, .. }) if found == name => Ok(()),
+        Ok(_) => {
+            Err(Problem::new(Code::Forbidden, "the account was renamed").next("sign in again"))
+        }
+        // To a client, `unauthorized` means that its session has ended.
+        Err(problem) if problem.code == Code::Unauthorized => Err(Problem {
+            code: Code::Forbidden,
+            ..problem
+        }),
+        Err(problem) => Err(problem),
+    }
+}
+
+async fn new_totp_key(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    Extension(caller): Extension<Caller>,
+) -> Answer<TotpKey> {
+    check_own(&caller, &name)?;
+    app.auth().book().can_enable_totp(&name)?;
+    let site = match app.cluster().node() {
+        Some(node) => node
+            .member()
+            .voter()
+            .look(|state| state.settings.name.clone()),
+        None => app.cluster().options().name,
+    };
+    Ok(Json(totp::generate(&site, &name)?))
+}
+
+async fn enable_totp(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    Extension(from): Extension<Address>,
+    by: By,
+    Body(EnableTotp {
+        key,
+        code,
+        password,
+    }): Body<EnableTotp>,
+) -> Answer<RecoveryCodes> {
+    check_own(&by.caller, &name)?;
+    app.auth().book().can_enable_totp(&name)?;
+    let (totp, recovery_codes) = Totp::enroll(key, &code, Timestamp::now())?;
+    confirm(
+        &app,
+        &by,
+        from,
+        &name,
+        password.unwrap_or_else(|| Secret::new("")),
+        None,
+    )
+    .await?;
+    let deed = deed(
+        "totp-enabled",
+        &name,
+        format!("enabled two-factor authentication for {name}"),
+    );
+    change_accounts(&app, by, deed, move |book| {
+        book.enable_totp(&name, totp.clone())
+    })
+    .await?;
+    Ok(Json(RecoveryCodes { recovery_codes }))
+}
+
+async fn disable_totp(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    Extension(from): Extension<Address>,
+    by: By,
+    Body(DisableTotp { password, code }): Body<DisableTotp>,
+) -> Answer<()> {
+    check_own(&by.caller, &name)?;
+    confirm(&app, &by, from, &name, password, Some(code)).await?;
+    reset_totp(State(app), Names(name), by).await
+}
+
+async fn reset_totp(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
+    let deed = deed(
+        "totp-disabled",
+        &name,
+        format!("disabled two-factor authentication for {name}"),
+    );
+    Ok(Json(
+        change_accounts(&app, by, deed, move |book| book.disable_totp(&name)).await?,
+    ))
+}
+
+async fn acknowledge_clashes(State(app): State<App>, by: By) -> Answer<()> {
+    let deed = deed(
+        "clashes-acknowledged",
+        "users",
+        "acknowledged the name clashes of users and tokens".to_owned(),
+    );
+    let clear = |book: &mut Accounts| {
+        book.clashes.clear();
+        Ok(())
+    };
+    Ok(Json(change_accounts(&app, by, deed, clear).await?))
+}
+
+async fn cluster_fingerprints(State(app): State<App>) -> Answer<ClusterFingerprints> {
+    let node = app.node()?;
+    Ok(Json(node.member().voter().look(|state| {
+        ClusterFingerprints {
+            addresses: state
+                .settings
+                .addresses
+                .iter()
+                .map(|net| net.addr())
+                .collect(),
+            fingerprints: state
+                .nodes
+                .values()
+                .map(|node| node.host.clone())
+                .filter(|host| !host.is_empty())
+                .collect(),
+        }
+    })))
 }

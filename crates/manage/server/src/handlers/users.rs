@@ -9,11 +9,13 @@ use auth::accounts::{Accounts, Token, User, check_new_name};
 use auth::{Caller, Credential, TOKEN_MARK, password, sessions};
 use axum::Json;
 use axum::extract::State;
-use changes::{Admin, AuditEntry, By, errors};
+use changes::{AuditEntry, By, errors};
 use jiff::{SignedDuration, Timestamp};
 use secrecy::ExposeSecret;
 use tasks::blocking;
 
+use crate::accounts;
+use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
 use crate::routes::Routes;
@@ -29,12 +31,15 @@ pub(super) fn routes() -> Routes {
         .on(op::remove_token(), remove_token)
 }
 
-async fn list(State(admin): State<Admin>) -> Answer<Vec<UserView>> {
-    let book = admin.auth().book();
+async fn list(State(app): State<App>) -> Answer<Vec<UserView>> {
+    let book = app.auth().book();
     let views = book.users.iter().map(|user| UserView {
         name: user.name.clone(),
         role: user.role,
-        sessions: admin.auth().sessions_of(&user.name),
+        directory: user.directory.is_some(),
+        totp: user.totp.is_some(),
+        disabled: user.directory.as_ref().is_some_and(|link| link.disabled),
+        sessions: app.auth().sessions_of(&user.name),
         tokens: book
             .tokens_of(&user.name)
             .map(|token| token.name.clone())
@@ -44,7 +49,7 @@ async fn list(State(admin): State<Admin>) -> Answer<Vec<UserView>> {
 }
 
 async fn add(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     by: By,
     Body(NewUser {
         name,
@@ -61,24 +66,20 @@ async fn add(
             (made.clone(), Some(made))
         }
     };
-    let user = User {
-        password: hashed(password).await?,
-        name: name.clone(),
-        role,
-    };
+    let user = User::local(&name, role, hashed(password).await?);
     let deed = deed(
         "user-added",
         &name,
         format!("created user {name} as {}", role.name()),
     );
-    change_accounts(&admin, by, deed, |book| book.add_user(user)).await?;
+    change_accounts(&app, by, deed, move |book| book.add_user(user.clone())).await?;
     Ok(Json(UserMade {
         name,
         password: shown,
     }))
 }
 
-fn deed(code: &'static str, subject: &str, what: String) -> AuditEntry {
+pub(super) fn deed(code: &'static str, subject: &str, what: String) -> AuditEntry {
     AuditEntry {
         code,
         subject: subject.to_owned(),
@@ -93,7 +94,7 @@ pub(super) async fn hashed(new: Secret) -> Result<Secret, Problem> {
 }
 
 async fn change(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(UserChange { role, password }): Body<UserChange>,
@@ -111,8 +112,8 @@ async fn change(
         (None, None) => return Ok(Json(())),
     };
     let deed = deed("user-changed", &name, what);
-    change_accounts(&admin, by, deed, move |book| {
-        if let Some(hash) = hash {
+    change_accounts(&app, by, deed, move |book| {
+        if let Some(hash) = hash.clone() {
             book.set_password(&name, hash)?;
         }
         role.map_or(Ok(()), |role| book.set_role(&name, role))
@@ -122,7 +123,7 @@ async fn change(
 }
 
 pub(super) async fn set_password(
-    admin: &Admin,
+    app: &App,
     by: By,
     name: String,
     new: Secret,
@@ -133,17 +134,20 @@ pub(super) async fn set_password(
         &name,
         format!("changed the password of user {name}"),
     );
-    change_accounts(admin, by, deed, move |book| book.set_password(&name, hash)).await
+    change_accounts(app, by, deed, move |book| {
+        book.set_password(&name, hash.clone())
+    })
+    .await
 }
 
-async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
+async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
     let deed = deed("user-removed", &name, format!("deleted user {name}"));
-    change_accounts(&admin, by, deed, move |book| book.remove_user(&name)).await?;
+    change_accounts(&app, by, deed, move |book| book.remove_user(&name)).await?;
     Ok(Json(()))
 }
 
-async fn tokens(State(admin): State<Admin>) -> Answer<Vec<TokenView>> {
-    let book = admin.auth().book();
+async fn tokens(State(app): State<App>) -> Answer<Vec<TokenView>> {
+    let book = app.auth().book();
     let views = book.tokens.iter().map(|token| TokenView {
         name: token.name.clone(),
         role: token.role,
@@ -164,7 +168,7 @@ pub(super) struct NewToken {
 }
 
 async fn add_token(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     by: By,
     Body(NewAccess { name, role, days }): Body<NewAccess>,
 ) -> Answer<AccessMade> {
@@ -174,14 +178,10 @@ async fn add_token(
         days,
         user: None,
     };
-    Ok(Json(make_token(&admin, by, new).await?))
+    Ok(Json(make_token(&app, by, new).await?))
 }
 
-pub(super) async fn make_token(
-    admin: &Admin,
-    by: By,
-    new: NewToken,
-) -> Result<AccessMade, Problem> {
+pub(super) async fn make_token(app: &App, by: By, new: NewToken) -> Result<AccessMade, Problem> {
     let NewToken {
         name,
         role,
@@ -196,7 +196,7 @@ pub(super) async fn make_token(
         role,
         sum: Secret::new(sessions::sum(&shown)),
         user,
-        made_by: maker(admin, &by.caller),
+        made_by: maker(app, &by.caller),
         expires: days.map(end_of).transpose()?,
     };
     let deed = deed(
@@ -207,7 +207,7 @@ pub(super) async fn make_token(
             role.name()
         ),
     );
-    change_accounts(admin, by, deed, |book| book.add_token(token)).await?;
+    change_accounts(app, by, deed, move |book| book.add_token(token.clone())).await?;
     Ok(AccessMade {
         name,
         token: Secret::new(shown),
@@ -216,12 +216,12 @@ pub(super) async fn make_token(
 }
 
 /// The person behind a token to be, however many tokens are between.
-fn maker(admin: &Admin, caller: &Caller) -> String {
+fn maker(app: &App, caller: &Caller) -> String {
     match &caller.proof {
         Credential::Here => caller.name.clone(),
         Credential::User(user, _) | Credential::Token(_, Some(user)) => user.clone(),
         Credential::Token(token, None) => {
-            let book = admin.auth().book();
+            let book = app.auth().book();
             let token = book.token(token);
             token.map_or_else(String::new, |token| token.made_by.clone())
         }
@@ -241,37 +241,33 @@ fn end_of(days: u32) -> Result<Timestamp, Problem> {
     })
 }
 
-async fn remove_token(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<()> {
-    end_token(&admin, by, name).await?;
+async fn remove_token(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
+    end_token(&app, by, name).await?;
     Ok(Json(()))
 }
 
-pub(super) async fn end_token(admin: &Admin, by: By, name: String) -> Result<(), Problem> {
+pub(super) async fn end_token(app: &App, by: By, name: String) -> Result<(), Problem> {
     let deed = deed("token-removed", &name, format!("deleted API token {name}"));
-    change_accounts(admin, by, deed, move |book| book.remove_token(&name)).await
+    change_accounts(app, by, deed, move |book| book.remove_token(&name)).await
 }
 
-/// Changes users and tokens on a thread that may wait for the disk, and tells of it.
+/// Changes users and tokens and records the audit event.
 pub(super) async fn change_accounts<T: Send + 'static>(
-    admin: &Admin,
+    app: &App,
     by: By,
     deed: AuditEntry,
-    edit: impl FnOnce(&mut Accounts) -> Result<T, Problem> + Send + 'static,
+    edit: impl Fn(&mut Accounts) -> Result<T, Problem> + Send + Sync + 'static,
 ) -> Result<T, Problem> {
     if by.expect.is_some() {
         let what = "changes to users and tokens do not support a precondition";
         return Err(Problem::new(Code::InvalidRequest, what)
             .next("send the request without `If-Match` or `expect`"));
     }
-    let changing = admin.clone();
-    let changed = blocking(move || {
-        let changed = changing.auth().edit(&by.caller, edit)?;
-        changing.audit(&by, &deed, None);
+    let app = app.clone();
+    let changed = tokio::spawn(async move {
+        let changed = accounts::change(&app, by.caller.clone(), edit).await?;
+        app.audit(&by, &deed, None);
         Ok(changed)
     });
-    changed.await?
+    changed.await.map_err(|error| tasks::internal(&error))?
 }

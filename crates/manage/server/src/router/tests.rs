@@ -100,11 +100,7 @@ async fn news_end_with_the_session_that_asked_for_them() {
     let dir = tempfile::tempdir().unwrap();
     let app = serving(dir.path()).await;
     app.auth().load().unwrap();
-    let anna = User {
-        name: "anna".to_owned(),
-        role: UserRole::Viewer,
-        password: api::Secret::new("hash"),
-    };
+    let anna = User::local("anna", UserRole::Viewer, api::Secret::new("hash"));
     let user = anna.clone();
     let added = app.auth().edit(&by().caller, |book| book.add_user(user));
     added.unwrap();

@@ -1,0 +1,114 @@
+//! Checks the stored directory users at intervals, so that sessions and tokens follow changes in the directory.
+
+use std::collections::BTreeSet;
+
+use api::Problem;
+use api::health::{HealthCheck, HealthStatus};
+use auth::accounts::Accounts;
+use auth::directory::Directory;
+use auth::limits;
+use events::Draft;
+use tokio::time::sleep;
+
+use super::{change, service};
+use crate::app::App;
+
+pub(super) async fn follow(app: &App) {
+    let (mut due, mut confirmed) = (tasks::now(), tasks::now());
+    let (mut checked, mut failed_before) = (None, false);
+    loop {
+        sleep(limits::ACCOUNTS_POLL).await;
+        let book = app.auth().book();
+        let Some(directory) = &book.directory else {
+            confirmed = tasks::now();
+            if checked.take().is_some() {
+                app.health().report("directory", Vec::new());
+            }
+            continue;
+        };
+        if tasks::now() < due && checked.as_ref() == Some(&directory.settings) {
+            continue;
+        }
+        checked = Some(directory.settings.clone());
+        let failure = recheck(app, &book, directory).await.err();
+        let mut pause = directory.recheck_interval();
+        match failure {
+            None => confirmed = tasks::now(),
+            // One quick retry only: a wrong password of the service account counts towards its lockout.
+            Some(_) if !failed_before => pause = pause.min(limits::RECHECK_RETRY),
+            Some(_) => {}
+        }
+        due = tasks::now() + pause;
+        if confirmed.elapsed() > limits::DIRECTORY_GRACE {
+            let linked = book.users.iter().filter(|user| user.directory.is_some());
+            *app.auth().suspended.write() = linked.map(|user| user.name.clone()).collect();
+        }
+        let lasting = std::mem::replace(&mut failed_before, failure.is_some());
+        let check = failure.filter(|_| lasting).map(|problem| HealthCheck {
+            name: "directory-unavailable".to_owned(),
+            subject: directory.settings.domain.clone(),
+            severity: HealthStatus::Warning,
+            message: format!("Users of {} cannot sign in", directory.settings.domain),
+            cause: problem.what,
+            remedy: format!("{}, then run `sanctum directory test`", problem.next_step),
+            ..HealthCheck::default()
+        });
+        app.health().report("directory", Vec::from_iter(check));
+    }
+}
+
+async fn recheck(app: &App, book: &Accounts, directory: &Directory) -> Result<(), Problem> {
+    let ids: Vec<String> = book
+        .users
+        .iter()
+        .filter_map(|user| Some(user.directory.as_ref()?.id.clone()))
+        .collect();
+    let verdicts = directory.recheck(&ids).await?;
+    let (mut outdated, mut suspended) = (Vec::new(), BTreeSet::new());
+    for (id, verdict) in ids.into_iter().zip(verdicts) {
+        if let Some(user) = book
+            .linked(&id)
+            .filter(|user| !user.agrees_with(verdict.as_ref().ok()))
+        {
+            suspended.insert(user.name.clone());
+            outdated.push((id, verdict));
+        }
+    }
+    let (settings, is_current) = (directory.settings.clone(), outdated.is_empty());
+    let update = move |accounts: &mut Accounts| {
+        let mut drafts = Vec::new();
+        if accounts.configured_directory()?.settings != settings {
+            return Ok(drafts);
+        }
+        for (id, verdict) in &outdated {
+            // Another node may have made the change already.
+            let user = accounts
+                .linked(id)
+                .filter(|user| !user.agrees_with(verdict.as_ref().ok()));
+            let Some(name) = user.map(|user| user.name.clone()) else {
+                continue;
+            };
+            let message = match verdict {
+                Ok(person) => format!(
+                    "{name} was updated from the directory and is {}",
+                    accounts.admit(person)?.role.name()
+                ),
+                Err(reason) => {
+                    accounts.revoke(id)?;
+                    format!("{name} has lost access: {reason}")
+                }
+            };
+            drafts.push(Draft::info("directory-user-changed", &name, &message));
+        }
+        Ok(drafts)
+    };
+    // Without quorum or disk space the change fails, and the users are suspended on this host instead.
+    if !is_current && let Ok(drafts) = change(app, service(), update).await {
+        suspended.clear();
+        for draft in drafts {
+            app.events().record(draft);
+        }
+    }
+    *app.auth().suspended.write() = suspended;
+    Ok(())
+}

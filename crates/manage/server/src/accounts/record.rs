@@ -1,0 +1,185 @@
+//! The shared record with a cluster's accounts. The caller holds `Authenticator::changing`.
+
+use std::io::Read;
+
+use api::{Code, Problem};
+use auth::accounts::{Accounts, ClashKind, Version};
+use auth::{Caller, limits};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use cluster::Refusal;
+use flate2::Compression;
+use flate2::read::{GzDecoder, GzEncoder};
+use node::member::AskError;
+use node::node::Node;
+use node::records::RecordError;
+use serde::{Deserialize, Serialize};
+use tasks::{blocking, internal};
+
+use crate::app::App;
+use crate::response::cluster_problem;
+
+const NAME: &str = "accounts";
+
+/// Without compression, a record would not hold as many users and tokens as one host may have.
+#[derive(Default, Deserialize, Serialize)]
+struct Packed {
+    /// JSON, compressed and in Base64.
+    gzip: String,
+}
+
+fn json(accounts: &Accounts) -> Result<Vec<u8>, Problem> {
+    serde_json::to_vec(accounts).map_err(|error| internal(&error))
+}
+
+impl Packed {
+    fn of(accounts: &Accounts) -> Result<Self, Problem> {
+        let (plain, mut bytes) = (json(accounts)?, Vec::new());
+        if plain.len() > limits::SHARED_ACCOUNTS_BYTES_MAX {
+            return Err(too_large());
+        }
+        GzEncoder::new(&plain[..], Compression::default())
+            .read_to_end(&mut bytes)
+            .map_err(|error| internal(&error))?;
+        let gzip = BASE64.encode(bytes);
+        Ok(Self { gzip })
+    }
+
+    fn open(&self) -> Option<Accounts> {
+        if self.gzip.is_empty() {
+            return Some(Accounts::default());
+        }
+        let (bytes, mut plain) = (BASE64.decode(&self.gzip).ok()?, Vec::new());
+        GzDecoder::new(&bytes[..])
+            .take(limits::SHARED_ACCOUNTS_BYTES_MAX as u64)
+            .read_to_end(&mut plain)
+            .ok()?;
+        serde_json::from_slice(&plain).ok()
+    }
+}
+
+fn too_large() -> Problem {
+    Problem::new(
+        Code::TooLarge,
+        "the users and tokens do not fit into the cluster database",
+    )
+    .next("delete unused users or tokens; see `sanctum user list` and `sanctum token list`")
+}
+
+pub(super) fn no_quorum() -> Problem {
+    Problem::new(
+        Code::Busy,
+        "cannot change the cluster's users and tokens: this node has no quorum",
+    )
+    .next("restore quorum; see `sanctum cluster status`. Local users can still sign in")
+}
+
+fn version(node: &Node, revision: u64) -> Version {
+    Version {
+        cluster: node.cluster().to_owned(),
+        engine: node.engine(),
+        revision,
+    }
+}
+
+/// The revision in this node's replica.
+pub(super) fn revision(node: &Node) -> u64 {
+    node.member()
+        .voter()
+        .look(|state| state.records.get(NAME).map_or(0, |record| record.revision))
+}
+
+/// The revision that this host's accounts are an unchanged copy of.
+pub(super) fn adopted(app: &App, node: &Node) -> Option<u64> {
+    let book = app.auth().book();
+    let copied = &book
+        .origin
+        .as_ref()
+        .filter(|origin| !origin.diverged)?
+        .version;
+    (*copied == version(node, copied.revision)).then_some(copied.revision)
+}
+
+pub(super) fn is_adopted(app: &App, node: &Node) -> bool {
+    adopted(app, node).is_some()
+}
+
+fn read(node: &Node) -> Result<(u64, Accounts), Problem> {
+    let (revision, packed) = node
+        .record::<Packed>(NAME)
+        .map_err(|error| internal(&error))?;
+    let accounts = packed
+        .open()
+        .ok_or_else(|| internal(&RecordError::Unreadable(NAME.to_owned())))?;
+    Ok((revision, accounts))
+}
+
+/// Adopts the accounts in this node's replica.
+pub(super) fn adopt(app: &App, node: &Node) -> Result<(), Problem> {
+    let (revision, accounts) = read(node)?;
+    app.auth().adopt(accounts, version(node, revision));
+    Ok(())
+}
+
+/// Writes and adopts the successor of revision `expect`. Returns false if another node was faster.
+async fn write(
+    app: &App,
+    node: &Node,
+    expect: u64,
+    mut accounts: Accounts,
+) -> Result<bool, Problem> {
+    accounts.descend_from(node.cluster(), expect + 1);
+    let (packed, accounts) = blocking(move || (Packed::of(&accounts), accounts)).await?;
+    match node.set_record(NAME, expect, &packed?).await {
+        Ok(()) => app.auth().adopt(accounts, version(node, expect + 1)),
+        Err(RecordError::Conflict(_)) => return Ok(false),
+        Err(RecordError::Ask(
+            AskError::Refused(Refusal::TooMany { .. })
+            | AskError::Failed(node::consensus::ProposeError::TooLong { .. }),
+        )) => return Err(too_large()),
+        Err(RecordError::Ask(error)) => return Err(cluster_problem(&error.into())),
+        Err(error) => return Err(internal(&error)),
+    }
+    Ok(true)
+}
+
+/// Imports this host's own accounts if it has any, then applies `edit` to the cluster's current accounts.
+pub(super) async fn change<T>(
+    app: &App,
+    node: &Node,
+    caller: &Caller,
+    edit: &(impl Fn(&mut Accounts) -> Result<T, Problem> + Sync),
+) -> Result<T, Problem> {
+    app.auth().is_loaded()?;
+    for _ in 0..limits::ACCOUNTS_ATTEMPTS {
+        node.member()
+            .voter()
+            .read()
+            .await
+            .map_err(|_| no_quorum())?;
+        let (revision, mut accounts) = read(node)?;
+        let stored = json(&accounts)?;
+        let clashes = accounts.import(node.cluster(), node.name(), &app.auth().book());
+        if clashes
+            .iter()
+            .any(|clash| clash.kind == ClashKind::Directory)
+        {
+            let app = app.clone();
+            blocking(move || app.auth().set_aside()).await??;
+        }
+        if json(&accounts)? != stored {
+            write(app, node, revision, accounts).await?;
+            continue;
+        }
+        app.auth().adopt(accounts.clone(), version(node, revision));
+        app.auth().still(caller)?;
+        let value = edit(&mut accounts)?;
+        if json(&accounts)? == stored || write(app, node, revision, accounts).await? {
+            return Ok(value);
+        }
+    }
+    Err(
+        Problem::new(Code::Busy, "other nodes keep changing the users and tokens")
+            .next("try again"),
+    )
+}

@@ -1,0 +1,140 @@
+//! Keeps a node's accounts equal to its cluster's, and reports name clashes.
+
+use std::time::Duration;
+
+use api::health::{CheckScope, HealthCheck, HealthStatus};
+use api::{Code, Problem};
+use auth::accounts::{Accounts, Clash, ClashKind};
+use auth::limits;
+use events::Draft;
+use node::node::Node;
+use tokio::time::{sleep, timeout};
+
+use super::{has_quorum, record, save, service, shared_node};
+use crate::app::App;
+
+pub(super) async fn follow(app: &App) {
+    let mut reported = app.auth().book().clashes.clone();
+    let mut shared_since = None;
+    loop {
+        let (mut news, mut failure) = (None, None);
+        if let Some(node) = shared_node(app) {
+            news.insert(node.member().voter().watch()).mark_unchanged();
+            let waited = shared_since.get_or_insert_with(tasks::now).elapsed();
+            // Lost quorum has its own health check.
+            failure = step(app, &node, waited)
+                .await
+                .err()
+                .filter(|problem| [Code::TooLarge, Code::Internal].contains(&problem.code));
+        } else {
+            shared_since = None;
+        }
+        report(app, &mut reported, failure.as_ref());
+        save(app).await;
+        match (failure, news) {
+            (Some(_), _) => sleep(limits::RECHECK_RETRY).await,
+            (None, Some(mut news)) if news.has_changed().is_ok() => {
+                let _ = timeout(limits::ACCOUNTS_POLL, news.changed()).await;
+            }
+            _ => sleep(limits::ACCOUNTS_POLL).await,
+        }
+    }
+}
+
+async fn step(app: &App, node: &Node, waited: Duration) -> Result<(), Problem> {
+    let _turn = app.auth().changing.lock().await;
+    let revision = record::revision(node);
+    let first = node
+        .member()
+        .voter()
+        .look(|state| state.nodes.keys().next().copied());
+    match record::adopted(app, node) {
+        Some(adopted) if adopted < revision => record::adopt(app, node),
+        // After a restart, the replica can be behind the host's copy.
+        Some(_) => Ok(()),
+        None if !has_quorum(node) => Ok(()),
+        None if revision == 0 && node.id() != first && waited < limits::FIRST_IMPORT_WAIT => Ok(()),
+        None => {
+            Box::pin(record::change(
+                app,
+                node,
+                &service(),
+                &|_: &mut Accounts| Ok(()),
+            ))
+            .await
+        }
+    }
+}
+
+fn report(app: &App, reported: &mut Vec<Clash>, failure: Option<&Problem>) {
+    let book = app.auth().book();
+    let scope = if shared_node(app).is_some() {
+        CheckScope::Cluster
+    } else {
+        CheckScope::Host
+    };
+    let mut checks = Vec::new();
+    for clash in &book.clashes {
+        let check = clash_check(clash, scope);
+        if !reported.contains(clash) {
+            // The health check raises the alert, once for the cluster.
+            let draft = Draft::info("account-name-clash", &check.subject, &check.message);
+            app.events()
+                .record(draft.cause(&check.cause).next_step(&check.remedy));
+        }
+        checks.push(check);
+    }
+    reported.clone_from(&book.clashes);
+    checks.extend(failure.map(|problem| HealthCheck {
+        name: "accounts-not-shared".to_owned(),
+        subject: "users".to_owned(),
+        severity: HealthStatus::Warning,
+        message: "This node does not have the cluster's users and tokens".to_owned(),
+        cause: problem.what.clone(),
+        remedy: problem.next_step.clone(),
+        ..HealthCheck::default()
+    }));
+    app.health().report("accounts", checks);
+}
+
+fn clash_check(clash: &Clash, scope: CheckScope) -> HealthCheck {
+    let Clash {
+        kind,
+        node,
+        old,
+        new,
+    } = clash;
+    let renamed = |noun: &str| {
+        (
+            format!("{noun} {new}"),
+            format!("The {noun} {old} of {node} was renamed to {new}"),
+            format!("the cluster already had a {noun} named {old}"),
+            format!(
+                "delete the {noun} with `sanctum {noun} delete {new}`, or keep both with `sanctum user acknowledge`"
+            ),
+        )
+    };
+    let (subject, message, cause, remedy) = match kind {
+        ClashKind::User => renamed("user"),
+        ClashKind::Token => renamed("token"),
+        ClashKind::Directory => (
+            format!("directory of {node}"),
+            format!("The directory settings of {node} for {old} are no longer used"),
+            format!("the cluster already had other settings for {new}"),
+            format!(
+                "compare `sanctum directory show` with people/{} on {node}, then run `sanctum user acknowledge`",
+                auth::SET_ASIDE_FILE
+            ),
+        ),
+    };
+    HealthCheck {
+        name: "account-name-clash".to_owned(),
+        subject,
+        scope,
+        severity: HealthStatus::Warning,
+        message,
+        cause,
+        remedy,
+        ..HealthCheck::default()
+    }
+}
