@@ -34,6 +34,7 @@ import { Menu } from "./parts/menu";
 import { OwnPassword } from "./parts/password";
 import { may, Session } from "./parts/session";
 import { dark, setDark } from "./parts/theme";
+import { OwnTotp } from "./parts/totp";
 import { Nothing, Trouble } from "./parts/trouble";
 import { Help } from "./parts/view";
 import { SignIn } from "./sign-in";
@@ -190,6 +191,7 @@ function Own({ session }: { session: Schemas["Session"] }) {
   const act = useAct();
   const [isDark, setIsDark] = useState(dark());
   const [password, setPassword] = useState(false);
+  const [totp, setTotp] = useState(false);
   const turn = () => {
     setDark(!isDark);
     setIsDark(!isDark);
@@ -199,7 +201,8 @@ function Own({ session }: { session: Schemas["Session"] }) {
     guard.forget();
   };
   const own = [
-    { title: "Change password", onClick: () => setPassword(true) },
+    ...(session.directory ? [] : [{ title: "Change password", onClick: () => setPassword(true) }]),
+    { title: "Two-factor authentication", onClick: () => setTotp(true) },
     { title: "Sign out", onClick: () => void leave() },
   ];
   return (
@@ -209,6 +212,7 @@ function Own({ session }: { session: Schemas["Session"] }) {
         title={`${session.name} (${session.role})`}
         items={[{ title: isDark ? "Light theme" : "Dark theme", onClick: turn }, ...(isLocal ? [] : own)]}
       />
+      {totp && <OwnTotp onClose={() => setTotp(false)} />}
       {password && <OwnPassword onClose={() => setPassword(false)} />}
     </>
   );

@@ -2,10 +2,11 @@
 
 import { ActionGroup, Button, Card, CardBody, CardTitle, Form, PageSection, Title } from "@patternfly/react-core";
 import { type FormEvent, useState } from "react";
-import { api, client, guard, type Schemas, untilAnswered } from "./api/client";
+import { api, client, guard, problemOf, type Schemas, untilAnswered } from "./api/client";
 import { answerOf } from "./parts/act";
 import { TextField } from "./parts/fields";
 import { PASSWORD_CHARS, wrongPassword } from "./parts/password";
+import { CodeField } from "./parts/totp";
 import { Answered, Trouble } from "./parts/trouble";
 
 export function SignIn({ onDone }: { onDone: () => void }) {
@@ -32,12 +33,14 @@ function Entry({ first, onDone }: { first: boolean; onDone: () => void }) {
   const [secret, setSecret] = useState("");
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
+  /** Defined once the service has asked for a code. */
+  const [code, setCode] = useState<string>();
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<unknown>();
   const enter = (): Promise<Schemas["Session"]> =>
     first
       ? answerOf(client.POST("/api/v1/setup", { body: { secret: secret.trim(), user, password } }))
-      : answerOf(client.POST("/api/v1/session", { body: { user, password } }));
+      : answerOf(client.POST("/api/v1/session", { body: { user, password, code } }));
   const submit = async (event: FormEvent) => {
     event.preventDefault();
     setBusy(true);
@@ -46,7 +49,8 @@ function Entry({ first, onDone }: { first: boolean; onDone: () => void }) {
       guard.keep(await enter());
       onDone();
     } catch (error) {
-      setError(error);
+      if (problemOf(error).details?.includes("totp-required")) setCode("");
+      else setError(error);
       setBusy(false);
     }
   };
@@ -74,6 +78,7 @@ function Entry({ first, onDone }: { first: boolean; onDone: () => void }) {
         autoComplete={first ? "new-password" : "current-password"}
         required
       />
+      {code !== undefined && <CodeField value={code} onChange={setCode} />}
       {error !== undefined && <Trouble error={error} />}
       <ActionGroup>
         <Button type="submit" isDisabled={!ready || busy} isLoading={busy}>

@@ -13,12 +13,8 @@ import { ShownOnce } from "../parts/secret";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
 import { moment } from "../parts/words";
-
-const ROLES: [Role, string, string][] = [
-  ["viewer", "Viewer", "Read-only access."],
-  ["operator", "Operator", "Can also manage targets, devices and attachments, and start, stop and move cluster roles."],
-  ["administrator", "Administrator", "Full access."],
-];
+import { Directory } from "./people/directory";
+import { ROLES } from "./people/roles";
 
 /** Something that is told once. */
 interface Told {
@@ -49,16 +45,25 @@ export default function People() {
                     keyOf={(user) => user.name}
                     columns={[
                       { title: "Name", by: (user) => user.name, cell: (user) => user.name },
-                      { title: "Role", by: (user) => user.role, cell: (user) => labelOf(user.role) },
+                      {
+                        title: "Role",
+                        by: (user) => user.role,
+                        cell: (user) => (user.disabled ? "No access" : labelOf(user.role)),
+                      },
+                      { title: "Source", cell: (user) => (user.directory ? "Directory" : "Local") },
+                      { title: "Two-factor", cell: (user) => (user.totp ? "Enabled" : "Off") },
                       { title: "Sessions", by: (user) => user.sessions, cell: (user) => user.sessions },
                       { title: "Tokens", cell: (user) => user.tokens.join(", ") || "None" },
                     ]}
                     actions={(user) => [
-                      { title: "Edit", onClick: () => setOpen(user) },
+                      ...(user.directory ? [] : [{ title: "Edit", onClick: () => setOpen(user) }]),
+                      ...(user.totp
+                        ? [{ title: "Reset two-factor", onClick: () => setQuestion(totpReset(user.name)) }]
+                        : []),
                       {
                         title: "Delete",
                         isDanger: true,
-                        onClick: () => setQuestion(userRemoval(user.name, tokens.data ?? [])),
+                        onClick: () => setQuestion(userRemoval(user, tokens.data ?? [])),
                       },
                     ]}
                     empty="Create a user to allow signing in."
@@ -105,6 +110,9 @@ export default function People() {
             </CardBody>
           </Card>
         </StackItem>
+        <StackItem>
+          <Directory />
+        </StackItem>
       </Stack>
       {open === "user" && <AddUser onMade={setTold} onClose={close} />}
       {open === "token" && <AddToken onMade={setTold} onClose={close} />}
@@ -120,12 +128,20 @@ function forPrograms(user: string, tokens: Schemas["TokenView"][]) {
   return made.length ? ` Tokens that this user created for programs remain valid: ${made.join(", ")}.` : "";
 }
 
-const userRemoval = (user: string, tokens: Schemas["TokenView"][]): Question => ({
+const userRemoval = ({ name: user, directory }: Schemas["UserView"], tokens: Schemas["TokenView"][]): Question => ({
   title: `Delete user ${user}?`,
-  lost: `The user is signed out everywhere, and the user's tokens are revoked.${forPrograms(user, tokens)}`,
+  lost: `The user is signed out everywhere, and the user's tokens are revoked.${forPrograms(user, tokens)}${directory ? " The user can sign in again for as long as the directory allows it." : ""}`,
   act: "Delete",
   done: `User ${user} deleted`,
   work: () => answerOf(client.DELETE("/api/v1/users/{user}", { params: { path: { user } } })),
+});
+
+const totpReset = (user: string): Question => ({
+  title: `Reset two-factor authentication of ${user}?`,
+  lost: "The user's key and recovery codes are deleted. The password alone is then enough to sign in.",
+  act: "Reset",
+  done: `Two-factor authentication of ${user} reset`,
+  work: () => answerOf(client.DELETE("/api/v1/users/{user}/totp", { params: { path: { user } } })),
 });
 
 const tokenRemoval = (token: string): Question => ({

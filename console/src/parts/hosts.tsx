@@ -6,6 +6,7 @@ import { useState } from "react";
 import { base, isLocal, type Schemas } from "../api/client";
 import { FormDialog } from "./dialog";
 import { SelectField, TextField } from "./fields";
+import { CodeField } from "./totp";
 import { Trouble } from "./trouble";
 
 export interface Known {
@@ -84,9 +85,17 @@ export function Connect({ onClose }: { onClose: () => void }) {
   const [address, setAddress] = useState("");
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
+  const [code, setCode] = useState("");
   const [met, setMet] = useState<string>();
   const save = async () => {
-    const { fingerprint, known } = await beside<Met>("hosts", { name, address, user, password, fingerprint: met });
+    const { fingerprint, known } = await beside<Met>("hosts", {
+      name,
+      address,
+      user,
+      password,
+      code,
+      fingerprint: met,
+    });
     setMet(fingerprint);
     return known;
   };
@@ -113,6 +122,7 @@ export function Connect({ onClose }: { onClose: () => void }) {
       <TextField label="Address" value={address} onChange={move} required placeholder="10.0.0.1" />
       <TextField label="User name" value={user} onChange={setUser} required autoComplete="off" />
       <TextField label="Password" type="password" value={password} onChange={setPassword} required autoComplete="off" />
+      {met && <CodeField value={code} onChange={setCode} help="Only if you use two-factor authentication." />}
       {met && (
         <Alert isInline variant="warning" title="Verify the host's fingerprint">
           <p className="exact">{met}</p>
