@@ -24,6 +24,8 @@ REALM = DOMAIN.upper()
 NETBIOS = "CORP"
 BASE = "DC=corp,DC=test"
 HOST = f"dc.{DOMAIN}"
+#: The password of every account.
+PASSWORD = "Test-only-password-1"
 
 
 def require(*programs: str) -> None:
@@ -93,8 +95,9 @@ class Domain(Daemon):
     def __init__(self, directory: Path, address: str, node: Node | None) -> None:
         self.directory, self.address = directory, address
         self.config = directory / "etc/smb.conf"
-        #: The password of every account.
-        self.password = f"Aa1-{secrets.token_hex(8)}"
+        #: The arguments of `sanctum directory set`.
+        self.flags = f"--domain {DOMAIN} --server {address} --bind-user sanctum"
+        self.password = PASSWORD
         self.ca = issue_certificate(directory / "tls", address)
         #: For `KRB5_CONFIG` of a Kerberos client.
         self.krb5_conf = directory / "krb5.conf"
@@ -125,9 +128,7 @@ class Domain(Daemon):
         self.config.touch()
         names = [f"--realm={REALM}", f"--domain={NETBIOS}", "--host-name=dc", f"--host-ip={self.address}"]
         flags = [f"--option={key}={value}" for key, value in options.items()]
-        self.tool(
-            "domain", "provision", f"--targetdir={self.directory}", f"--adminpass={self.password}", *names, *flags
-        )
+        self.tool("domain", "provision", f"--targetdir={self.directory}", f"--adminpass={PASSWORD}", *names, *flags)
         # Provisioning copies the host's resolver as a forwarder. No query may leave the test.
         lines = self.config.read_text().splitlines(keepends=True)
         self.config.write_text("".join(line for line in lines if "dns forwarder" not in line))
@@ -137,8 +138,32 @@ class Domain(Daemon):
         return run(*self._prefix, "samba-tool", *words, "-s", self.config)
 
     def add_user(self, name: str) -> None:
-        """Creates an account with `self.password`."""
-        self.tool("user", "create", name, self.password)
+        """Creates an account with `PASSWORD`."""
+        self.tool("user", "create", name, PASSWORD)
+
+    def modify(self, name: str, *lines: str) -> None:
+        """Applies one LDIF record to a user or group. This is faster than `samba-tool`."""
+        record = "\n".join([f"dn: CN={name},CN=Users,{BASE}", *lines, ""])
+        run("ldbmodify", f"--configfile={self.config}", "-H", self.directory / "private/sam.ldb", stdin=record)
+
+    def add_group(self, name: str, *members: str) -> None:
+        """Creates a security group of users and groups."""
+        self.modify(name, "changetype: add", "objectClass: group", f"sAMAccountName: {name}")
+        self.set_members(name, *members)
+
+    def set_members(self, name: str, *members: str) -> None:
+        """Replaces the members of a group."""
+        self.modify(
+            name, "changetype: modify", "replace: member", *(f"member: CN={one},CN=Users,{BASE}" for one in members)
+        )
+
+    def disable(self, name: str) -> None:
+        """Disables an account."""
+        self.tool("user", "disable", name)
+
+    def delete_user(self, name: str) -> None:
+        """Deletes an account."""
+        self.modify(name, "changetype: delete")
 
     def keytab(self, user: str) -> Path:
         """Exports the keys of the principal `user@CORP.TEST`."""
