@@ -163,5 +163,5 @@ def test_long_a_secure_active_directory_zone_needs_a_valid_keytab(context: Conte
 
         # The account may not overwrite a record that it does not own.
         sanctum(host, "cluster", "set", f"--dns-name=dc.{DOMAIN}")
-        _reaches(host, "REFUSED")
+        _reaches(host, "update failed")
         resolves(place, f"dc.{DOMAIN}", SERVER)

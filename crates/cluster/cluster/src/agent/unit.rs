@@ -238,6 +238,7 @@ impl Unit {
         let is_released = before.maintenance && !control.maintenance;
         self.suspended &= control.maintenance && !is_requested;
         if control.stopped || is_requested && matches!(self.phase, Phase::Failed(..)) {
+            self.retried = None;
             self.end(now, After::Again, false);
         } else if is_released && self.runs() {
             self.due = Some(now);
@@ -281,6 +282,7 @@ impl Unit {
         // No failover repairs a DNS name, so it is retried on this node.
         if matches!(self.phase, Phase::Failed(..))
             && !definition.kind.is_vital()
+            && !self.control.maintenance
             && (other || self.due.is_none_or(|due| due <= now))
         {
             self.retried = (!other).then(|| self.reached());

@@ -82,7 +82,28 @@ impl Goal {
     /// what a lost node had of it must have ended.
     fn is_missed(self, role: &RoleView) -> bool {
         let is_not_retried = self == Self::Online && role.maintenance && role.state == "partly";
-        self != Self::Offline && role.state == "failed" || is_not_retried
+        self != Self::Offline && role.state == "failed"
+            || is_not_retried
+            || self.lacks_only_dns(role)
+    }
+
+    /// Whether the role runs except for a DNS name that has failed. No failover follows such a failure.
+    fn lacks_only_dns(self, role: &RoleView) -> bool {
+        let is_placed = match self {
+            Self::Moved { before } => role.epoch != before,
+            goal => goal == Self::Online,
+        };
+        let mut waiting = role
+            .resources
+            .iter()
+            .filter(|one| one.reached != Some(Reached::Running));
+        let is_name = |name: &str| {
+            role.role
+                .resources
+                .get(name)
+                .is_some_and(|one| !one.kind.is_vital())
+        };
+        is_placed && role.state == "partly" && waiting.all(|one| is_name(&one.name))
     }
 
     /// Why it runs on where it was: it could not move.
