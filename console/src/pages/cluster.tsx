@@ -1,6 +1,6 @@
 /** The failover cluster: how it stands, and what is done with it. */
 
-import { Alert, Button, Stack } from "@patternfly/react-core";
+import { Alert, Button, Flex, Stack } from "@patternfly/react-core";
 import { type ReactNode, useState } from "react";
 import { Link, Route, Switch } from "wouter";
 import { api, client, type Schemas } from "../api/client";
@@ -19,13 +19,18 @@ import { Answered, Nothing, Trouble } from "../parts/trouble";
 import { View } from "../parts/view";
 import { isNetwork } from "../parts/words";
 import { Acts, type Asked, type Cluster, useMayAct } from "./cluster/acts";
+import { AddDisk } from "./cluster/add-disk";
+import { AddRole } from "./cluster/add-role";
 import { Create, SENSITIVITIES } from "./cluster/create";
+import { CreationPage, useCreation } from "./cluster/creation";
+import { Dns } from "./cluster/dns";
+import { MaintenanceNotices, useClusterActions } from "./cluster/maintenance";
+import { AddNode, SetWitness, witnessOf } from "./cluster/members";
 import { MoveRules } from "./cluster/moves";
 import { NodePage, Nodes } from "./cluster/nodes";
-import { AddDisk, AddRole } from "./cluster/parts";
 import { Reach } from "./cluster/reach";
 import { RolePage, Roles } from "./cluster/roles";
-import { Events, Part, State } from "./cluster/shown";
+import { Actions, Events, Part, State } from "./cluster/shown";
 import { MakeToken } from "./cluster/token";
 
 export default function ClusterPages() {
@@ -33,6 +38,9 @@ export default function ClusterPages() {
     <Switch>
       <Route path="/new">
         <Create />
+      </Route>
+      <Route path="/creation">
+        <CreationPage />
       </Route>
       <Route path="/role/:name">
         {({ name }) => (
@@ -75,6 +83,8 @@ export function Within({ children, without }: WithinProps) {
 function Overview({ cluster }: { cluster: Cluster }) {
   const administrator = useMayAct("administrator");
   const [changing, setChanging] = useState(false);
+  const [question, setQuestion] = useState<Question>();
+  const actions = useClusterActions(cluster, setQuestion);
   return (
     <View
       title={`Cluster ${cluster.name}`}
@@ -87,10 +97,12 @@ function Overview({ cluster }: { cluster: Cluster }) {
               Edit
             </Button>
           )}
+          <Actions items={actions} />
         </>
       }
     >
-      <Parts cluster={cluster} />
+      <Parts cluster={cluster} ask={setQuestion} />
+      {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
       {changing && <Change cluster={cluster} onClose={() => setChanging(false)} />}
     </View>
   );
@@ -172,11 +184,10 @@ function Without({ host }: { host: Schemas["HostView"] }) {
   );
 }
 
-function Parts({ cluster }: { cluster: Cluster }) {
-  const [question, setQuestion] = useState<Question>();
-  const [adding, setAdding] = useState<"role" | "disk">();
+function Parts({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
+  const [adding, setAdding] = useState<"role" | "disk" | "node" | "witness">();
   const administrator = useMayAct("administrator");
-  const add = (what: "role" | "disk", words: string) =>
+  const add = (what: typeof adding, words: string) =>
     administrator && (
       <Button variant="secondary" className="below" onClick={() => setAdding(what)}>
         {words}
@@ -194,6 +205,7 @@ function Parts({ cluster }: { cluster: Cluster }) {
           <span className="exact">sanctum cluster force-quorum</span> on one node.
         </Alert>
       )}
+      <MaintenanceNotices cluster={cluster} />
       {cluster.shortage && (
         <Alert isInline variant="warning" title="Not enough capacity to tolerate a node failure">
           {`${cluster.shortage}. Add memory or a node, or stop VMs that are not needed.`}
@@ -203,18 +215,25 @@ function Parts({ cluster }: { cluster: Cluster }) {
         <Glance cluster={cluster} />
       </Part>
       <Part title="Roles">
-        <Roles cluster={cluster} ask={setQuestion} />
+        <Roles cluster={cluster} ask={ask} />
         {add("role", "Create role")}
       </Part>
       <Part title="Nodes">
-        <Nodes cluster={cluster} ask={setQuestion} />
+        <Nodes cluster={cluster} ask={ask} />
+        <Flex columnGap={{ default: "columnGapSm" }}>
+          {add("node", "Add node")}
+          {add("witness", witnessOf(cluster) ? "Replace witness" : "Set witness")}
+        </Flex>
       </Part>
       <Part title="Cluster disks">
-        <Disks cluster={cluster} ask={setQuestion} />
+        <Disks cluster={cluster} ask={ask} />
         {add("disk", "Add disk")}
       </Part>
       <Part title="Networks">
         <Networks cluster={cluster} />
+      </Part>
+      <Part title="DNS">
+        <Dns cluster={cluster} ask={ask} />
       </Part>
       <Part title="Live migration settings">
         <MoveRules cluster={cluster} />
@@ -224,12 +243,14 @@ function Parts({ cluster }: { cluster: Cluster }) {
       </Part>
       {adding === "role" && <AddRole cluster={cluster} onClose={() => setAdding(undefined)} />}
       {adding === "disk" && <AddDisk onClose={() => setAdding(undefined)} />}
-      {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
+      {adding === "node" && <AddNode onClose={() => setAdding(undefined)} />}
+      {adding === "witness" && <SetWitness cluster={cluster} onClose={() => setAdding(undefined)} />}
     </Stack>
   );
 }
 
 function Glance({ cluster }: { cluster: Cluster }) {
+  const creation = useCreation().data?.creation;
   const voters = cluster.voters.map(
     ({ name, witness, silent }) => `${name}${witness ? " (witness)" : ""}${silent ? ": not responding" : ""}`,
   );
@@ -248,6 +269,14 @@ function Glance({ cluster }: { cluster: Cluster }) {
         ],
         ["Heartbeat timeout", labelOf(cluster.sensitivity)],
         ["Reported by", cluster.told_by],
+        [
+          "Creation report",
+          creation && (
+            <Link key="report" href="/creation">
+              View report
+            </Link>
+          ),
+        ],
       ]}
     />
   );

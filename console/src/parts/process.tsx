@@ -1,9 +1,9 @@
-import { List, ListItem, ProgressStep, ProgressStepper } from "@patternfly/react-core";
+import { List, ListItem, ProgressStep, ProgressStepper, Spinner } from "@patternfly/react-core";
 import type { Schemas } from "../api/client";
 import { withCode } from "./code";
 
-/** What a piece of work with several steps came to. */
-export function Process({ report }: { report: Schemas["ProcessReport"] }) {
+/** What a piece of work with several steps came to. `current` is the step in progress. */
+export function Process({ report, current }: { report: Schemas["ProcessReport"]; current?: string | null }) {
   return (
     <>
       <ProgressStepper isVertical aria-label="Steps performed">
@@ -19,6 +19,17 @@ export function Process({ report }: { report: Schemas["ProcessReport"] }) {
             {step.what}
           </ProgressStep>
         ))}
+        {current && current !== report.steps.at(-1)?.what && (
+          <ProgressStep
+            id="step-current"
+            titleId="step-current-title"
+            isCurrent
+            icon={<Spinner size="sm" aria-label="Working" />}
+            aria-label="In progress"
+          >
+            {current}
+          </ProgressStep>
+        )}
       </ProgressStepper>
       {report.next_steps.length > 0 && (
         <List>

@@ -6,6 +6,12 @@ import { useMay } from "../../parts/session";
 export type Cluster = Schemas["ClusterView"];
 export type Asked = (question: Question) => void;
 
+/** The role that holds the cluster's own addresses and DNS name. */
+export const CORE = "cluster";
+
+export const isMachine = (role: Schemas["RoleView"]) =>
+  Object.values(role.role.resources).some(({ kind }) => kind.type === "machine");
+
 /** Whether this host is a node, by which things are done; a witness only looks. */
 export const Acts = createContext(true);
 

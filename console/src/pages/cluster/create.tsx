@@ -1,33 +1,29 @@
 /** Makes a cluster of this host and others. */
 
-import { Alert, Button, Form, Stack, Title, Wizard, WizardStep } from "@patternfly/react-core";
+import { Button, Form, Stack, Title, Wizard, WizardStep } from "@patternfly/react-core";
 import { type ReactNode, useState } from "react";
-import { Link, useLocation } from "wouter";
+import { Link, Redirect, useLocation } from "wouter";
 import { api, client, type Schemas } from "../../api/client";
 import { answerOf } from "../../parts/act";
 import { Facts } from "../../parts/facts";
 import { SelectField, TextField } from "../../parts/fields";
 import { Browse } from "../../parts/hosts";
 import { labelOf } from "../../parts/labels";
-import { allDone, Process } from "../../parts/process";
+import { Process } from "../../parts/process";
 import { useReview } from "../../parts/review";
 import { Trouble } from "../../parts/trouble";
 import { View } from "../../parts/view";
 import { isNetwork } from "../../parts/words";
 import { Validate } from "../validation";
+import { useCreation } from "./creation";
 import { Reach } from "./reach";
+import { wrongToken } from "./token";
 
 export const SENSITIVITIES = [
   ["fast", "Fast (1 s): nodes in one rack"],
   ["normal", "Normal (3 s): tolerates brief pauses"],
   ["wide", "Relaxed (8 s): nodes at different sites"],
 ] as [Schemas["Sensitivity"], string][];
-
-/** A token as hosts make them. */
-const wrongToken = (token: string, purpose: string) =>
-  token !== "" &&
-  !token.trim().startsWith(`sanctum-${purpose}-`) &&
-  `Enter a token that starts with sanctum-${purpose}-`;
 
 const wrongAddress = (address: string) =>
   address !== "" && !isNetwork(address) && "Include the prefix length, such as 10.0.0.100/24.";
@@ -57,10 +53,21 @@ export function Create() {
     addresses: address ? [address] : [],
     ...(witness && { witness: witness.trim() }),
   };
-  const [report, setReport] = useState<Schemas["ProcessReport"]>();
-  const create = async () => setReport(await answerOf(client.POST("/api/v1/cluster", { body })));
+  const [sent, setSent] = useState(false);
+  const { data, refetch } = useCreation(sent);
+  const create = async () => {
+    setSent(true);
+    try {
+      await answerOf(client.POST("/api/v1/cluster", { body }));
+    } finally {
+      await refetch();
+      setSent(false);
+    }
+  };
   const review = useReview("Create cluster", create);
-  if (report) return <Created name={name} report={report} />;
+  const creation = data?.creation;
+  // The wizard stays during its own request, so that a refusal keeps the entered values.
+  if (!sent && creation && !creation.problem) return <Redirect to="/creation" replace />;
   return (
     <View title="Create cluster" about={<Link href="/">Cluster</Link>}>
       {host.data?.listen.length === 0 && <Reach />}
@@ -151,28 +158,11 @@ export function Create() {
                 ["Heartbeat timeout", labelOf(sensitivity)],
               ]}
             />
+            {creation?.current_step && <Process report={creation.report} current={creation.current_step} />}
             {review.error !== undefined && <Trouble error={review.error} />}
           </Stack>
         </WizardStep>
       </Wizard>
-    </View>
-  );
-}
-
-function Created({ name, report }: { name: string; report: Schemas["ProcessReport"] }) {
-  const done = allDone(report);
-  return (
-    <View title="Create cluster">
-      <Stack hasGutter>
-        <Alert
-          isInline
-          variant={done ? "success" : "warning"}
-          title={`Cluster ${name} created${done ? "" : " with errors"}`}
-        >
-          <Link href="/">Open the cluster to add disks and roles</Link>
-        </Alert>
-        <Process report={report} />
-      </Stack>
     </View>
   );
 }

@@ -15,16 +15,13 @@ import { Listing } from "../../parts/listing";
 import { Theirs } from "../../parts/theirs";
 import { Nothing } from "../../parts/trouble";
 import { View } from "../../parts/view";
-import { type Asked, type Cluster, useMayAct } from "./acts";
+import { type Asked, type Cluster, CORE, isMachine, useMayAct } from "./acts";
+import { MaintenanceNotices, useMaintenanceAction } from "./maintenance";
 import { isPlace, PlaceFields, placeOf, textOf } from "./places";
+import { Output, Resources } from "./resources";
 import { Actions, EventsOf, Part, State } from "./shown";
 
 type Role = Schemas["RoleView"];
-
-/** Carries the cluster's own addresses; there is nothing to change of it here. */
-const CORE = "cluster";
-
-const isMachine = (role: Role) => Object.values(role.role.resources).some(({ kind }) => kind.type === "machine");
 
 /** What it waits for, and for how long; nothing of most roles. */
 export const startsAfter = ({ after, delay }: Role["role"]) =>
@@ -53,6 +50,7 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
   const operator = useMayAct("operator");
   const administrator = useMayAct("administrator");
   const act = useAct();
+  const maintenance = useMaintenanceAction(ask);
   return (role: Role): IAction[] => {
     if (!operator) return [];
     const at = { params: { path: { role: role.name } } };
@@ -88,14 +86,16 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
       done: `${role.name} can now start on another node`,
       work: () => answerOf(client.POST("/api/v1/cluster/roles/{role}/absolve", at)),
     };
+    const movable = role.node && !role.maintenance;
     const own = administrator && role.name !== CORE;
     return [
-      ...(role.node && !move && !isMachine(role) ? moves : []),
-      ...(role.node && move ? [{ title: "Migrate", onClick: () => move(role) }] : []),
+      ...(movable && !move && !isMachine(role) ? moves : []),
+      ...(movable && move ? [{ title: "Migrate", onClick: () => move(role) }] : []),
       ...(role.state === "offline" && !role.why
         ? [{ title: "Start", onClick: () => void act(`Starting ${role.name}`, start) }]
         : [{ title: "Stop", onClick: () => ask(stopping) }]),
       ...(role.state === "failed" ? [{ title: "Retry", onClick: () => void act(`Starting ${role.name}`, start) }] : []),
+      ...(role.name === CORE || cluster.maintenance ? [] : [maintenance(role.maintenance, role.name)]),
       ...(inDoubt(role) ? [{ title: "Confirm fenced", onClick: () => ask(vouching) }] : []),
       ...(own && change ? [{ title: "Edit", onClick: () => change(role) }] : []),
       ...(own
@@ -112,9 +112,10 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
   };
 }
 
-export const stateOf = (role: Pick<Role, "state" | "why">) => (
+export const stateOf = (role: Pick<Role, "state" | "why" | "maintenance" | "stopped">) => (
   <>
-    <State state={role.state} />
+    <State state={role.state} /> {role.maintenance && <State state="maintenance" />}
+    {Boolean(role.stopped?.length) && <div>Stopped: {role.stopped?.join(", ")}</div>}
     <Details lines={[role.why]} />
   </>
 );
@@ -157,6 +158,7 @@ export function RolePage({ cluster, name }: { cluster: Cluster; name: string }) 
   return (
     <View title={role.name} about={back} actions={<Actions items={actions(role)} />}>
       <Stack hasGutter>
+        <MaintenanceNotices cluster={cluster} />
         <Part title="Summary">
           <Facts
             facts={[
@@ -189,31 +191,9 @@ export function RolePage({ cluster, name }: { cluster: Cluster; name: string }) 
           />
         </Part>
         <Part title="Resources">
-          <Listing
-            label="resources"
-            rows={role.resources}
-            keyOf={(resource) => resource.name}
-            columns={[
-              { title: "Name", by: ({ name }) => name, cell: ({ name }) => name },
-              { title: "Description", cell: ({ what }) => what },
-              {
-                title: "Status",
-                cell: ({ reached }) => (
-                  <>
-                    <State state={reached?.state ?? "offline"} />
-                    <Details lines={[reached && "why" in reached && reached.why]} />
-                  </>
-                ),
-              },
-              {
-                title: "Depends on",
-                cell: ({ name }) =>
-                  role.role.resources[name]?.needs?.map((any) => any.join(" or ")).join(", ") || "None",
-              },
-            ]}
-            empty="This role has no resources."
-          />
+          <Resources role={role} ask={setQuestion} />
         </Part>
+        <Output role={role} />
         <Part title="Recent events">
           <EventsOf subject={role.name} />
         </Part>

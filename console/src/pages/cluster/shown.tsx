@@ -4,6 +4,7 @@ import { Card, CardBody, CardTitle, Label, StackItem } from "@patternfly/react-c
 import type { IAction } from "@patternfly/react-table";
 import type { ReactNode } from "react";
 import { api, type Schemas } from "../../api/client";
+import { Details } from "../../parts/details";
 import { Happened, Weight } from "../../parts/happened";
 import { labelOf } from "../../parts/labels";
 import { type Column, Listing } from "../../parts/listing";
@@ -20,12 +21,20 @@ const COLORS: Record<string, "green" | "red" | "orange" | "grey" | "blue"> = {
   stuck: "red",
   partly: "orange",
   paused: "orange",
+  maintenance: "orange",
   quarantined: "orange",
   offline: "grey",
   stopped: "grey",
 };
 
 export const State = ({ state }: { state: string }) => <Label color={COLORS[state] ?? "blue"}>{labelOf(state)}</Label>;
+
+export const ResourceState = ({ reached }: Pick<Schemas["ResourceView"], "reached">) => (
+  <>
+    <State state={reached?.state ?? "offline"} />
+    <Details lines={[reached && "why" in reached && reached.why]} />
+  </>
+);
 
 export const Part = ({ title, children }: { title: string; children: ReactNode }) => (
   <StackItem>

@@ -7,6 +7,12 @@ import { ChoiceField } from "../../parts/fields";
 
 type Purpose = Schemas["TokenPurpose"];
 
+/** A token as hosts make them. */
+export const wrongToken = (token: string, purpose: string) =>
+  token !== "" &&
+  !token.trim().startsWith(`sanctum-${purpose}-`) &&
+  `Enter a token that starts with sanctum-${purpose}-`;
+
 /** Makes a token with which another host asks one thing of this one. */
 export function MakeToken({ onClose }: { onClose: () => void }) {
   const [purpose, setPurpose] = useState<Purpose>("join");
