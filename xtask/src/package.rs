@@ -125,10 +125,12 @@ fn lay_out(root: &Path, tree: &Path, programs: &Path) -> Result<()> {
         copy(&programs.join(name), &tree.join("bin").join(name))?;
     }
     copy(&root.join("CHANGELOG.md"), &tree.join("CHANGELOG.md"))?;
-    copy(
-        &root.join("docs/grafana.json"),
-        &tree.join("share/grafana.json"),
-    )?;
+    for name in ["grafana.json", "prometheus-rules.yml"] {
+        copy(
+            &root.join("docs").join(name),
+            &tree.join("share").join(name),
+        )?;
+    }
     copy_all(&root.join("docs"), &tree.join("docs"))?;
     let client = tree.join("bin/sanctum");
     for (shell, name) in [

@@ -17,6 +17,7 @@ use crate::commands::{
     doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup, status,
     target, token, trace, user,
 };
+use crate::commands::{capacity, health};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
@@ -104,6 +105,11 @@ enum Noun {
     /// Show the state of the service on this host
     #[command(after_help = "Examples:\n  sanctum status\n  sanctum status --on san1 --json")]
     Status,
+    /// Show the failing health checks of this host and its cluster
+    Health(health::Command),
+    /// Show provisioned, used and free space
+    #[command(after_help = "Examples:\n  sanctum capacity\n  sanctum capacity --on san1 --json")]
+    Capacity,
     /// Create LUNs and map devices to targets
     #[command(subcommand)]
     Lun(lun::Command),
@@ -263,10 +269,15 @@ impl Cli {
             false => self.on,
         };
         let usual = || self.noun.socket();
-        let client = client(on, self.socket.as_deref(), usual)?.with_change(change);
+        let client = match (client(on, self.socket.as_deref(), usual), &self.noun) {
+            (Err(failure), Noun::Health(command)) => return command.unknown(failure),
+            (client, _) => client?.with_change(change),
+        };
         let context = Context { client, output };
         match self.noun {
             Noun::Status => status::run(&context).await,
+            Noun::Health(command) => command.run(&context).await,
+            Noun::Capacity => capacity::run(&context).await,
             Noun::Target(command) => command.run(&context).await,
             Noun::Lun(command) => command.run(&context).await,
             Noun::Device(command) => command.run(&context).await,

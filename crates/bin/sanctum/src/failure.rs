@@ -27,6 +27,8 @@ pub(crate) enum Exit {
     Unreachable,
     /// 4
     Conflict,
+    /// The command has printed its result, and this code is part of it.
+    Status(u8),
 }
 
 impl From<Exit> for ExitCode {
@@ -36,6 +38,7 @@ impl From<Exit> for ExitCode {
             Exit::Usage => 2,
             Exit::Unreachable => 3,
             Exit::Conflict => 4,
+            Exit::Status(code) => code,
         })
     }
 }
@@ -58,6 +61,14 @@ impl Failure {
         }
     }
 
+    /// Ends the process with `code` and no error message.
+    pub(crate) fn status(code: u8) -> Self {
+        Self {
+            problem: Problem::new(Code::Refused, ""),
+            exit: Exit::Status(code),
+        }
+    }
+
     /// A file, terminal or pipe of this side failed.
     pub(crate) fn local(what: impl Into<String>, error: &io::Error) -> Self {
         Self {
@@ -70,6 +81,9 @@ impl Failure {
 
     /// The failure as it goes to standard error.
     pub(crate) fn render(&self, format: Format, color: bool) -> String {
+        if matches!(self.exit, Exit::Status(_)) {
+            return String::new();
+        }
         if format == Format::Json {
             let mut line = serde_json::to_string(&self.problem).unwrap_or_default();
             line.push('\n');

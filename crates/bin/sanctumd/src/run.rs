@@ -395,6 +395,7 @@ fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let (usage, cluster) = (Arc::clone(app.usage()), app.cluster().clone());
     let sampling = monitoring::history::follow(usage, Admin::clone(app), cluster);
     monitors.spawn_on(sampling, runtime);
+    monitors.spawn_on(server::follow_health(app.clone()), runtime);
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
     monitors.spawn_on(alerts::follow(Admin::clone(app)), runtime);

@@ -1,8 +1,16 @@
 //! Types for health and capacity.
 
+mod cluster;
+
+use std::fmt;
+use std::path::PathBuf;
+
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use self::cluster::{cluster_checks, role_failed};
+use crate::view::{Applied, Task};
 
 /// Overall health, or the severity of a failing check.
 #[derive(
@@ -17,6 +25,16 @@ pub enum HealthStatus {
     Warning,
     /// Service or data is lost or at immediate risk.
     Critical,
+}
+
+impl fmt::Display for HealthStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        })
+    }
 }
 
 /// Where a check was evaluated.
@@ -59,6 +77,33 @@ pub struct HealthCheck {
     pub since: Timestamp,
 }
 
+impl HealthCheck {
+    /// A failing check of this host.
+    pub fn new(severity: HealthStatus, name: &str, subject: &str, message: String) -> Self {
+        Self {
+            name: name.to_owned(),
+            subject: subject.to_owned(),
+            severity,
+            message,
+            ..Self::default()
+        }
+    }
+
+    /// Sets the cause.
+    #[must_use]
+    pub fn cause(mut self, cause: impl Into<String>) -> Self {
+        self.cause = cause.into();
+        self
+    }
+
+    /// Sets the remedy.
+    #[must_use]
+    pub fn remedy(mut self, remedy: impl Into<String>) -> Self {
+        self.remedy = remedy.into();
+        self
+    }
+}
+
 /// Health of a host and of its cluster.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct Health {
@@ -92,9 +137,23 @@ pub struct FileSystemSpace {
     pub free: u64,
     /// Sum of the sizes of the images on the file system.
     pub provisioned: u64,
+    /// The part of `provisioned` that thin images have not allocated yet.
+    #[serde(default)]
+    pub unallocated: u64,
+    /// Severity of the file system's usage.
+    #[serde(default)]
+    pub status: HealthStatus,
     /// Estimated days until the file system is full. Absent if usage is not growing or too little is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub days_until_full: Option<f64>,
+}
+
+impl FileSystemSpace {
+    /// Usage in percent, rounded down. As in `df`, blocks reserved for root do not count.
+    pub fn percent_used(&self) -> u8 {
+        let usable = u128::from(self.used) + u128::from(self.free);
+        u8::try_from(u128::from(self.used) * 100 / usable.max(1)).unwrap_or(100)
+    }
 }
 
 /// Space of a device, in bytes.
@@ -114,4 +173,34 @@ pub struct DeviceSpace {
     /// Estimated days until the device's file system is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub days_until_full: Option<f64>,
+}
+
+/// The location of an image, which need not exist.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+pub struct ImageQuery {
+    /// Absolute path of the image; for administrators only. Default: a file in the service's image directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<PathBuf>,
+}
+
+/// The task that creates a device.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub struct DeviceTask {
+    /// The task.
+    #[serde(flatten)]
+    pub task: Task,
+    /// Present if the image overcommits its file system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+/// The result of changing a device.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+pub struct DeviceChanged {
+    /// The applied change.
+    #[serde(flatten)]
+    pub applied: Applied,
+    /// Present if the image was resized and overcommits its file system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }

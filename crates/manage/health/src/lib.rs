@@ -1,7 +1,23 @@
 //! Health checks and capacity.
+//!
+//! [`follow`] gathers facts, passes them to the check functions, debounces the findings and publishes a [`Snapshot`] in
+//! the [`Monitor`]. An evaluation reads only memory. Disks, other hosts and `smartctl` are probed in the background,
+//! and the evaluation uses their last results.
 
 #![forbid(unsafe_code)]
 
+mod capacity;
+mod certificates;
+mod checks;
+mod evaluator;
+pub mod limits;
 mod monitor;
+mod peers;
+mod probe;
+mod smart;
+mod tracker;
+mod trend;
 
-pub use monitor::Monitor;
+pub use evaluator::{Sources, follow};
+pub use monitor::{Monitor, Snapshot};
+pub use peers::HostReport;

@@ -1,14 +1,17 @@
 //! Prometheus metrics. All values are read at scrape time; nothing is counted only for metrics.
 
 mod branch;
+mod checks;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::sync::Arc;
 
 use api::Problem;
 use api::cluster::ClusterView;
 use api::view::LunPlace;
 use changes::Admin;
+use health::Snapshot;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -18,9 +21,13 @@ use san_config::info::{DeviceInfo, DeviceState, PortalInfo, SessionInfo};
 use services::san::config::lun_places;
 
 /// The metrics of this host as OpenMetrics text. `cluster` is `None` on a host that is not a cluster member.
-pub fn render(admin: &Admin, cluster: Option<ClusterView>) -> Result<String, Problem> {
+pub fn render(
+    admin: &Admin,
+    cluster: Option<ClusterView>,
+    health: Option<Arc<Snapshot>>,
+) -> Result<String, Problem> {
     let mut registry = Registry::with_prefix("sanctum");
-    registry.register_collector(Box::new(Metrics::of(admin, cluster)?));
+    registry.register_collector(Box::new(Metrics::of(admin, cluster, health)?));
     let mut text = String::new();
     encode(&mut text, &registry).map_err(|error| tasks::internal(&error))?;
     Ok(text)
@@ -52,6 +59,7 @@ struct Metrics {
     sessions: Vec<SessionInfo>,
     portals: Vec<PortalInfo>,
     cluster: Option<ClusterView>,
+    health: Option<Arc<Snapshot>>,
     branch: Option<api::branch::Status>,
 }
 
@@ -61,7 +69,11 @@ type Labels = Vec<(&'static str, String)>;
 type Row = (Labels, f64);
 
 impl Metrics {
-    fn of(admin: &Admin, cluster: Option<ClusterView>) -> Result<Self, Problem> {
+    fn of(
+        admin: &Admin,
+        cluster: Option<ClusterView>,
+        health: Option<Arc<Snapshot>>,
+    ) -> Result<Self, Problem> {
         let current = admin.current()?;
         let service = admin.san();
         let devices = service.devices().into_iter();
@@ -75,6 +87,7 @@ impl Metrics {
             sessions: service.sessions(),
             portals: service.portals(),
             cluster,
+            health,
             branch: admin
                 .branch_cache()
                 .ok()
@@ -268,6 +281,9 @@ impl Collector for Metrics {
             &generation,
         )?;
         self.san(&mut to)?;
+        if let Some(snapshot) = &self.health {
+            checks::write(snapshot, &mut to)?;
+        }
         if let Some(status) = &self.branch {
             branch::write(status, &mut to)?;
         }

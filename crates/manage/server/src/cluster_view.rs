@@ -49,7 +49,11 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
         let voter = |(id, voter): &(node::consensus::VoterId, node::consensus::Member)| VoterView {
             name: voter.name.clone(),
             witness: voter.witness,
-            silent: seen.silent.get(id).cloned(),
+            silent: seen.silent.get(id).cloned().or_else(|| {
+                // Only the leader sends requests to the witness.
+                let lost = voter.witness && state.witness_lost && !seen.leads();
+                lost.then(|| "no response to the leader".to_owned())
+            }),
         };
         let free = state.free_memory();
         let events = state.events.iter();
@@ -169,8 +173,17 @@ fn networks(state: &State, paths: &dyn Fn(NodeId) -> Vec<PathSeen>) -> Vec<Netwo
 }
 
 fn disks(state: &State) -> Vec<ClusterDiskView> {
+    let mut roles = BTreeMap::new();
+    for (name, standing) in &state.roles {
+        let next = standing.next.iter().flatten();
+        for (_, resource) in standing.role.resources.iter().chain(next) {
+            if let Kind::Disk { disk } = &resource.kind {
+                roles.entry(disk).or_insert(name.as_str());
+            }
+        }
+    }
     let view = |(name, disk): (&String, &cluster::model::Disk)| {
-        let role = state.role_of_disk(name);
+        let role = roles.get(name).copied();
         let at = role.and_then(|role| state.roles.get(role)?.at.as_ref());
         ClusterDiskView {
             name: name.clone(),

@@ -13,6 +13,7 @@ mod console;
 mod creation;
 mod extract;
 mod handlers;
+mod health_monitor;
 mod https;
 mod idempotency;
 pub mod limits;
@@ -27,6 +28,7 @@ mod unix;
 mod validator;
 
 pub use app::App;
+pub use health_monitor::follow_health;
 pub use https::Listeners;
 pub use response::{Failed, cluster_problem};
 pub use unix::serve;

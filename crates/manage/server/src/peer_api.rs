@@ -63,6 +63,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/clusters/{cluster}/login", post(login))
         .route("/clusters/{cluster}/inspect", post(inspect))
         .route("/clusters/{cluster}/heard", post(heard))
+        .route("/clusters/{cluster}/health", post(host_health))
         .route("/clusters/{cluster}/guest", post(guest))
         .route("/clusters/{cluster}/vm-history", post(history::of_vm))
         .route("/clusters/{cluster}/log", post(log))
@@ -320,6 +321,17 @@ async fn perform(machine: &PeerState, body: &[u8]) -> Answer<validation::Answer>
         Problem::new(Code::Refused, trouble.to_string()).next("see the validation report")
     })?;
     Ok(Json(answer))
+}
+
+/// The health checks and file systems of this host.
+async fn host_health(
+    State(machine): State<PeerState>,
+    Extension(caller): Extension<Caller>,
+) -> Answer<health::HostReport> {
+    if !is_member(&machine, &caller) {
+        return Err(refused("only members of a cluster may send this request"));
+    }
+    Ok(Json(machine.app.health().host_report()))
 }
 
 /// When this member heard another one last.

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use self::create::Create;
 use crate::cli::Context;
-use crate::commands::nothing_done;
+use crate::commands::{capacity, nothing_done};
 use crate::failure::Failure;
 use crate::prompt::Consent;
 use crate::{limits, progress, size};
@@ -343,11 +343,12 @@ async fn remove(
 }
 
 async fn add(context: &Context, device: NewDevice) -> Result<(), Failure> {
-    let task = context.client.add_device(&device).await?;
-    let task = progress::follow(&context.client, task).await?;
+    let mut added = context.client.add_device(&device).await?;
+    added.task = progress::follow(&context.client, added.task).await?;
+    capacity::warn(context, added.warning.as_deref());
     context
         .output
-        .done(&task, &format!("device {} created", device.name))
+        .done(&added, &format!("device {} created", device.name))
 }
 
 async fn change(context: &Context, name: &str, to: &DeviceChange) -> Result<(), Failure> {
@@ -389,6 +390,7 @@ async fn grow(context: &Context, name: &str, growth: Growth) -> Result<(), Failu
         ..DeviceChange::default()
     };
     let applied = context.client.change_device(name, &to).await?;
+    capacity::warn(context, applied.warning.as_deref());
     context.output.done(
         &applied,
         &format!("device {name} resized to {}", size::show(size)),

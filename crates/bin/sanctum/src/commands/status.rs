@@ -23,6 +23,14 @@ pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
         ("settings", format!("revision {}", status.generation)),
     ];
     if context.output.format == Format::Table {
+        // A service of the first release has no health checks.
+        if let Ok(health) = context.client.health().await {
+            let hint = match health.checks.len() {
+                0 => String::new(),
+                problems => format!(", {} (see `sanctum health`)", count(problems, "problem")),
+            };
+            fields.push(("health", format!("{}{hint}", health.status)));
+        }
         let of_role = role_fields(context, status.role).await;
         fields.extend(of_role.unwrap_or_else(|failure| {
             vec![("details", format!("unavailable: {}", failure.problem.what))]

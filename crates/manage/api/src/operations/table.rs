@@ -131,11 +131,11 @@ operations! {
     devices() -> Vec<DeviceView> = get("/devices").paged();
     // The answer comes before the work has ended.
     /// Create a device and its image file
-    add_device() body(NewDevice) -> Task = operate(Post, "/devices");
+    add_device() body(NewDevice) -> crate::health::DeviceTask = operate(Post, "/devices");
     /// Show a device
     device(device: &str) -> DeviceView = get("/devices/{device}");
     /// Change a device
-    change_device(device: &str) body(DeviceChange) -> Applied = operate(Patch, "/devices/{device}");
+    change_device(device: &str) body(DeviceChange) -> crate::health::DeviceChanged = operate(Patch, "/devices/{device}");
     /// Delete a device; its file is kept by default
     remove_device(device: &str) query(DeviceRemoval) -> Applied = operate(Delete, "/devices/{device}");
     /// Reopen a device or load its medium

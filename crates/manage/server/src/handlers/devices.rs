@@ -6,10 +6,11 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use api::config::{Backing, Device, Provisioning};
+use api::health::{DeviceChanged, DeviceTask};
 use api::operations::table as op;
 use api::people::UserRole;
 use api::request::{DeviceChange, DeviceRemoval, NewBacking, NewDevice, NewImage, Page};
-use api::view::{Applied, DeviceView, LunPlace, Task};
+use api::view::{Applied, DeviceView, LunPlace};
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
@@ -26,6 +27,7 @@ use tasks::{Running, blocking};
 use self::deletion::{Deleting, delete, recognised, remove_unused, user_of};
 use super::chap::free_name;
 use super::{fields, fresh, named, needs};
+use crate::app::App;
 use crate::extract::{Body, Names, Params};
 use crate::paging::{Part, part};
 use crate::response::{Answer, Failed};
@@ -104,7 +106,8 @@ fn insert(document: &mut Document, device: Device) -> Result<(), Problem> {
 }
 
 /// What is wrong with the request is told at once; what takes long is a task.
-async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewDevice>) -> Answer<Task> {
+async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answer<DeviceTask> {
+    let admin = Admin::clone(&app);
     // An image takes a while, and is not made for a change that will be refused.
     admin.expected(&by)?;
     if names_a_path(&new.backing) {
@@ -129,6 +132,7 @@ async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewDevice>) -> 
         Ok((device, needs_key))
     });
     let (device, needs_key) = foreseen.await?;
+    let warning = app.health().overcommit_warning(&admin, &device).await;
     let what = format!("create device {}", device.name);
     let image = match &device.backing {
         Backing::Image {
@@ -159,7 +163,7 @@ async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewDevice>) -> 
         };
         running.end(added);
     });
-    Ok(Json(task))
+    Ok(Json(DeviceTask { task, warning }))
 }
 
 const fn names_a_path(backing: &NewBacking) -> bool {
@@ -291,14 +295,24 @@ fn foresee(admin: &Admin, device: &Device) -> Result<(), Problem> {
 }
 
 async fn change(
-    State(admin): State<Admin>,
+    State(app): State<App>,
     Names(name): Names<String>,
     by: By,
     Body(to): Body<DeviceChange>,
-) -> Answer<Applied> {
+) -> Answer<DeviceChanged> {
     let what = format!("change device {name}: {}", fields(&to));
-    let changed = admin.edit(by, what, move |document| merge(find(document, &name)?, &to));
-    Ok(Json(changed.await?.applied()))
+    let changed = app.edit(by, what, move |document| {
+        let device = find(document, &name)?;
+        merge(device, &to)?;
+        Ok(to.size.map(|_| device.clone()))
+    });
+    let changed = changed.await?;
+    let warning = match &changed.value {
+        Some(resized) => app.health().overcommit_warning(&app, resized).await,
+        None => None,
+    };
+    let applied = changed.applied();
+    Ok(Json(DeviceChanged { applied, warning }))
 }
 
 fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {

@@ -88,7 +88,8 @@ impl Create {
         let mut plan = Box::pin(self.plan(context)).await?;
         // No request follows the changes: a failure then would lose the generated secret.
         let route = Route::find(context, &mut plan).await?;
-        steps::apply(context, &plan.steps).await?;
+        let warning = steps::apply(context, &plan.steps).await?;
+        plan.warnings.extend(warning);
         connect::show(context.output, &plan, &route)
     }
 

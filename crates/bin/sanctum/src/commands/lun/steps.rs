@@ -1,6 +1,7 @@
 //! Applies the changes of `sanctum lun create` in order, and undoes them after a failure or Ctrl-C.
 
 use api::config::{AccessRule, Target};
+use api::health::DeviceTask;
 use api::request::{DeviceRemoval, NewAccount, NewDevice, NewLun, NewRule};
 use api::{Code, Problem};
 use futures_util::FutureExt as _;
@@ -33,7 +34,9 @@ pub(super) enum Step {
 }
 
 /// Applies all steps or none. Ctrl-C during the last step comes too late and is ignored.
-pub(super) async fn apply(context: &Context, steps: &[Step]) -> Result<(), Failure> {
+/// Returns the warning of an image that overcommits its file system.
+pub(super) async fn apply(context: &Context, steps: &[Step]) -> Result<Option<String>, Failure> {
+    let mut warning = None;
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
     for (done, step) in steps.iter().enumerate() {
@@ -41,7 +44,13 @@ pub(super) async fn apply(context: &Context, steps: &[Step]) -> Result<(), Failu
             Some(_) => Err(canceled()),
             None => Box::pin(step.apply(context, &mut interrupt)).await,
         };
-        let Err(mut failure) = result else { continue };
+        let mut failure = match result {
+            Ok(new) => {
+                warning = warning.or(new);
+                continue;
+            }
+            Err(failure) => failure,
+        };
         for step in steps[..done].iter().rev() {
             if let Err(left) = Box::pin(step.undo(context)).await {
                 let (object, cause) = (step.object(), left.problem.what);
@@ -52,7 +61,7 @@ pub(super) async fn apply(context: &Context, steps: &[Step]) -> Result<(), Failu
         }
         return Err(failure);
     }
-    Ok(())
+    Ok(warning)
 }
 
 fn canceled() -> Failure {
@@ -61,12 +70,16 @@ fn canceled() -> Failure {
 }
 
 impl Step {
-    async fn apply(&self, context: &Context, interrupt: &mut Signal) -> Result<(), Failure> {
+    async fn apply(
+        &self,
+        context: &Context,
+        interrupt: &mut Signal,
+    ) -> Result<Option<String>, Failure> {
         let client = &context.client;
         match self {
             Self::Account(account) => _ = client.add_account(account).await?,
             Self::Device(device) => {
-                let mut task = client.add_device(device).await?;
+                let DeviceTask { mut task, warning } = client.add_device(device).await?;
                 // `follow` sees only a Ctrl-C that comes after this point.
                 let is_interrupted = interrupt.recv().now_or_never().is_some();
                 if is_interrupted {
@@ -77,6 +90,7 @@ impl Step {
                     self.undo(context).await?;
                     return Err(canceled());
                 }
+                return Ok(warning);
             }
             Self::Target(target) => _ = client.add_target(target).await?,
             Self::Lun {
@@ -113,7 +127,7 @@ impl Step {
                     .await?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     async fn undo(&self, context: &Context) -> Result<(), Failure> {

@@ -1,11 +1,13 @@
 //! Operations for health and capacity.
 
-use super::{Operation, get, operations};
-use crate::health::{Health, StorageCapacity};
+use super::{Get, Operation, get, operate, operations};
+use crate::health::{FileSystemSpace, Health, ImageQuery, StorageCapacity};
 
 operations! {
     /// Show the failing health checks of this host and its cluster
     health() -> Health = get("/health");
     /// Show provisioned, used and free space
     capacity() -> StorageCapacity = get("/capacity");
+    /// Show the space of the file system that would hold an image
+    image_capacity() query(ImageQuery) -> FileSystemSpace = operate(Get, "/capacity/image");
 }

@@ -1,0 +1,71 @@
+//! `sanctum capacity`, and the warning about overcommitted file systems.
+
+use api::health::{DeviceSpace, FileSystemSpace};
+
+use crate::cli::Context;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+use crate::size;
+
+pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
+    let capacity = context.client.capacity().await?;
+    let header = [
+        "host",
+        "file system",
+        "size",
+        "provisioned",
+        "used",
+        "free",
+        "use%",
+        "days until full",
+    ];
+    let rows = capacity.file_systems.iter().map(file_system).collect();
+    let mut text = output::table(&header, rows);
+    if !capacity.devices.is_empty() {
+        let header = [
+            "device",
+            "file system",
+            "provisioned",
+            "used",
+            "free",
+            "days until full",
+        ];
+        text.push('\n');
+        text.push_str(&output::table(
+            &header,
+            capacity.devices.iter().map(device).collect(),
+        ));
+    }
+    context.output.done(&capacity, text.trim_end())
+}
+
+/// Prints the service's warning on standard error. JSON output has it as a field instead.
+pub(crate) fn warn(context: &Context, warning: Option<&str>) {
+    if let (Some(warning), Format::Table) = (warning, context.output.format) {
+        eprintln!("warning: {}", output::visible(warning));
+    }
+}
+
+fn file_system(space: &FileSystemSpace) -> Vec<String> {
+    let mut row = vec![space.host.clone(), space.mount_point.clone()];
+    row.extend([space.size, space.provisioned, space.used, space.free].map(size::show));
+    row.extend([
+        format!("{}%", space.percent_used()),
+        days(space.days_until_full),
+    ]);
+    row
+}
+
+fn device(space: &DeviceSpace) -> Vec<String> {
+    let mut row = vec![
+        space.name.clone(),
+        space.mount_point.clone().unwrap_or_default(),
+    ];
+    row.extend([space.provisioned, space.used, space.free].map(size::show));
+    row.push(days(space.days_until_full));
+    row
+}
+
+fn days(days: Option<f64>) -> String {
+    days.map(|days| format!("{days:.1}")).unwrap_or_default()
+}

@@ -1,0 +1,5 @@
+//! The check functions. They do no I/O and read no clock.
+
+pub(crate) mod cluster;
+pub(crate) mod devices;
+pub(crate) mod host;

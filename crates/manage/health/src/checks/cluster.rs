@@ -1,0 +1,291 @@
+//! Checks of a cluster, and the rules that keep one fault from causing several checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use api::cluster::{ClusterView, VoterView};
+use api::health::HealthStatus::{Critical, Warning};
+use api::health::{CheckScope, Health, HealthCheck, cluster_checks, role_failed};
+use cluster::State;
+use cluster::events::Code;
+use cluster::model::{Life, Millis};
+
+use super::host::path_lost;
+use crate::limits;
+use crate::peers::Peer;
+use crate::tracker::{Findings, Group};
+
+/// The facts about a cluster.
+#[derive(Debug)]
+pub(crate) struct Cluster<'a> {
+    pub(crate) view: ClusterView,
+    pub(crate) state: &'a State,
+    /// The other hosts. Empty on a witness.
+    pub(crate) peers: &'a [(String, Peer)],
+    /// The portals that this host cannot reach. `None` on a witness.
+    pub(crate) lost_portals: Option<&'a BTreeSet<SocketAddr>>,
+    pub(crate) previous: &'a Health,
+    pub(crate) now: Millis,
+}
+
+impl Cluster<'_> {
+    pub(crate) fn check(mut self, findings: &mut Findings) {
+        self.use_replicated_votes();
+        let mut checks = self.recent_failures();
+        checks.extend(self.storage(&mut findings.unknown));
+        checks.extend(self.unreachable_hosts(&mut findings.unknown));
+        checks.extend(self.clock_skew());
+        checks
+            .iter_mut()
+            .for_each(|check| check.scope = CheckScope::Cluster);
+        checks.extend(cluster_checks(&self.view));
+        self.explain(&mut findings.unknown);
+        findings.checks.append(&mut checks);
+        self.members(findings);
+    }
+
+    /// Only the leader knows which voters answer. The replicated state is the same on every host.
+    fn use_replicated_votes(&mut self) {
+        if !self.view.quorum {
+            return;
+        }
+        self.view.voters = Vec::from_iter(self.state.witness().map(|(name, _)| {
+            VoterView {
+                name: name.clone(),
+                witness: true,
+                silent: self
+                    .state
+                    .witness_lost
+                    .then(|| "no response to the leader".to_owned()),
+            }
+        }));
+    }
+
+    fn was_failing(&self, name: &str, subject: &str) -> bool {
+        self.previous
+            .checks
+            .iter()
+            .any(|check| check.name == name && check.subject == subject)
+    }
+
+    /// The other nodes that the cluster considers up.
+    fn other_nodes(&self) -> impl Iterator<Item = &(String, Peer)> {
+        self.peers
+            .iter()
+            .filter(|(name, _)| self.life(name).is_some_and(|life| life != Life::Down))
+    }
+
+    fn life(&self, name: &str) -> Option<Life> {
+        Some(self.state.nodes.get(&self.state.node_named(name)?)?.life)
+    }
+
+    /// Marks the checks whose facts are unknown or follow from another fault.
+    fn explain(&self, unknown: &mut BTreeSet<Group>) {
+        let view = &self.view;
+        if view.stopped {
+            // The hosts of a stopped cluster are expected to lose power.
+            let names = [
+                "quorum-lost",
+                "no-leader",
+                "node-down",
+                "witness-lost",
+                "host-unreachable",
+                "network-down",
+                "link-down",
+                "path-lost",
+                "storage-unreachable",
+            ];
+            unknown.extend(names.map(Group::name));
+        }
+        // A host without quorum, or one that has yet to rejoin, has outdated facts.
+        let is_rejoining =
+            self.lost_portals.is_some() && self.life(&view.told_by) == Some(Life::Down);
+        if (!view.quorum || is_rejoining) && !view.stopped {
+            unknown.insert(Group::Scope(CheckScope::Cluster));
+        }
+        let is_about_to_fail = |(name, peer): &(String, Peer)| {
+            peer.error.is_some() && !self.was_failing("host-unreachable", name)
+        };
+        let any_down = view.nodes.iter().any(|node| node.state == "down");
+        if self.other_nodes().any(is_about_to_fail)
+            || any_down && self.other_nodes().next().is_none()
+        {
+            unknown.insert(Group::name("network-down"));
+        }
+        if any_down {
+            unknown.insert(Group::name("failover-capacity"));
+        }
+        for link in view.nodes.iter().flat_map(|node| &node.links_down) {
+            unknown.insert(Group::subject("network-down", link));
+        }
+        let failed = self
+            .previous
+            .checks
+            .iter()
+            .filter(|check| check.name == "role-failed");
+        let failed: BTreeSet<_> = failed.map(|check| &check.subject).collect();
+        for role in &view.roles {
+            let standing = self.state.roles.get(&role.name);
+            let is_undecided = match role.state.as_str() {
+                "starting" | "stopping" => failed.contains(&role.name),
+                _ if role.why.is_none() => false,
+                "offline"
+                    if standing
+                        .is_some_and(|one| self.state.awaited(&one.role, self.now).is_some()) =>
+                {
+                    true
+                }
+                _ => role.maintenance,
+            };
+            unknown.extend(is_undecided.then(|| Group::subject("role-failed", &role.name)));
+        }
+    }
+
+    /// A restart can repair a resource between two evaluations, so the events are read too.
+    fn recent_failures(&self) -> Vec<HealthCheck> {
+        let numbers = [Code::ResourceFailed, Code::MountFailed].map(Code::number);
+        let events = self.state.events.iter().rev();
+        let recent = events
+            .take_while(|event| event.at.saturating_add(limits::FAILURE_MEMORY_MS) > self.now);
+        let failures = recent.filter(|event| {
+            numbers.contains(&event.number)
+                && event.at.abs_diff(self.now) < limits::FAILURE_MEMORY_MS
+        });
+        let checks = failures.filter_map(|event| {
+            let role = event.about.split('/').next()?;
+            let is_monitored =
+                self.state.roles.contains_key(role) && !self.state.in_maintenance(role);
+            is_monitored.then(|| role_failed(role, &format!("had a failure: {}", event.detail)))
+        });
+        checks.collect()
+    }
+
+    /// One check for each lost portal, or for each SAN that no node reaches, however many disks it serves.
+    fn storage(&self, unknown: &mut BTreeSet<Group>) -> Vec<HealthCheck> {
+        let others = self.other_nodes().filter(|(_, peer)| peer.report.clock > 0);
+        let mut nodes: BTreeMap<_, _> = others
+            .map(|(name, peer)| (name.as_str(), &peer.report.lost_portals))
+            .collect();
+        nodes.extend(
+            self.lost_portals
+                .map(|lost| (self.view.told_by.as_str(), lost)),
+        );
+        let (mut sans, mut explained) = (BTreeSet::new(), BTreeSet::new());
+        for disk in &self.view.disks {
+            let Some(first) = disk.portals.first() else {
+                continue;
+            };
+            let is_cut_off = !nodes.is_empty()
+                && nodes
+                    .values()
+                    .all(|lost| disk.portals.iter().all(|portal| lost.contains(portal)));
+            // The owner also notices a SAN that accepts connections but hangs.
+            let note = self
+                .state
+                .lost_paths
+                .get(&disk.name)
+                .filter(|_| disk.owner.is_some());
+            if is_cut_off || note.is_some_and(|note| note.number == Code::DiskWaits.number()) {
+                sans.insert(disk.san.clone().unwrap_or_else(|| first.to_string()));
+                explained.extend(disk.portals.iter().copied());
+                unknown.extend(
+                    disk.role
+                        .iter()
+                        .map(|role| Group::subject("role-failed", role)),
+                );
+            }
+        }
+        let mut checks = Vec::new();
+        for portal in nodes.values().copied().flatten().collect::<BTreeSet<_>>() {
+            if explained.contains(portal) || self.is_on_failed_network(*portal) {
+                unknown.insert(Group::subject("path-lost", &portal.to_string()));
+            }
+            let from = nodes.iter().filter(|(_, lost)| lost.contains(portal));
+            let from: Vec<&str> = from.map(|(name, _)| *name).collect();
+            checks.push(
+                path_lost(*portal)
+                    .cause(format!("{} cannot connect to the portal", from.join(", "))),
+            );
+        }
+        for san in sans {
+            unknown.insert(Group::subject("host-unreachable", &san));
+            let message =
+                format!("all paths to SAN {san} are down; I/O on its cluster disks waits");
+            let check = HealthCheck::new(Critical, "storage-unreachable", &san, message);
+            checks.push(
+                check
+                    .cause("no node can log in to the SAN")
+                    .remedy("check the SAN's power, service and networks"),
+            );
+        }
+        checks
+    }
+
+    fn is_on_failed_network(&self, portal: SocketAddr) -> bool {
+        let mut networks = self.state.networks.iter().zip(&self.view.networks);
+        networks
+            .any(|(network, view)| network.subnet.contains(&portal.ip()) && !view.silent.is_empty())
+    }
+
+    fn unreachable_hosts(&self, unknown: &mut BTreeSet<Group>) -> Vec<HealthCheck> {
+        let lost_witness = self.state.witness().filter(|_| self.state.witness_lost);
+        let checks = self.peers.iter().filter_map(|(name, peer)| {
+            let error = peer.error.as_ref()?;
+            if self.life(name) == Some(Life::Down)
+                || lost_witness.is_some_and(|(lost, _)| lost == name)
+            {
+                unknown.insert(Group::subject("host-unreachable", name));
+            }
+            let message = format!("the health of {name} is unknown");
+            let check = HealthCheck::new(Warning, "host-unreachable", name, message).cause(error);
+            Some(check.remedy(format!("check the service and the firewall of {name}")))
+        });
+        checks.collect()
+    }
+
+    /// One check for the whole cluster, because no host knows which clock is right.
+    fn clock_skew(&self) -> Option<HealthCheck> {
+        let clocks = self.peers.iter().map(|(name, peer)| (peer.offset, name));
+        let clocks = clocks.chain([(0, &self.view.told_by)]);
+        let ((behind, slow), (ahead, fast)) = (clocks.clone().min()?, clocks.max()?);
+        let skew = ahead.abs_diff(behind);
+        let threshold = match self.was_failing("clock-skew", &self.view.name) {
+            true => limits::SKEW_MS / 2,
+            false => limits::SKEW_MS,
+        };
+        (skew > threshold).then(|| {
+            let message = format!(
+                "the clock of {fast} is {:.1} s ahead of {slow}",
+                skew as f64 / 1000.0
+            );
+            HealthCheck::new(Warning, "clock-skew", &self.view.name, message)
+                .cause("the hosts do not synchronize their clocks with the same source")
+                .remedy("enable NTP on all hosts, for example with `timedatectl set-ntp true`")
+        })
+    }
+
+    /// The checks that the other hosts report about themselves.
+    fn members(&self, findings: &mut Findings) {
+        for (name, peer) in self.peers {
+            if peer.error.is_some() || !peer.report.complete {
+                findings.unknown.insert(Group::Member(name.clone()));
+            }
+            let is_voting =
+                self.view.quorum && self.life(name).is_some_and(|life| life != Life::Down);
+            let checks = peer
+                .report
+                .checks
+                .iter()
+                .filter(|check| match check.name.as_str() {
+                    // Otherwise `node-down`, `witness-lost` or this host's `quorum-lost` reports the fault.
+                    "quorum-lost" | "node-inactive" => is_voting,
+                    _ => true,
+                });
+            findings.checks.extend(checks.map(|check| HealthCheck {
+                host: Some(name.clone()),
+                scope: CheckScope::Member,
+                ..check.clone()
+            }));
+        }
+    }
+}

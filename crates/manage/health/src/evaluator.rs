@@ -1,0 +1,368 @@
+//! The loop that gathers facts, runs the checks and publishes the results.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use api::cluster::{ClusterView, Kind, Reached};
+use api::health::{CheckScope, FileSystemSpace, HealthStatus, StorageCapacity};
+use changes::Admin;
+use cluster_ops::{ClusterHost, Error};
+use jiff::Timestamp;
+use node::member::Member;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::capacity::{self, Image, Storage};
+use crate::checks::cluster::Cluster;
+use crate::checks::devices::Devices;
+use crate::checks::host;
+use crate::monitor::{Monitor, Snapshot};
+use crate::peers::{HostReport, Peer, Probes};
+use crate::probe::Sweeper;
+use crate::tracker::{Findings, Group, Tracker};
+use crate::trend::{self, Trends};
+use crate::{certificates, limits, smart};
+
+/// The parts of the service that the checks read.
+pub struct Sources {
+    /// Settings and services.
+    pub admin: Admin,
+    /// This host's part in clusters.
+    pub host: ClusterHost,
+    /// The status of a member's cluster, as the API reports it.
+    pub view: Box<dyn Fn(&Member) -> ClusterView + Send + Sync>,
+}
+
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sources").finish_non_exhaustive()
+    }
+}
+
+impl Sources {
+    /// The directories that the service and its running roles write to.
+    fn directories(&self) -> Vec<PathBuf> {
+        let admin = &self.admin;
+        let mut paths = vec![
+            capacity::image_directory(admin),
+            admin.data_dir().path().to_owned(),
+        ];
+        if let Ok(cache) = admin.branch_cache() {
+            let status = cache.service().status();
+            paths.extend([status.cache.directory, status.hashes.directory]);
+        }
+        let Some(node) = self.host.node() else {
+            return paths;
+        };
+        let own = node.id();
+        node.member().voter().look(|state| {
+            for standing in state.roles.values() {
+                let Some(at) = standing.at.as_ref().filter(|at| Some(at.node) == own) else {
+                    continue;
+                };
+                for (name, resource) in &standing.role.resources {
+                    if let Kind::FileSystem { mount, .. } = &resource.kind
+                        && at.reached.get(name) == Some(&Reached::Running)
+                    {
+                        paths.push(mount.clone());
+                    }
+                }
+            }
+        });
+        paths
+    }
+
+    /// The message of each device's last disk error.
+    fn disk_errors(&self) -> HashMap<String, String> {
+        let events = ["device-no-space", "device-disk-error"]
+            .into_iter()
+            .flat_map(|code| {
+                self.admin.events().query(&events::Filter {
+                    code: Some(code.to_owned()),
+                    limit: Some(usize::MAX),
+                    ..events::Filter::default()
+                })
+            });
+        events.map(|event| (event.subject, event.message)).collect()
+    }
+}
+
+/// Keeps `monitor` current until the future is dropped.
+pub async fn follow(monitor: Arc<Monitor>, sources: Sources) {
+    let (admin, trends) = (sources.admin.clone(), Arc::default());
+    let mut background = JoinSet::new();
+    background.spawn(trend::persist(
+        Arc::clone(&trends),
+        admin.data_dir().path().join("capacity.json"),
+    ));
+    background.spawn(certificates::follow(Arc::clone(&monitor), admin.clone()));
+    background.spawn(smart::follow(Arc::clone(&monitor)));
+    let mut sweeper = Sweeper::default();
+    let mut evaluator = Evaluator {
+        monitor: Arc::clone(&monitor),
+        name: sources.host.options().name,
+        sources,
+        trends,
+        started: tasks::now(),
+        previous: Arc::default(),
+        tracker: Tracker::default(),
+        devices: Devices::default(),
+        probes: Probes::default(),
+    };
+    loop {
+        let revision = admin
+            .current()
+            .map_or(0, |current| current.generation.number);
+        let directories = evaluator.sources.directories();
+        let mut paths = directories.clone();
+        paths.extend(
+            admin
+                .san()
+                .config()
+                .devices
+                .iter()
+                .filter_map(Image::of)
+                .map(|image| image.path.to_owned()),
+        );
+        sweeper.sweep(paths, &monitor.measured).await;
+        evaluator.previous = Arc::new(evaluator.evaluate(revision, &directories));
+        monitor
+            .snapshot
+            .send_replace(Some(Arc::clone(&evaluator.previous)));
+        let _ = timeout(limits::INTERVAL, monitor.refresh.notified()).await;
+    }
+}
+
+struct Evaluator {
+    monitor: Arc<Monitor>,
+    sources: Sources,
+    /// This host's name.
+    name: String,
+    started: Instant,
+    previous: Arc<Snapshot>,
+    tracker: Tracker,
+    trends: Arc<Mutex<Trends>>,
+    devices: Devices,
+    probes: Probes,
+}
+
+impl Evaluator {
+    fn evaluate(&mut self, revision: u64, directories: &[PathBuf]) -> Snapshot {
+        let (now, time) = (tasks::now(), Timestamp::now());
+        let mut findings = Findings::default();
+        let peers = self.check_cluster(&mut findings);
+        let mut capacity = self.check_storage(directories, now, &mut findings);
+        self.estimate(&mut capacity, time);
+        self.check_services(&mut findings);
+        findings
+            .checks
+            .extend(self.monitor.reported.lock().values().flatten().cloned());
+        for check in findings
+            .checks
+            .iter_mut()
+            .filter(|check| check.scope == CheckScope::Host)
+        {
+            check.host = Some(self.name.clone());
+        }
+        let unknown = self.tracker.update(findings, now, time);
+        let health = Arc::new(self.tracker.health());
+        let own = health
+            .checks
+            .iter()
+            .filter(|check| check.scope == CheckScope::Host);
+        let settings = self.sources.admin.current();
+        let report = HostReport {
+            clock: 0,
+            complete: now - self.started >= limits::WARM_UP,
+            has_alerts: settings.is_ok_and(|current| {
+                current
+                    .document
+                    .alerts
+                    .iter()
+                    .any(|alert| alert.codes.is_empty())
+            }),
+            checks: own.take(limits::REPORT_ENTRIES_MAX).cloned().collect(),
+            file_systems: capacity.file_systems.clone(),
+            lost_portals: self.probes.lost_portals(),
+        };
+        add_members(&mut capacity.file_systems, &peers);
+        let alerting = peers.into_iter().filter(|(_, peer)| peer.report.has_alerts);
+        Snapshot {
+            health,
+            capacity,
+            revision,
+            report,
+            unknown,
+            alerting_members: alerting.map(|(name, _)| name).collect(),
+            duration: now.elapsed(),
+        }
+    }
+
+    /// Returns the other hosts of the cluster.
+    fn check_cluster(&mut self, findings: &mut Findings) -> Vec<(String, Peer)> {
+        let cluster_host = &self.sources.host;
+        let node = match cluster_host.needed() {
+            Ok(node) => Some(node),
+            Err(Error::NotANode) => None,
+            Err(error) => {
+                findings
+                    .checks
+                    .push(host::node_inactive(&self.name, &error));
+                findings
+                    .unknown
+                    .extend([CheckScope::Cluster, CheckScope::Member].map(Group::Scope));
+                return self.probes.peers();
+            }
+        };
+        self.probes.update(node.as_ref(), &cluster_host.trust());
+        let (peers, lost_portals) = (self.probes.peers(), self.probes.lost_portals());
+        let witness = cluster_host.witness();
+        let member = node.as_ref().map(|node| node.member().clone());
+        if let Some(member) = member.or_else(|| witness.member(witness.clusters().first()?)) {
+            let view = (self.sources.view)(&member);
+            member.voter().look(|state| {
+                let cluster = Cluster {
+                    view,
+                    state,
+                    peers: &peers,
+                    lost_portals: node.is_some().then_some(&lost_portals),
+                    previous: &self.previous.health,
+                    now: node::clock(),
+                };
+                cluster.check(findings);
+            });
+        }
+        peers
+    }
+
+    fn check_storage(
+        &mut self,
+        directories: &[PathBuf],
+        now: Instant,
+        findings: &mut Findings,
+    ) -> StorageCapacity {
+        let san = self.sources.admin.san();
+        let (config, live) = (san.config(), san.devices());
+        let measured = self.monitor.measured.lock();
+        let previous = &self.previous.report.file_systems;
+        let storage = Storage {
+            host: &self.name,
+            directories,
+            devices: &config.devices,
+            live: &live,
+            measured: &measured,
+            previous,
+        };
+        let capacity = storage.capacity();
+        for space in &capacity.file_systems {
+            host::file_system(space, findings);
+        }
+        // Errors counted now may date from before space was freed, so the previous evaluation counts too.
+        let full = capacity
+            .file_systems
+            .iter()
+            .chain(previous)
+            .filter(|space| space.status == HealthStatus::Critical);
+        let mut unusable: HashSet<_> = full.map(|space| &space.mount_point).collect();
+        for (place, since) in measured
+            .waiting
+            .iter()
+            .filter(|(_, since)| now - **since > limits::INTERVAL)
+        {
+            unusable.insert(place);
+            findings
+                .unknown
+                .insert(Group::subject("file-system-space", place));
+            findings
+                .checks
+                .extend((now - *since >= limits::HUNG_AFTER).then(|| host::hung(place)));
+        }
+        let data = measured.paths.get(self.sources.admin.data_dir().path());
+        if data.is_some_and(|usage| unusable.contains(&usage.file_system.mount_point)) {
+            findings.unknown.insert(Group::name("event-log"));
+        }
+        let explained = capacity.devices.iter().filter(|device| {
+            device
+                .mount_point
+                .as_ref()
+                .is_some_and(|place| unusable.contains(place))
+        });
+        let explained = explained.map(|device| device.name.as_str()).collect();
+        self.devices.check(
+            &live,
+            &explained,
+            || self.sources.disk_errors(),
+            now,
+            findings,
+        );
+        capacity
+    }
+
+    fn estimate(&self, capacity: &mut StorageCapacity, time: Timestamp) {
+        self.trends
+            .lock()
+            .estimate(&mut capacity.file_systems, time.as_second());
+        let days: HashMap<_, _> = capacity
+            .file_systems
+            .iter()
+            .map(|space| (&space.mount_point, space.days_until_full))
+            .collect();
+        for device in &mut capacity.devices {
+            device.days_until_full = device
+                .mount_point
+                .as_ref()
+                .and_then(|place| *days.get(place)?);
+        }
+    }
+
+    fn check_services(&self, findings: &mut Findings) {
+        let admin = &self.sources.admin;
+        let portals = admin.san().portals();
+        let any_listens = portals.iter().any(|portal| portal.listening);
+        for portal in portals
+            .iter()
+            .filter(|portal| portal.enabled && !portal.listening)
+        {
+            findings
+                .checks
+                .push(host::portal(&portal.name, portal.address, any_listens));
+        }
+        let settings = admin.current();
+        for attachment in settings
+            .iter()
+            .flat_map(|current| &current.document.initiator.attachments)
+        {
+            if let Some(status) = admin.initiator().supervisor.status(&attachment.id) {
+                host::attachment(&attachment.id, &status, findings);
+            }
+        }
+        if let Ok(cache) = admin.branch_cache() {
+            host::branch_cache(&cache.service().status(), findings);
+        }
+        findings
+            .checks
+            .extend(admin.events().health().fault.map(host::event_log));
+    }
+}
+
+/// Appends the file systems of the other hosts that answer.
+fn add_members(file_systems: &mut Vec<FileSystemSpace>, peers: &[(String, Peer)]) {
+    for (name, peer) in peers.iter().filter(|(_, peer)| peer.error.is_none()) {
+        file_systems.extend(
+            peer.report
+                .file_systems
+                .iter()
+                .map(|space| FileSystemSpace {
+                    host: name.clone(),
+                    ..space.clone()
+                }),
+        );
+    }
+    // Two services on one machine report the same file systems.
+    let mut seen = HashSet::new();
+    file_systems.retain(|space| seen.insert((space.host.clone(), space.mount_point.clone())));
+}
