@@ -51,7 +51,7 @@ def test_long_each_fault_is_one_check(context):
         nodes, san = place.nodes, place.san
         san.cli.add_portal("second", f"{place.address(san, PRIVATE)}:3260")
         add_disk(place, "data", "--format=ext4")
-        role = ["--disk=data:/mnt/data", "--program", "/bin/sleep", "--", "infinity"]
+        role = ["--disk=data", "--mount=/mnt/data", "--program", "/bin/sleep", "--", "infinity"]
         sanctum(nodes[0], "cluster", "role", "add", "db", *role)
         wait.until("all roles run", lambda: is_whole(place), 60)
         wait.until("the role's file system", lambda: all("/mnt/data" in node.cli.table("capacity") for node in nodes), 30)
@@ -102,7 +102,7 @@ def test_long_benchmark(context):
         node.cli.run("settings", "apply", "-", stdin=text, seconds=300)
         # A paused node accepts no roles. That is the worst case: every role has a failing check.
         sanctum(node, "cluster", "node", "pause", node.label)
-        role = {"resources": {"main": {"kind": "program", "program": "/bin/true"}}}
+        role = {"resources": {"main": {"kind": {"type": "program", "program": "/bin/true"}}}}
         for number in range(1000):
             request(node.cli, "cluster/roles", {"name": f"r{number}", "role": role})
         wait.until("all checks", lambda: sum(one["name"] == "role-failed" for one in checks(node.cli)) >= 1000, 120, step=1)

@@ -143,16 +143,16 @@ impl Cluster<'_> {
 
     /// A restart can repair a resource between two evaluations, so the events are read too.
     fn recent_failures(&self) -> Vec<HealthCheck> {
-        let numbers = [Code::ResourceFailed, Code::MountFailed].map(Code::number);
         let events = self.state.events.iter().rev();
         let recent = events
             .take_while(|event| event.at.saturating_add(limits::FAILURE_MEMORY_MS) > self.now);
         let failures = recent.filter(|event| {
-            numbers.contains(&event.number)
+            event.is_failure()
+                && event.number != Code::NameFailed.number()
                 && event.at.abs_diff(self.now) < limits::FAILURE_MEMORY_MS
         });
         let checks = failures.filter_map(|event| {
-            let role = event.about.split('/').next()?;
+            let role = &event.about;
             let is_monitored =
                 self.state.roles.contains_key(role) && !self.state.in_maintenance(role);
             is_monitored.then(|| role_failed(role, &format!("had a failure: {}", event.detail)))

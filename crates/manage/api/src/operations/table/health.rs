@@ -1,6 +1,6 @@
 //! Operations for health and capacity.
 
-use super::{Get, Operation, get, operate, operations};
+use super::{Operation, Operator, get, operations};
 use crate::health::{FileSystemSpace, Health, ImageQuery, StorageCapacity};
 
 operations! {
@@ -9,5 +9,5 @@ operations! {
     /// Show provisioned, used and free space
     capacity() -> StorageCapacity = get("/capacity");
     /// Show the space of the file system that would hold an image
-    image_capacity() query(ImageQuery) -> FileSystemSpace = operate(Get, "/capacity/image");
+    image_capacity() query(ImageQuery) -> FileSystemSpace = get("/capacity/image").by(Operator);
 }
