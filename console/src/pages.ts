@@ -31,6 +31,7 @@ export const pages: Record<string, Page[]> = {
       of: DISKS,
     },
     { path: "/events", title: "Events", help: "troubleshooting", view: lazy(() => import("./pages/events")) },
+    { path: "/alerts", title: "Alerts", help: "alerts", view: lazy(() => import("./pages/alerts")) },
     { path: "/settings", title: "Settings", help: "reference/settings", view: lazy(() => import("./pages/settings")) },
     {
       path: "/people",

@@ -56,7 +56,7 @@ def test_people_are_told(context: Context) -> None:
         expect("unasked" not in told, "of other events nobody is told")
         # Within the minute after a message nothing is sent; the service does not live to its end.
         there.here("device", "create", "ram", "later", "--size", "16M")
-        wait.until("whom it has told is noted", (there.data / "events/told.json").exists, 10)
+        wait.until("whom it has told is noted", (there.data / "events/alerts.json").exists, 10)
         assert there.service
         there.service.kill()
         there.serve()

@@ -13,9 +13,9 @@ use api::request::Change;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
-    access, apply, bench, branch, chap, cluster, completions, console, device, discovery, disk,
-    doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup, status,
-    target, token, trace, user,
+    access, alert, apply, bench, branch, chap, cluster, completions, console, device, discovery,
+    disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
+    status, target, token, trace, user,
 };
 use crate::commands::{capacity, health};
 use crate::failure::Failure;
@@ -152,6 +152,9 @@ enum Noun {
     /// Manage the branch cache (BranchCache)
     #[command(subcommand)]
     Branch(Box<branch::Command>),
+    /// Send problems and events by mail, chat, webhook or syslog
+    #[command(subcommand)]
+    Alert(Box<alert::Command>),
     /// Show the event log
     #[command(subcommand)]
     Event(event::Command),
@@ -282,6 +285,7 @@ impl Cli {
             Noun::Lun(command) => command.run(&context).await,
             Noun::Device(command) => command.run(&context).await,
             Noun::Portal(command) => command.run(&context).await,
+            Noun::Alert(command) => Box::pin(command.run(&context)).await,
             Noun::Chap(command) => command.run(&context).await,
             Noun::Initiator(command) => Box::pin(command.run(&context)).await,
             Noun::Disk(command) => Box::pin(command.run(&context)).await,

@@ -1,6 +1,7 @@
 //! One module for each noun of the command line.
 
 pub(crate) mod access;
+pub(crate) mod alert;
 pub(crate) mod apply;
 mod backup_file;
 pub(crate) mod bench;

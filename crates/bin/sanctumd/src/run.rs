@@ -398,7 +398,12 @@ fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     monitors.spawn_on(server::follow_health(app.clone()), runtime);
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
-    monitors.spawn_on(alerts::follow(Admin::clone(app)), runtime);
+    let alerts = alerts::follow(
+        Admin::clone(app),
+        app.cluster().clone(),
+        Arc::clone(app.health()),
+    );
+    monitors.spawn_on(alerts, runtime);
     monitors.spawn_on(changes::warnings::watch_images(Admin::clone(app)), runtime);
     monitors
 }

@@ -29,7 +29,7 @@ use crate::{Code, Problem, Secret};
 
 pub use pass::Passed;
 pub use serial::Line;
-pub use web::{PostError, post};
+pub use web::{PostError, ping, post, url_origin};
 
 /// Why a call gave no answer of its type.
 #[derive(Debug, thiserror::Error)]

@@ -8,23 +8,50 @@ pub(crate) const LOG_BYTES_MAX: u64 = 8 << 20;
 /// What is told of it at once.
 pub(crate) const LOG_ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// Between two looks at what people are to be told of.
+/// Interval at which alerts look for new problems and events.
 pub(crate) const ALERT_TICK: Duration = Duration::from_secs(1);
 
-/// Between two messages of an alert.
+/// Shortest interval between two messages that hold only events, and the interval of heartbeats.
 pub(crate) const ALERT_PAUSE: Duration = Duration::from_secs(60);
 
-/// Events in a message; of more their number is told.
+/// Shortest interval before a message that reports a change of health, and between the first delivery attempts.
+pub(crate) const ALERT_SHORT_PAUSE: Duration = Duration::from_secs(5);
+
+/// Queued events of an alert. Changes of health get as many places again. Further ones are only counted.
 pub(crate) const ALERT_EVENTS_MAX: usize = 50;
 
-/// Tries in a row after which an event says that a message waits, and the time between these.
+/// Failed attempts in a row after which an alert is reported as undeliverable.
 pub(crate) const ALERT_TRIES: u32 = 3;
 
-/// Interval between the first `ALERT_TRIES` delivery attempts.
-pub(crate) const ALERT_TRY_AGAIN: Duration = Duration::from_secs(20);
+/// Interval between the delivery attempts of an undeliverable alert.
+pub(crate) const ALERT_TRY_AGAIN: Duration = Duration::from_secs(30);
 
-/// How long a server of mail or of the web may take.
-pub(crate) const ALERT_ANSWER_MAX: Duration = Duration::from_secs(30);
+/// Timeout of one delivery attempt.
+pub(crate) const ALERT_ANSWER_MAX: Duration = Duration::from_secs(45);
 
-/// Longest password, token or address in a file, in bytes.
-pub(crate) const ALERT_SECRET_BYTES_MAX: usize = 4096;
+/// A warning or error event is not sent again until it has been absent for this long.
+pub(crate) const ALERT_REPEAT_WINDOW: Duration = Duration::from_secs(3600);
+
+/// Different events that an alert remembers to suppress their repeats.
+pub(crate) const ALERT_REPEATS_MAX: usize = 32;
+
+/// Time with quorum before a node reports the cluster's problems. Its health checks are current by then.
+pub(crate) const ALERT_START_DELAY: Duration = Duration::from_secs(4);
+
+/// Timeout of one access to the cluster database. The next tick tries again.
+pub(crate) const ALERT_DATABASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Size of one alert's open problems and queue on a host, as JSON.
+pub(crate) const ALERT_LOCAL_BYTES_MAX: usize = 1 << 20;
+
+/// Size of all alerts' open problems and queues in the cluster database, as JSON.
+pub(crate) const ALERT_SHARED_BYTES_MAX: usize = 112 << 10;
+
+/// Different alerts from the nodes' own settings that get the cluster's problems.
+pub(crate) const ALERT_PUBLISHED_MAX: usize = 24;
+
+/// Size of those alerts with their secrets, as JSON.
+pub(crate) const ALERT_PUBLISHED_BYTES_MAX: usize = 24 << 10;
+
+/// Interval at which a node reads the secret files of its alerts for the other nodes.
+pub(crate) const ALERT_FILES_INTERVAL: Duration = Duration::from_secs(5);

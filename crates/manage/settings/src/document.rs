@@ -38,7 +38,7 @@ pub struct Document {
     /// The branch cache. Requires `service.role = "branch"`.
     #[serde(default, skip_serializing_if = "branch_config::Config::is_empty")]
     pub branch: branch_config::Config,
-    /// Alerts, which send events by email or to a webhook. Each has either `mail` or `webhook`.
+    /// Alerts, which send problems and events. Each has one of `mail`, `webhook` and `syslog`.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
     /// Secrets under a passphrase; only in an export, never in the store.

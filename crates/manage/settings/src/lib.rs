@@ -94,7 +94,10 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use alert::{Alert, Mail, MailTls, Severity, Webhook};
+pub use alert::{
+    ALERT_SECRET_PREFIX, Alert, Mail, MailTls, Severity, Syslog, SyslogProtocol, Webhook,
+    WebhookFormat, check as check_alerts, is_server,
+};
 pub use change::{ActivateError, Check, CommitError, Plan, ProposeError, StageError, Staged};
 pub use diff::{Change, unified};
 pub use document::{Document, PORT, Ring, Role, ServiceSettings, VERSION, WriteError};
@@ -106,6 +109,7 @@ pub use problem::{CheckError, Problem, Problems};
 pub use record::Generation;
 pub use reference::reference;
 pub use secrets::{
-    SecretAdvice, SecretFault, Secrets, SecretsError, StagedSecrets, check_secret, random_secret,
+    SecretAdvice, SecretFault, Secrets, SecretsError, StagedSecrets, check_alert_secret,
+    check_secret, random_secret,
 };
 pub use store::{GenerationError, HistoryEntry, LoadError, Loaded, OpenError, Store};

@@ -97,3 +97,6 @@ pub const LISTEN_MAX: usize = 8;
 
 /// Alerts of a host.
 pub const ALERTS_MAX: usize = 16;
+
+/// Longest password, token or URL of an alert, in bytes.
+pub const ALERT_SECRET_BYTES_MAX: usize = 4096;

@@ -32,6 +32,7 @@ use secrecy::{ExposeSecret, SecretString};
 use toml::de::{DeTable, DeValue};
 use zeroize::{Zeroize, Zeroizing};
 
+use crate::alert::ALERT_SECRET_PREFIX;
 use crate::change::Staged;
 use crate::limits;
 use crate::problem::Lines;
@@ -175,6 +176,9 @@ pub enum SecretFault {
         /// Its length.
         bytes: usize,
     },
+    /// The secret of an alert is empty or too long.
+    #[error("it must have 1 to {} bytes", limits::ALERT_SECRET_BYTES_MAX)]
+    AlertLength,
     /// It holds control characters.
     #[error("it contains a line break or another control character")]
     Control,
@@ -217,6 +221,20 @@ pub fn check_secret(secret: &SecretString) -> Result<Option<SecretAdvice>, Secre
     } else {
         None
     })
+}
+
+/// Checks the password, token or URL of an alert.
+///
+/// # Errors
+/// The secret cannot be stored.
+pub fn check_alert_secret(secret: &str) -> Result<(), SecretFault> {
+    if !(1..=limits::ALERT_SECRET_BYTES_MAX).contains(&secret.len()) {
+        return Err(SecretFault::AlertLength);
+    }
+    if secret.chars().any(char::is_control) {
+        return Err(SecretFault::Control);
+    }
+    Ok(())
 }
 
 /// Letters and digits of chance, [`limits::SECRET_GENERATED`] of them.
@@ -625,15 +643,20 @@ fn guard(storage: &dyn Storage, path: &Path, wanted: u32) -> Result<(), SecretsE
 const _: () = assert!(limits::SECRET_NAME_BYTES == 128, "as NAME_RULE says");
 
 fn check(name: &str, secret: &SecretString) -> Result<Option<SecretAdvice>, SecretsError> {
+    let of_alert = name.starts_with(ALERT_SECRET_PREFIX);
     let right = (1..=limits::SECRET_NAME_BYTES).contains(&name.len())
         && name
             .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"-_.:@".contains(&b));
+            .all(|b| b.is_ascii_alphanumeric() || b"-_.:@".contains(&b) || (of_alert && b == b'/'));
     if !right {
         let name = printable(name);
         return Err(SecretsError::Name { name });
     }
-    check_secret(secret).map_err(|fault| SecretsError::Value {
+    let checked = match of_alert {
+        true => check_alert_secret(secret.expose_secret()).map(|()| None),
+        false => check_secret(secret),
+    };
+    checked.map_err(|fault| SecretsError::Value {
         name: name.to_owned(),
         fault,
     })

@@ -20,8 +20,8 @@ const ELSEWHERE: [(&[&str], &str); 5] = [
     ),
     (&["migrate"], "migrate a VM with `sanctum vm migrate`"),
     (
-        &["alert", "alerts"],
-        "alerts are part of the settings; see `sanctum settings apply`",
+        &["notification", "notifications", "notify"],
+        "notifications are managed with `sanctum alert`",
     ),
 ];
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::StatusCode;
 use reqwest::redirect::Policy;
+use reqwest::{RequestBuilder, StatusCode, Url};
 use serde::Serialize;
 use trust::TrustError;
 
@@ -35,6 +35,30 @@ pub async fn post(
     body: &impl Serialize,
     patience: Duration,
 ) -> Result<(), PostError> {
+    send(url, token, patience, |http| http.post(url).json(body)).await
+}
+
+/// Sends a GET request and discards the response body.
+///
+/// # Errors
+/// As [`post`].
+pub async fn ping(url: &str, token: Option<&str>, timeout: Duration) -> Result<(), PostError> {
+    send(url, token, timeout, |http| http.get(url)).await
+}
+
+/// The scheme, host and port of a valid HTTP or HTTPS URL. The other parts may hold secrets.
+pub fn url_origin(url: &str) -> Option<String> {
+    let is_http = url.starts_with("https://") || url.starts_with("http://");
+    let url = Url::parse(url).ok().filter(|_| is_http)?;
+    Some(url.origin().ascii_serialization())
+}
+
+async fn send(
+    url: &str,
+    token: Option<&str>,
+    timeout: Duration,
+    request: impl FnOnce(&reqwest::Client) -> RequestBuilder,
+) -> Result<(), PostError> {
     let unsent = |error: reqwest::Error| PostError::Unsent(error.without_url());
     let secure = url.starts_with("https:");
     let tls = move || trust::client_of_the_web(secure.then(|| Path::new(AUTHORITIES)));
@@ -43,11 +67,12 @@ pub async fn post(
     let tls = tls.unwrap_or_else(|broken| std::panic::resume_unwind(broken.into_panic()));
     let http = reqwest::Client::builder()
         .tls_backend_preconfigured(tls.map_err(PostError::Authorities)?)
-        .timeout(patience)
+        .timeout(timeout)
+        .user_agent(concat!("sanctum/", env!("CARGO_PKG_VERSION")))
         .redirect(Policy::none())
         .build()
         .map_err(unsent)?;
-    let mut request = http.post(url).json(body);
+    let mut request = request(&http);
     if let Some(token) = token {
         request = request.bearer_auth(token);
     }

@@ -34,7 +34,7 @@ impl Admin {
     }
 }
 
-/// Names of the secrets that a document's accounts and devices have.
+/// Names of the secrets that a document's accounts, devices and alerts have.
 pub(super) fn secrets_named(document: &Document) -> HashSet<&str> {
     let initiators = document
         .iscsi
@@ -46,9 +46,11 @@ pub(super) fn secrets_named(document: &Document) -> HashSet<&str> {
     let visitors =
         contents.flat_map(|content| content.accounts.iter().map(|account| &account.secret));
     let keys = document.iscsi.devices.iter();
+    let alerts = document.alerts.iter().flat_map(settings::Alert::secrets);
     let all = initiators
         .chain(keys.filter_map(|device| device.encryption.as_ref()))
         .chain(ours.iter().map(|account| &account.secret))
+        .chain(alerts.map(|(_, name)| name))
         .chain(visitors);
     all.map(String::as_str).collect()
 }

@@ -127,6 +127,16 @@ impl Admin {
 
 /// The services' judgement of a document.
 pub fn check(document: &Document, has_secret: &dyn Fn(&str) -> bool) -> Result<(), CheckError> {
+    for (index, alert) in document.alerts.iter().enumerate() {
+        if let Some((key, name)) = alert.secrets().find(|(_, name)| !has_secret(name)) {
+            let reason = format!(
+                "secret `{name}` does not exist; first create the alert with `sanctum alert create`"
+            );
+            return Err(CheckError::new(format!("alert[{index}].{key}"), reason));
+        }
+    }
+    let has_secret =
+        &|name: &str| !name.starts_with(settings::ALERT_SECRET_PREFIX) && has_secret(name);
     san_config::check(&document.iscsi, has_secret)
         .map_err(|error| CheckError::new(error.path, error.reason))?;
     attach_config::check(&document.initiator, has_secret)

@@ -1,109 +1,88 @@
-//! Formats alerts and delivers them by SMTP or webhook.
+//! Delivers a message by SMTP, HTTP or syslog.
 
 use std::error::Error;
-use std::fs::File;
-use std::io::BufReader;
-use std::path::Path;
+use std::io::{self, Write as _};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket};
 
-use events::Event;
+use api::Secret;
+use events::Severity;
 use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::extension::ClientId;
-use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
-use serde_json::json;
-use settings::{Alert, Mail, MailTls, Webhook};
+use lettre::{AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
+use settings::{Mail, MailTls, Syslog, SyslogProtocol, Webhook, WebhookFormat};
 use tasks::blocking;
+use tokio::time::timeout;
 
-use super::Batch;
+use super::message::{Message, ntfy_topic};
+use super::problems;
+use super::rules::Rule;
 use crate::limits;
-
-/// A message.
-#[derive(Debug)]
-pub(super) struct Told {
-    pub(super) host: String,
-    pub(super) batch: Batch,
-}
-
-impl Told {
-    pub(super) fn subject(&self) -> String {
-        let worst = self.batch.events.iter().max_by_key(|event| event.severity);
-        worst.map_or_else(String::new, |event| {
-            format!("[{}] {}: {}", self.host, event.severity, event.message)
-        })
-    }
-
-    pub(super) fn text(&self) -> String {
-        let one = |event: &Event| {
-            let mut text = format!(
-                "{:.0}  {}  {}\n{}\n",
-                event.time, event.severity, event.subject, event.message
-            );
-            for (word, said) in [("Cause", &event.cause), ("Next step", &event.next_step)] {
-                if let Some(said) = said {
-                    text.push_str(&format!("{word}: {said}\n"));
-                }
-            }
-            text
-        };
-        let mut text: Vec<String> = self.batch.events.iter().map(one).collect();
-        if self.batch.more > 0 {
-            text.push(format!(
-                "{} more events; see `sanctum event list`\n",
-                self.batch.more
-            ));
-        }
-        text.join("\n")
-    }
-}
 
 type Failed = Box<dyn Error + Send + Sync>;
 
-/// Sends a message once; why it could not be sent, with all causes.
-pub(super) async fn send(alert: &Alert, told: &Told) -> Result<(), String> {
-    let sent = match (&alert.mail, &alert.webhook) {
-        (Some(mail), _) => by_mail(mail.clone(), told).await,
-        (None, Some(webhook)) => to_webhook(webhook.clone(), told).await,
-        (None, None) => Ok(()),
-    };
+/// Sends a test message from `host`, bypassing the alert's filter and queue.
+///
+/// # Errors
+/// Why the message was not delivered.
+pub async fn send_test(rule: &Rule, host: &str, user: &str) -> Result<(), String> {
+    let name = &rule.alert.name;
+    let text = format!("Test of alert \"{name}\", requested by {user}");
+    let events = vec![problems::event(Severity::Info, "alert-test", name, &text).into()];
+    send(
+        rule.clone(),
+        Message {
+            host: host.to_owned(),
+            events,
+            more: 0,
+        },
+    )
+    .await
+}
+
+/// Makes one delivery attempt. The error includes all causes, and no secret.
+pub(super) async fn send(rule: Rule, message: Message) -> Result<(), String> {
+    let alert = rule.alert.clone();
+    let attempt = Box::pin(async {
+        match (alert.mail, alert.webhook, alert.syslog) {
+            (Some(mail), ..) => by_mail(rule, mail, &message).await,
+            (_, Some(webhook), _) => to_webhook(rule, webhook, &message).await,
+            (.., Some(syslog)) => {
+                Ok(blocking(move || to_syslog(&syslog, &message.syslog())).await??)
+            }
+            (None, None, None) => Ok(()),
+        }
+    });
+    let seconds = limits::ALERT_ANSWER_MAX.as_secs();
+    let sent = timeout(limits::ALERT_ANSWER_MAX, attempt).await;
+    let sent = sent.map_err(|_| format!("the server did not respond within {seconds} s"))?;
     sent.map_err(|error| {
         let mut text = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
-            text = format!("{text}: {error}");
+            if !text.contains(&error.to_string()) {
+                text = format!("{text}: {error}");
+            }
             cause = error.source();
         }
-        text
+        problems::one_line(&text)
     })
 }
 
-/// The first line of a file. Waits for the disk.
-fn secret(file: &Path) -> Result<String, Failed> {
-    let name = file.display();
-    let opened = File::open(file).map_err(|error| format!("{name}: {error}"))?;
-    // Leave room for a byte order mark and CRLF.
-    let limit = limits::ALERT_SECRET_BYTES_MAX as u64 + 5;
-    let line = user_text::read_line(BufReader::new(opened), limit)
-        .map_err(|error| format!("{name}: {error}"))?;
-    match line.len() {
-        1..=limits::ALERT_SECRET_BYTES_MAX => Ok(line),
-        _ => Err(format!("the first line of {name} is empty or too long").into()),
-    }
-}
-
-async fn by_mail(mail: Mail, told: &Told) -> Result<(), Failed> {
+async fn by_mail(rule: Rule, mail: Mail, content: &Message) -> Result<(), Failed> {
     let from: Mailbox = mail.from.parse()?;
     let domain = from.email.domain().to_owned();
     let now = jiff::Timestamp::now().as_nanosecond();
-    let mut message = Message::builder()
+    let mut message = lettre::Message::builder()
         .from(from)
         .message_id(Some(format!("<{now}.{}@{domain}>", std::process::id())))
-        .subject(told.subject());
+        .subject(content.subject());
     for to in &mail.to {
         message = message.to(to.parse()?);
     }
-    let message = message.singlepart(SinglePart::plain(told.text()))?;
+    let message = message.singlepart(SinglePart::plain(content.text()))?;
     // It reads the authorities of this host, and the password.
-    let transport = blocking(move || mail_server(&mail, &domain)).await??;
+    let transport = blocking(move || mail_server(&rule, &mail, &domain)).await??;
     transport.send(message).await?;
     Ok(())
 }
@@ -123,7 +102,11 @@ fn hello_name(domain: &str) -> ClientId {
     })
 }
 
-fn mail_server(mail: &Mail, domain: &str) -> Result<AsyncSmtpTransport<Tokio1Executor>, Failed> {
+fn mail_server(
+    rule: &Rule,
+    mail: &Mail,
+    domain: &str,
+) -> Result<AsyncSmtpTransport<Tokio1Executor>, Failed> {
     let (server, port) = mail.endpoint();
     let mut transport = match mail.tls {
         MailTls::Starttls => AsyncSmtpTransport::<Tokio1Executor>::starttls_relay(server)?,
@@ -134,29 +117,83 @@ fn mail_server(mail: &Mail, domain: &str) -> Result<AsyncSmtpTransport<Tokio1Exe
     if let Some(port) = port {
         transport = transport.port(port);
     }
-    if let (Some(user), Some(file)) = (&mail.user, &mail.password_file) {
-        transport = transport.credentials(Credentials::new(user.clone(), secret(file)?));
+    let password = rule.secret(
+        mail.password_secret.as_deref(),
+        mail.password_file.as_deref(),
+    )?;
+    if let (Some(user), Some(password)) = (&mail.user, password) {
+        transport =
+            transport.credentials(Credentials::new(user.clone(), password.expose().to_owned()));
     }
     Ok(transport.timeout(Some(limits::ALERT_ANSWER_MAX)).build())
 }
 
-async fn to_webhook(webhook: Webhook, told: &Told) -> Result<(), Failed> {
-    let secrets = blocking(move || -> Result<_, Failed> {
-        let token = webhook.token_file.as_deref().map(secret).transpose()?;
-        let url = match &webhook.url_file {
-            Some(file) => secret(file)?,
-            None => webhook.url.unwrap_or_default(),
-        };
-        Ok((url, token))
+async fn to_webhook(rule: Rule, webhook: Webhook, message: &Message) -> Result<(), Failed> {
+    let format = webhook.format;
+    let secrets = blocking(move || -> Result<_, String> {
+        let token = rule.secret(
+            webhook.token_secret.as_deref(),
+            webhook.token_file.as_deref(),
+        )?;
+        let url = rule.secret(webhook.url_secret.as_deref(), webhook.url_file.as_deref())?;
+        Ok((
+            url.unwrap_or_else(|| Secret::new(webhook.url.unwrap_or_default())),
+            token,
+        ))
     });
     let (url, token) = secrets.await??;
-    let Batch { events, more, .. } = &told.batch;
-    // What a change has changed is for the administrators of this host: it may name addresses that are secrets.
-    let events = events.iter().map(|event| Event {
-        difference: None,
-        ..event.clone()
-    });
-    let events: Vec<Event> = events.collect();
-    let body = json!({ "host": told.host, "text": told.subject(), "events": events, "more": more });
-    Ok(api::client::post(&url, token.as_deref(), &body, limits::ALERT_ANSWER_MAX).await?)
+    let (url, token) = (
+        user_text::trim(url.expose()),
+        token.as_ref().map(Secret::expose),
+    );
+    let time = limits::ALERT_ANSWER_MAX;
+    let body = match format {
+        WebhookFormat::Generic => message.generic(),
+        WebhookFormat::Slack => message.slack(),
+        WebhookFormat::Teams => message.teams(),
+        WebhookFormat::Discord => message.discord(),
+        WebhookFormat::Ntfy => {
+            let (root, topic) = ntfy_topic(url)?;
+            return Ok(api::client::post(&root, token, &message.ntfy(topic), time).await?);
+        }
+        WebhookFormat::Heartbeat => return Ok(api::client::ping(url, token, time).await?),
+    };
+    Ok(api::client::post(url, token, &body, time).await?)
+}
+
+/// Tries each address of the server. Blocks.
+fn to_syslog(syslog: &Syslog, lines: &[String]) -> io::Result<()> {
+    let mut result = Err(io::Error::other("the server name has no address"));
+    for address in syslog.endpoint().to_socket_addrs()? {
+        result = result.or_else(|_| match syslog.protocol {
+            SyslogProtocol::Udp => by_udp(address, lines),
+            SyslogProtocol::Tcp => by_tcp(address, lines),
+        });
+    }
+    result
+}
+
+fn by_udp(server: SocketAddr, lines: &[String]) -> io::Result<()> {
+    let socket = UdpSocket::bind(if server.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    })?;
+    socket.connect(server)?;
+    for line in lines {
+        socket.send(line.as_bytes())?;
+    }
+    socket.take_error()?.map_or(Ok(()), Err)
+}
+
+fn by_tcp(server: SocketAddr, lines: &[String]) -> io::Result<()> {
+    // Leave time for another address of the server.
+    let time = limits::ALERT_ANSWER_MAX / 4;
+    let mut stream = TcpStream::connect_timeout(&server, time)?;
+    stream.set_write_timeout(Some(time))?;
+    let frames: Vec<String> = lines
+        .iter()
+        .map(|line| format!("{} {line}", line.len()))
+        .collect();
+    stream.write_all(frames.concat().as_bytes())
 }

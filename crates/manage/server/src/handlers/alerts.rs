@@ -1,7 +1,169 @@
-//! Handlers for alerts.
+//! `/alerts`: the alerts in this host's settings and in the cluster database.
 
+use api::alerts::{AlertChange, AlertScope, AlertView, NewAlert};
+use api::operations::table as op;
+use api::{Code, Problem};
+use axum::Json;
+use axum::extract::State;
+use changes::{AuditEntry, By};
+use monitoring::alerts::{self, Rule, RuleSet};
+use node::records::RecordError;
+
+use super::{fresh, named};
+use crate::app::App;
+use crate::extract::{Body, Names};
+use crate::response::{Answer, cluster_problem};
 use crate::routes::Routes;
+
+/// Attempts to change the cluster's alerts while other requests change them too.
+const ATTEMPTS: usize = 8;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
+        .on(op::alerts(), list)
+        .on(op::add_alert(), add)
+        .on(op::alert(), show)
+        .on(op::change_alert(), change)
+        .on(op::remove_alert(), remove)
+        .on(op::test_alert(), test)
+}
+
+async fn list(State(app): State<App>) -> Answer<Vec<AlertView>> {
+    let rules = rules(&app).await?;
+    Ok(Json(rules.iter().map(|rule| view(&app, rule)).collect()))
+}
+
+async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<AlertView> {
+    Ok(Json(view(&app, &find(&app, &name).await?)))
+}
+
+async fn add(State(app): State<App>, by: By, Body(new): Body<NewAlert>) -> Answer<AlertView> {
+    let name = new.name.clone();
+    let taken = rules(&app)
+        .await?
+        .iter()
+        .any(|rule| rule.alert.name == name);
+    let next = format!("choose another name, or change the alert with `sanctum alert set {name}`");
+    fresh(taken, &format!("alert {name}"), &next)?;
+    let scope = match app.cluster().node().is_some_and(|node| node.has_records()) {
+        true => AlertScope::Cluster,
+        false => AlertScope::Host,
+    };
+    edit(&app, by, scope, "create", &name, move |set| {
+        set.create(&new)
+    })
+    .await?;
+    show(State(app), Names(name)).await
+}
+
+async fn change(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    by: By,
+    Body(change): Body<AlertChange>,
+) -> Answer<AlertView> {
+    let Rule { scope, alert, .. } = find(&app, &name).await?;
+    edit(&app, by, scope, "change", &name, move |set| {
+        set.change(&alert.name, &change)
+    })
+    .await?;
+    show(State(app), Names(name)).await
+}
+
+async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<AlertView> {
+    let rule = find(&app, &name).await?;
+    let deleted = view(&app, &rule);
+    edit(&app, by, rule.scope, "delete", &name, move |set| {
+        set.delete(&rule.alert.name)
+    })
+    .await?;
+    Ok(Json(deleted))
+}
+
+async fn test(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<AlertView> {
+    let rule = find(&app, &name).await?;
+    let host = app.current()?.document.service.name.clone();
+    let sent = alerts::send_test(&rule, &host, &by.caller.name).await;
+    sent.map_err(|error| {
+        Problem::new(Code::Refused, format!("cannot deliver alert {name}: {error}")).next(format!(
+            "check the settings with `sanctum alert show {name}`, and that {host} can reach the server"
+        ))
+    })?;
+    Ok(Json(view(&app, &rule)))
+}
+
+/// The cluster's alerts, then this host's.
+async fn rules(app: &App) -> Result<Vec<Rule>, Problem> {
+    let mut rules = Vec::new();
+    if let Some(node) = app.cluster().node() {
+        // Without quorum, this node's replica is the best answer.
+        alerts::catch_up(&node).await;
+        let (_, set): (_, RuleSet) = node.record(RuleSet::RECORD).map_err(record_problem)?;
+        rules = set.rules(AlertScope::Cluster);
+    }
+    rules.extend(RuleSet::of_host(app, &app.current()?.document).rules(AlertScope::Host));
+    Ok(rules)
+}
+
+async fn find(app: &App, name: &str) -> Result<Rule, Problem> {
+    let found = rules(app)
+        .await?
+        .into_iter()
+        .find(|rule| rule.alert.name == name);
+    named(found, "alert", &format!("alert {name}"))
+}
+
+fn view(app: &App, rule: &Rule) -> AlertView {
+    alerts::view(rule, app.health(), app.cluster().node().as_ref())
+}
+
+/// Changes the alerts and their secrets in one step, and records who did it.
+async fn edit(
+    app: &App,
+    by: By,
+    scope: AlertScope,
+    verb: &str,
+    name: &str,
+    edit: impl Fn(&mut RuleSet) -> Result<(), Problem> + Send + 'static,
+) -> Result<(), Problem> {
+    if scope == AlertScope::Host {
+        let admin = app.clone();
+        let changed = app.edit_with_secrets(by, format!("{verb} alert {name}"), move |document| {
+            let mut set = RuleSet::of_host(&admin, document);
+            edit(&mut set)?;
+            document.alerts = set.alerts;
+            let secrets = set
+                .secrets
+                .into_iter()
+                .map(|(name, secret)| (name, secret.expose().into()));
+            Ok(((), secrets.collect()))
+        });
+        return changed.await.map(drop);
+    }
+    app.expected(&by)?;
+    let node = app.node()?;
+    for attempt in 1..=ATTEMPTS {
+        let (revision, mut set) = node.record(RuleSet::RECORD).map_err(record_problem)?;
+        edit(&mut set)?;
+        match Box::pin(node.set_record(RuleSet::RECORD, revision, &set)).await {
+            Ok(()) => break,
+            Err(RecordError::Conflict(_)) if attempt < ATTEMPTS => {}
+            Err(error) => return Err(record_problem(error)),
+        }
+    }
+    let entry = AuditEntry {
+        code: "alert-changed",
+        subject: name.to_owned(),
+        what: format!("{verb}d cluster-wide alert {name}"),
+    };
+    app.audit(&by, &entry, None);
+    Ok(())
+}
+
+fn record_problem(error: RecordError) -> Problem {
+    match error {
+        RecordError::Ask(error) => cluster_problem(&error.into()),
+        RecordError::Conflict(_) => Problem::new(Code::Busy, error.to_string()).next("try again"),
+        RecordError::Unreadable(_) => tasks::internal(&error),
+    }
 }

@@ -22,6 +22,7 @@ enum Kind {
     ClusterDisk,
     User,
     Token,
+    Alert,
     Host,
 }
 
@@ -52,6 +53,7 @@ fn kind(path: &[String], arg: &Arg) -> Option<Kind> {
         (_, "NODE") if is_cluster => Kind::Node,
         (_, "DISK") if is_cluster => Kind::ClusterDisk,
         ("user", "NAME" | "USER") => Kind::User,
+        ("alert", "ALERT") => Kind::Alert,
         ("token", "NAME" | "TOKEN") => Kind::Token,
         ("host", "NAME" | "HOST") | ("", "HOST") | ("apply", "HOST" | "HOSTS") => Kind::Host,
         _ => return None,
@@ -144,6 +146,7 @@ async fn ask(client: &Client, kind: Kind) -> Result<Vec<String>, Failure> {
             });
             names.flatten().collect()
         }
+        Kind::Alert => each(client.alerts().await?, |alert| alert.name),
         Kind::Device => each(client.devices().await?, |view| view.device.name),
         Kind::Portal => each(client.portals().await?, |view| view.portal.name),
         Kind::Account => each(client.accounts().await?, |account| account.user),

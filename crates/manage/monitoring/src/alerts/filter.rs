@@ -1,0 +1,107 @@
+//! Decides which problems and events an alert sends.
+
+use api::health::HealthCheck;
+use events::{Event, Severity};
+use settings::Alert;
+
+use super::problems::{self, CODE_PREFIX};
+
+/// The event that is recorded when an alert becomes undeliverable.
+pub(super) const FAILED: &str = "alert-failed";
+/// The check that fails while an alert is undeliverable.
+pub(super) const UNDELIVERABLE: &str = "alert-undeliverable";
+
+/// Events that a critical health check reports too.
+const COVERED_BY_CRITICAL: &[&str] = &[
+    "address-failed",
+    "address-taken",
+    "device-disk-error",
+    "device-failed",
+    "device-no-space",
+    "device-stuck",
+    "disk-damaged",
+    "disk-failed",
+    "disk-fenced",
+    "disk-missing",
+    "disk-waiting",
+    "disk-waits",
+    "mount-failed",
+    "node-lost",
+    "quorum-lost",
+    "resource-failed",
+    "resource-stuck",
+    "role-given-up",
+    "role-homeless",
+    "uplink-down",
+];
+
+/// Events that a health check reports too, possibly as a warning.
+const COVERED_BY_WARNING: &[&str] = &[
+    FAILED,
+    "branch-trouble",
+    "disk-leftover",
+    "interface-failed",
+    "link-lost",
+    "name-failed",
+    "network-split",
+    "node-quarantined",
+    "path-lost",
+    "portal-failed",
+    "room-short",
+    "witness-lost",
+];
+
+/// Warnings about refused commands and the normal steps of a failover. Alerts treat them as information.
+const ROUTINE: &[&str] = &[
+    "cluster-refused",
+    "events-suppressed",
+    "lun-reset",
+    "owner-refused",
+    "reservation-preempted",
+    "sign-in-refused",
+    "token-refused",
+];
+
+/// The lowest severity that an alert sends.
+pub(super) const fn threshold(alert: &Alert) -> Severity {
+    match alert.severity {
+        settings::Severity::Info => Severity::Info,
+        settings::Severity::Warning => Severity::Warning,
+        settings::Severity::Error => Severity::Error,
+        settings::Severity::Critical => Severity::Critical,
+    }
+}
+
+/// The lowest severity of the check that covers an event code.
+fn covering(code: &str) -> Option<Severity> {
+    match COVERED_BY_CRITICAL.contains(&code) {
+        true => Some(Severity::Critical),
+        false => COVERED_BY_WARNING
+            .contains(&code)
+            .then_some(Severity::Warning),
+    }
+}
+
+pub(super) fn wants_event(alert: &Alert, event: &Event) -> bool {
+    let (code, threshold) = (event.code.as_str(), threshold(alert));
+    if event.severity < threshold || (code == FAILED && event.subject == alert.name) {
+        return false;
+    }
+    if !alert.codes.is_empty() {
+        return alert.codes.contains(&event.code);
+    }
+    // If the check is below the alert's severity, the event is the only report.
+    let is_covered = covering(code).is_some_and(|check| check >= threshold);
+    !is_covered && (threshold == Severity::Info || !ROUTINE.contains(&code))
+}
+
+pub(super) fn wants_check(alert: &Alert, check: &HealthCheck) -> bool {
+    // The name of a check selects the check, unless it is also the code of an event.
+    let selects = |code: &String| match code.strip_prefix(CODE_PREFIX) {
+        Some(name) => name == check.name,
+        None => *code == check.name && covering(code).is_none(),
+    };
+    problems::severity(check.severity) >= threshold(alert)
+        && !(check.name == UNDELIVERABLE && check.subject == alert.name)
+        && (alert.codes.is_empty() || alert.codes.iter().any(selects))
+}

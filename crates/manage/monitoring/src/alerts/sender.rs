@@ -1,0 +1,133 @@
+//! Schedules the messages of one stream: one at a time for each alert, with pauses and retries.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use changes::Admin;
+use events::Draft;
+use tokio::task::{Id, JoinSet};
+
+use super::delivery::send;
+use super::filter::FAILED;
+use super::ledger::{Ledger, Ledgers, Receipt};
+use super::message::Message;
+use super::rules::Rule;
+use crate::limits;
+
+/// The longest error text that a ledger stores, in bytes.
+const ERROR_BYTES_MAX: usize = 300;
+
+/// The delivery attempts of one alert.
+#[derive(Debug, Default)]
+pub(super) struct Channel {
+    name: String,
+    in_flight: Option<(Id, Receipt)>,
+    /// The start of the last attempt.
+    pub(super) last: Option<Instant>,
+    /// Failed attempts in a row.
+    pub(super) failures: u32,
+    /// The last outcome for the ledger. It is kept because a write to the cluster database can fail.
+    outcome: Option<(Receipt, Option<String>)>,
+}
+
+impl Channel {
+    pub(super) fn is_due(&self, rule: &Rule, ledger: &Ledger, now: Instant) -> bool {
+        let is_urgent =
+            rule.alert.syslog.is_some() || ledger.queue.iter().any(|each| each.state.is_some());
+        let pause = match self.failures {
+            0 if !is_urgent => limits::ALERT_PAUSE,
+            0..limits::ALERT_TRIES => limits::ALERT_SHORT_PAUSE,
+            _ => limits::ALERT_TRY_AGAIN,
+        };
+        self.in_flight.is_none()
+            && (ledger.pending() > 0 || rule.alert.is_heartbeat())
+            && self.last.is_none_or(|last| now >= last + pause)
+    }
+}
+
+pub(super) struct Sender {
+    admin: Admin,
+    channels: BTreeMap<String, Channel>,
+    attempts: JoinSet<Result<(), String>>,
+}
+
+impl Sender {
+    pub(super) fn new(admin: &Admin) -> Self {
+        Self {
+            admin: admin.clone(),
+            channels: BTreeMap::new(),
+            attempts: JoinSet::new(),
+        }
+    }
+
+    pub(super) fn is_due(&mut self, id: &str, rule: &Rule, ledger: &Ledger) -> bool {
+        self.channels
+            .entry(id.to_owned())
+            .or_default()
+            .is_due(rule, ledger, tasks::now())
+    }
+
+    /// Starts to deliver the ledger's queue, unless the alert has to wait.
+    pub(super) fn send_if_due(&mut self, id: &str, rule: &Rule, ledger: &Ledger) {
+        let channel = self.channels.entry(id.to_owned()).or_default();
+        if channel.is_due(rule, ledger, tasks::now())
+            && let Ok(current) = self.admin.current()
+        {
+            let message = Message {
+                host: current.document.service.name.clone(),
+                events: ledger.queue.clone(),
+                more: ledger.more,
+            };
+            let attempt = self.attempts.spawn(send(rule.clone(), message));
+            channel.name.clone_from(&rule.alert.name);
+            channel.in_flight = Some((attempt.id(), ledger.receipt()));
+            channel.last = Some(tasks::now());
+        }
+    }
+
+    /// Waits until an attempt ends. Returns `None` if there is no outcome to wait for. Cancel safe.
+    pub(super) async fn finished(&mut self) -> Option<()> {
+        let joined = self.attempts.join_next_with_id().await?;
+        let (task, result) = joined.unwrap_or_else(|error| (error.id(), Err(error.to_string())));
+        let (channel, receipt) = self.channels.values_mut().find_map(|channel| {
+            let (_, receipt) = channel.in_flight.take_if(|(id, _)| *id == task)?;
+            Some((channel, receipt))
+        })?;
+        let Err(mut error) = result else {
+            (channel.failures, channel.outcome) = (0, Some((receipt, None)));
+            return Some(());
+        };
+        channel.failures = channel.failures.saturating_add(1);
+        if channel.failures == limits::ALERT_TRIES {
+            let message = format!(
+                "Alert \"{}\" cannot be delivered; events are queued",
+                channel.name
+            );
+            let next = "check that the alert's server is running and reachable from this host";
+            let draft = Draft::warning(FAILED, &channel.name, &message).cause(&error);
+            self.admin.events().record(draft.next_step(next));
+        }
+        if channel.failures >= limits::ALERT_TRIES {
+            error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+            // The full pause gives another node the time to take over.
+            (channel.last, channel.outcome) = (Some(tasks::now()), Some((receipt, Some(error))));
+        }
+        Some(())
+    }
+
+    /// Records the last outcome of an alert in its ledger.
+    pub(super) fn settle(&self, id: &str, ledger: &mut Ledger) {
+        if let Some((receipt, error)) = self
+            .channels
+            .get(id)
+            .and_then(|channel| channel.outcome.as_ref())
+        {
+            ledger.settle(*receipt, error.as_ref());
+        }
+    }
+
+    /// Forgets deleted alerts.
+    pub(super) fn retain(&mut self, ledgers: &Ledgers) {
+        self.channels.retain(|id, _| ledgers.contains_key(id));
+    }
+}
