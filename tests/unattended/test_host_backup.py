@@ -3,6 +3,7 @@
 import json
 import shutil
 import stat
+import tomllib
 from pathlib import Path
 
 from cluster.clustered import ask, sanctum
@@ -31,7 +32,7 @@ def stored(host):
 
 def configuration(host):
     users = [user["name"] for user in ask(host, "user", "list")]
-    devices = [(one["name"], one["naa"], one["state"]) for one in ask(host, "device", "list")]
+    devices = [(one["name"], one["live"]["naa"], one["live"]["state"]) for one in ask(host, "device", "list")]
     files = [(host.data / name).read_text() for name in ("secrets/secrets.toml", "settings/policy.toml")]
     return sanctum(host, "settings", "show"), ask(host, "host", "show"), ask(host, "token", "list"), users, devices, files
 
@@ -73,13 +74,13 @@ def test_an_old_backup_loses_no_data(context):
         sanctum(san, "device", "resize", "vault", "16M")
         sanctum(san, "device", "create", "image", "later", "--size=8M", "--encrypt")
         sanctum(san, "user", "create", "ben", "--role=viewer", "--generate")
-        keys = (san.data / "secrets/secrets.toml").read_text()
+        keys = tomllib.loads((san.data / "secrets/secrets.toml").read_text())
         assert "service is running" in with_passphrase(san, *RESTORE, fails=True)
         san.kill_service()
         assert "vault has grown" in with_passphrase(san, *RESTORE)
         san.serve()
         assert ask(san, "device", "show", "vault")["size"] == 16 * MIB
-        assert (san.data / "secrets/secrets.toml").read_text() == keys
+        assert tomllib.loads((san.data / "secrets/secrets.toml").read_text()) == keys
         assert [user["name"] for user in ask(san, "user", "list")] == ["anna"]
         assert "later" in (san.data / "before-restore-1/settings/current.toml").read_text()
 

@@ -38,7 +38,7 @@ def leaks(files, secrets):
 
 def plant_on_host(host):
     """Returns the generated secrets. All others contain `PLANTED`."""
-    host.cli.run("user", "create", "anna", "--role=administrator", "--password-file=-", stdin="PLANTED-password")
+    host.cli.run("user", "create", "anna", "--role=administrator", "--password-stdin", stdin="PLANTED-password")
     (host.srv / "settings.toml").write_text(sanctum(host, "settings", "show") + ALERT)
     made = [ask(host, "token", "create", "monitoring", "--role=viewer")["token"], token(host, "validate")]
     sanctum(host, "settings", "apply", "/srv/settings.toml", f"--reason=with {' and '.join(made)}, password: PLANTED")

@@ -110,13 +110,14 @@ impl Redactor {
     }
 
     pub(super) fn text(&self, text: &str) -> String {
-        let mut text = text.to_owned();
+        // Patterns come first, because removing an input such as `password` would hide them.
+        let mut text = Vec::from_iter(text.lines().map(|line| self.line(line))).join("\n");
         for input in &self.inputs {
             if text.contains(input) {
                 text = text.replace(input, REDACTED);
             }
         }
-        Vec::from_iter(text.lines().map(|line| self.line(line))).join("\n")
+        text
     }
 
     fn line(&self, line: &str) -> String {
