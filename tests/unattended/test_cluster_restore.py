@@ -3,7 +3,7 @@
 import shutil
 
 from cluster.clustered import add_disk, ask, form, is_whole, role, sanctum, status, token
-from cluster.guests import Counter, add_machine, boot_sector, definition
+from cluster.guests import BRIDGE, Counter, add_machine, boot_sector, definition
 from cluster.judge import image_of
 from cluster.site import NETS, site
 from harness import wait
@@ -63,7 +63,7 @@ def test_format_1_is_restored_and_nodes_return_later(context):
 @case(seconds=480)
 def test_long_one_backup_is_restored_twice(context):
     """A VM on a Sanctum SAN, and a file system on an array that fences by reservations alone."""
-    with site(context, bridge="br0") as place:
+    with site(context, bridge=BRIDGE) as place:
         place.start_san()
         place.start_nodes()
         form(place)

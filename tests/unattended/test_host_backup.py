@@ -32,7 +32,7 @@ def stored(host):
 
 def configuration(host):
     users = [user["name"] for user in ask(host, "user", "list")]
-    devices = [(one["name"], one["live"]["naa"], one["live"]["state"]) for one in ask(host, "device", "list")]
+    devices = [(one["name"], one["live"]["naa"]) for one in ask(host, "device", "list")]
     files = [(host.data / name).read_text() for name in ("secrets/secrets.toml", "settings/policy.toml")]
     return sanctum(host, "settings", "show"), ask(host, "host", "show"), ask(host, "token", "list"), users, devices, files
 
@@ -65,6 +65,7 @@ def test_a_reinstalled_host_is_restored_even_after_a_crash(context):
             (san.data / name).rename(san.data / "restore.committed" / name)
         san.serve()
         assert configuration(san) == before
+        assert ask(san, "device", "show", "vault")["live"]["state"] == "ready"
 
 
 @case(seconds=180)

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::home::{Home, Notes};
 use crate::limits;
-use crate::links::{CallError, ask_cluster};
+use crate::links::{CallError, Links, Place, ask_cluster};
 use crate::member::AskError;
 use crate::wire::{Introduction, Sealed};
 
@@ -74,9 +74,22 @@ impl ClusterBackup {
         });
         let trust = identity.await?;
         let nodes = self.state.nodes.values().flat_map(|one| &one.addresses);
-        let helpers = self.state.helpers.values().flat_map(|one| &one.addresses);
         let mut calls = JoinSet::new();
-        for &address in nodes.chain(helpers) {
+        for helper in self.state.helpers.values() {
+            for &address in &helper.addresses {
+                let Some(place) = Place::of(&helper.host, &[address]) else {
+                    continue;
+                };
+                let links = Links::new(trust.clone(), cluster.clone(), limits::CONNECT_TIME_MAX);
+                let path = format!("/api/v1/machine/clusters/{cluster}/activity");
+                calls.spawn(async move {
+                    let answer = links.call(&place, &path, &(), limits::CALL_TIME_MAX);
+                    (address, answer.await)
+                });
+            }
+        }
+        // Any voter counts at a node's address, because the nodes of an earlier restore have other keys.
+        for &address in nodes {
             let (trust, cluster) = (trust.clone(), cluster.clone());
             calls.spawn(async move {
                 (
