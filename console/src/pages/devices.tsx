@@ -11,6 +11,7 @@ import { TextField } from "../parts/fields";
 import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
 import { useMay } from "../parts/session";
+import { useCapacity } from "../parts/space";
 import {
   CacheFields,
   deviceOf,
@@ -46,6 +47,15 @@ export default function Devices() {
 
 function All() {
   const devices = api.useQuery("get", "/api/v1/devices", {}, { refetchInterval: 5000 });
+  const spaces = new Map(useCapacity().data?.devices.map((space) => [space.name, space] as const));
+  const spaceColumn = (title: string, field: "used" | "free") => ({
+    title,
+    by: ({ name }: Device) => spaces.get(name)?.[field] ?? 0,
+    cell: ({ name }: Device) => {
+      const space = spaces.get(name);
+      return space && <span className="whole">{bytes(space[field])}</span>;
+    },
+  });
   const operator = useMay("operator");
   const [adding, setAdding] = useState(false);
   const [changing, setChanging] = useState<Device>();
@@ -75,6 +85,8 @@ function All() {
                 by: (device) => device.live?.size ?? 0,
                 cell: (device) => bytes(device.live?.size ?? 0),
               },
+              spaceColumn("Used", "used"),
+              spaceColumn("Free", "free"),
               {
                 title: "Status",
                 by: (device) => device.live?.state ?? "",

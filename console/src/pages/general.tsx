@@ -1,66 +1,63 @@
-/** The host at a glance, and the others that it knows. */
+/** The dashboard: health, topology, capacity, resource usage and recent events. */
 
-import { Alert, Button, Card, CardBody, CardTitle, Grid, GridItem, List, ListItem } from "@patternfly/react-core";
+import { Button, Card, CardBody, CardTitle, Grid, GridItem, List, ListItem } from "@patternfly/react-core";
 import { useState } from "react";
 import { Link } from "wouter";
 import { api, base, isLocal, type Schemas } from "../api/client";
-import { withCode } from "../parts/code";
 import { Facts } from "../parts/facts";
 import { eventColumns } from "../parts/happened";
 import { Connect, isThis, useKnown } from "../parts/hosts";
-import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
-import { isMember } from "../parts/member";
 import { Answered } from "../parts/trouble";
+import { HostUsage } from "../parts/usage";
 import { View } from "../parts/view";
 import { duration, some } from "../parts/words";
+import { Capacity } from "./dashboard/capacity";
+import { Health, useHealth } from "./dashboard/health";
+import { Topology } from "./dashboard/topology";
 
 export default function General() {
   const status = api.useQuery("get", "/api/v1/status", {}, { refetchInterval: 5000 });
   const host = api.useQuery("get", "/api/v1/host");
   const events = api.useQuery("get", "/api/v1/events", { params: { query: { limit: 10 } } });
+  const health = useHealth();
+  const checks = health.error ? undefined : health.data?.checks;
   return (
     <View title="Dashboard">
       <Answered of={status}>
         {(status) => (
           <Grid hasGutter>
             <GridItem>
-              <Attention lines={status.attention} />
+              <Health query={health} />
             </GridItem>
-            <GridItem lg={6}>
-              <Card isFullHeight>
-                <CardTitle component="h2">This host</CardTitle>
-                <CardBody>
-                  <Facts columns="2Col" facts={facts(status, host.data)} />
-                </CardBody>
-              </Card>
-            </GridItem>
-            <GridItem lg={6}>
-              <Card isFullHeight>
-                <CardTitle component="h2">Other hosts</CardTitle>
-                <CardBody>
-                  <Others />
-                </CardBody>
-              </Card>
-            </GridItem>
+            <Panel title="Topology">
+              <Answered of={host}>{(host) => <Topology status={status} host={host} checks={checks} />}</Answered>
+            </Panel>
+            <Panel title="Capacity">
+              <Capacity />
+            </Panel>
             <GridItem>
-              <Card>
-                <CardTitle component="h2">Recent events</CardTitle>
-                <CardBody>
-                  <Answered of={events}>
-                    {(events) => (
-                      <Listing
-                        label="events"
-                        rows={[...events].reverse()}
-                        keyOf={(event) => event.id}
-                        columns={eventColumns}
-                        empty="No events have been logged."
-                      />
-                    )}
-                  </Answered>
-                </CardBody>
-              </Card>
+              <HostUsage iscsi={status.role === "san" || status.devices.total > 0} />
             </GridItem>
+            <Panel title="This host" half>
+              <Facts columns="2Col" facts={facts(status, host.data)} />
+            </Panel>
+            <Panel title="Other hosts" half>
+              <Others />
+            </Panel>
+            <Panel title="Recent events">
+              <Answered of={events}>
+                {(events) => (
+                  <Listing
+                    label="events"
+                    rows={[...events].reverse()}
+                    keyOf={(event) => event.id}
+                    columns={eventColumns}
+                    empty="No events have been logged."
+                  />
+                )}
+              </Answered>
+            </Panel>
           </Grid>
         )}
       </Answered>
@@ -68,18 +65,14 @@ export default function General() {
   );
 }
 
-function Attention({ lines }: { lines: string[] }) {
-  if (!lines.length) return <Alert isInline variant="success" title="No problems detected" />;
-  return (
-    <Alert isInline variant="warning" title={`${some(lines.length, "problem")} detected`}>
-      <List>
-        {lines.map((line) => (
-          <ListItem key={line}>{withCode(line)}</ListItem>
-        ))}
-      </List>
-    </Alert>
-  );
-}
+const Panel = ({ title, half, children }: { title: string; half?: boolean; children: React.ReactNode }) => (
+  <GridItem lg={half ? 6 : 12}>
+    <Card isFullHeight>
+      <CardTitle component="h2">{title}</CardTitle>
+      <CardBody>{children}</CardBody>
+    </Card>
+  </GridItem>
+);
 
 function facts(status: Schemas["Status"], host?: Schemas["HostView"]): [string, React.ReactNode][] {
   return [
@@ -147,28 +140,11 @@ function Manage() {
 
 /** Each host has a console of its own; who has many of them goes there by the command line. */
 function Others() {
-  const host = api.useQuery("get", "/api/v1/host");
-  const cluster = api.useQuery("get", "/api/v1/cluster", {}, { enabled: isMember(host.data) });
-  const nodes = cluster.data?.nodes ?? [];
+  if (isLocal) return <Manage />;
   return (
     <>
-      {nodes.length > 0 && (
-        <List aria-label="Cluster nodes">
-          {nodes.map((node) => (
-            <ListItem key={node.name}>
-              {node.name} ({labelOf(node.state)})
-            </ListItem>
-          ))}
-        </List>
-      )}
-      {isLocal ? (
-        <Manage />
-      ) : (
-        <>
-          <p>To manage several hosts in one web console, install the sanctum package on your workstation and run:</p>
-          <pre className="exact below">sanctum console</pre>
-        </>
-      )}
+      <p>To manage several hosts in one web console, install the sanctum package on your workstation and run:</p>
+      <pre className="exact below">sanctum console</pre>
     </>
   );
 }

@@ -52,7 +52,7 @@ export default function Performance() {
   return (
     <View
       title="Performance"
-      about="Device I/O statistics. History is kept for 24 hours and is reset when the service restarts."
+      about="I/O of each device for up to 24 hours since the service started. The dashboard has 30 days of totals."
       actions={choice}
     >
       <Grid hasGutter>

@@ -7,7 +7,8 @@ import uPlot from "uplot";
 interface Line {
   label: string;
   color: string;
-  values: number[];
+  /** Null leaves a gap. */
+  values: (number | null)[];
 }
 
 interface Props {
@@ -23,18 +24,26 @@ interface Props {
   least: number;
   /** Bytes have round numbers of their own. */
   binary?: boolean;
+  /** In pixels. */
+  height?: number;
 }
 
-const HEIGHT = 220;
 /** 1, 2, 4 … up to a petabyte. */
 const POWERS = Array.from({ length: 51 }, (_, power) => 2 ** power);
 
 /** Says the newest values below a chart, until somebody points at others. */
 const tellNewest = (chart: uPlot) => {
-  if ((chart.cursor.idx ?? undefined) === undefined) chart.setLegend({ idx: chart.data[0].length - 1 });
+  const idx = Array.from(chart.data[1] ?? [], (value) => value !== null).lastIndexOf(true);
+  if ((chart.cursor.idx ?? undefined) === undefined && idx >= 0) chart.setLegend({ idx });
 };
 
-export function Chart({ title, times, lines, span, words, least, binary = false }: Props) {
+/** A value between two gaps has no line, so it gets a dot. */
+function isolated(chart: uPlot, series: number): number[] {
+  const has = (index: number) => typeof chart.data[series]?.[index] === "number";
+  return [...chart.data[0].keys()].filter((index) => has(index) && !has(index - 1) && !has(index + 1));
+}
+
+export function Chart({ title, times, lines, span, words, least, binary = false, height = 220 }: Props) {
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const wording = useRef(words);
@@ -55,17 +64,21 @@ export function Chart({ title, times, lines, span, words, least, binary = false 
     const chart = new uPlot(
       {
         width: element.clientWidth,
-        height: HEIGHT,
+        height,
         series: [
           {},
           ...lines.map(({ label, color }) => ({
             label,
             stroke: color,
             width: 2,
+            points: { show: true, size: 5, fill: color, filter: isolated },
             value: (_: uPlot, value: number | null) => (value === null ? "" : wording.current(value)),
           })),
         ],
-        axes: [axis, { ...axis, ...values, ...(binary && { incrs: POWERS }) }],
+        axes: [
+          { ...axis, space: 60 },
+          { ...axis, ...values, ...(binary && { incrs: POWERS }) },
+        ],
         scales: {
           // Not what it is given: of a single point that is wrong by years.
           x: {
@@ -83,7 +96,7 @@ export function Chart({ title, times, lines, span, words, least, binary = false 
     );
     plot.current = chart;
     tellNewest(chart);
-    const resized = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
+    const resized = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height }));
     resized.observe(element);
     const dressed = new MutationObserver(() => chart.redraw());
     dressed.observe(document.documentElement, { attributeFilter: ["class"] });
@@ -93,7 +106,11 @@ export function Chart({ title, times, lines, span, words, least, binary = false 
       chart.destroy();
       plot.current = null;
     };
-  }, [names, span, least, binary]);
+  }, [names, span, least, binary, height]);
   useEffect(() => plot.current?.setData(latest.current));
-  return <div ref={place} className="chart" role="img" aria-label={title} />;
+  const summary = lines.map(({ label, values }) => {
+    const known = values.filter((value) => value !== null);
+    return `${label}: latest ${words(known.at(-1) ?? 0)}, peak ${words(Math.max(0, ...known))}.`;
+  });
+  return <div ref={place} className="chart" role="img" aria-label={title} aria-description={summary.join(" ")} />;
 }

@@ -2,10 +2,11 @@
 
 import { Button, FormGroup, List, ListItem } from "@patternfly/react-core";
 import { useState } from "react";
-import { api, type Schemas } from "../api/client";
+import { api, problemOf, type Schemas } from "../api/client";
 import { contentsOf } from "./contents";
 import { CheckField, ChoiceField, SelectField, TextField } from "./fields";
 import { useMay } from "./session";
+import { SpaceNote } from "./space";
 import { Answered, Trouble } from "./trouble";
 import { bytes, sizeOf } from "./words";
 
@@ -162,10 +163,22 @@ export function PlaceFields({ storage, change }: Props) {
               wrong={storage.path !== "" && wrong.path}
             />
           )}
+          <NewImageSpace storage={storage} />
         </>
       )}
     </>
   );
+}
+
+/** Free space for the image file that is about to be created, if there is one. */
+export function NewImageSpace({ storage }: { storage: Storage }) {
+  const enabled = storage.type === "disk" && storage.kind === "image" && !storage.existing && !wrongPlace(storage).path;
+  // Only the directory matters, so typing the file name sends no requests.
+  const query = storage.path ? { path: storage.path.replace(/[^/]*$/, "new.img") } : {};
+  const space = api.useQuery("get", "/api/v1/capacity/image", { params: { query } }, { enabled });
+  if (!enabled) return null;
+  if (space.error) return <p className="subtle">{`Free space is unknown: ${problemOf(space.error).what}`}</p>;
+  return space.data && <SpaceNote space={space.data} added={sizeOf(storage.size) ?? 0} thick={storage.preallocated} />;
 }
 
 export function OptionFields({ storage, change }: Props) {

@@ -6,6 +6,7 @@ import { answerOf } from "../../parts/act";
 import { FormDialog } from "../../parts/dialog";
 import { useEdit } from "../../parts/edit";
 import { CheckField, ChoiceField, TextField } from "../../parts/fields";
+import { SpaceNote, useDeviceSpace } from "../../parts/space";
 import { caches, LimitField, owners } from "../../parts/storage";
 import { Theirs } from "../../parts/theirs";
 import { bytes, sizeOf } from "../../parts/words";
@@ -36,6 +37,7 @@ export function Change({ device, onClose }: { device: Device; onClose: () => voi
   const [threshold, setThreshold] = useState(values.space_threshold ? bytes(values.space_threshold) : "");
   const wantedThreshold = threshold.trim() ? sizeOf(threshold) : 0;
   const wrongThreshold = wantedThreshold === undefined && "Enter a size, such as 50 GiB.";
+  const { fileSystem } = useDeviceSpace(device.name);
   const path = { device: device.name };
   const edit = useEdit({
     was: device,
@@ -67,6 +69,13 @@ export function Change({ device, onClose }: { device: Device; onClose: () => voi
           }}
           help="A device can be expanded while it is in use. It cannot be shrunk."
           wrong={wrong}
+        />
+      )}
+      {device.kind === "image" && fileSystem && (
+        <SpaceNote
+          space={fileSystem}
+          added={(wanted ?? 0) - device.size}
+          thick={device.provisioning === "preallocated"}
         />
       )}
       {device.kind !== "iso" && (

@@ -9,6 +9,7 @@ import { Facts } from "../../parts/facts";
 import { labelOf, yesNo } from "../../parts/labels";
 import { Listing } from "../../parts/listing";
 import { useMay } from "../../parts/session";
+import { untilFull, useDeviceSpace } from "../../parts/space";
 import { owners } from "../../parts/storage";
 import { Answered } from "../../parts/trouble";
 import { View } from "../../parts/view";
@@ -67,6 +68,9 @@ export function DevicePage({ name }: { name: string }) {
             <Part title="Summary">
               <Summary device={device} />
             </Part>
+            <Part title="Capacity">
+              <Space name={name} />
+            </Part>
             <Part title="Cache">
               <Cache device={device} />
             </Part>
@@ -101,6 +105,23 @@ function Summary({ device }: { device: Device }) {
         ["Read-only", "read_only" in device && yesNo(device.read_only)],
         ["Low-space warning", device.space_threshold ? `Below ${bytes(device.space_threshold)}` : undefined],
         ["Failover cluster", exact(live?.cluster?.id)],
+      ]}
+    />
+  );
+}
+
+function Space({ name }: { name: string }) {
+  const { device, fileSystem } = useDeviceSpace(name);
+  if (!device) return "The device's space has not been measured yet.";
+  const days = device.days_until_full;
+  return (
+    <Facts
+      facts={[
+        ["Provisioned", bytes(device.provisioned)],
+        ["Used", bytes(device.used)],
+        ["Free", bytes(device.free)],
+        ["File system", fileSystem && `${fileSystem.mount_point} (${bytes(fileSystem.free)} free)`],
+        ["File system full in", typeof days === "number" && untilFull(days)],
       ]}
     />
   );

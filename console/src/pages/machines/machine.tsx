@@ -1,6 +1,6 @@
 /** A virtual machine: how it is, where it runs, what is done with it. */
 
-import { Button, Stack } from "@patternfly/react-core";
+import { Button, Stack, StackItem } from "@patternfly/react-core";
 import type { IAction } from "@patternfly/react-table";
 import { useState } from "react";
 import { Link } from "wouter";
@@ -10,6 +10,7 @@ import { Ask, type Question } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
 import { labelOf } from "../../parts/labels";
 import { Answered, Nothing } from "../../parts/trouble";
+import { VmUsage } from "../../parts/usage";
 import { View } from "../../parts/view";
 import { bytes, some } from "../../parts/words";
 import { type Asked, type Cluster, useMayAct } from "../cluster/acts";
@@ -122,6 +123,8 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
   const at = { params: { path: { role: name } } };
   const machine = api.useQuery("get", "/api/v1/cluster/machines/{role}", at, { refetchInterval: 1000 });
   const role = cluster.roles.find((role) => role.name === name);
+  // A witness shows VMs too, but has no access to their history.
+  const isNode = cluster.nodes.some((node) => node.name === cluster.told_by);
   const back = <Link href="/">Virtual machines</Link>;
   if (!role) {
     return (
@@ -150,6 +153,11 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
             <Part title="Summary">
               <Stand machine={machine} />
             </Part>
+            {isNode && (
+              <StackItem>
+                <VmUsage key={name} name={name} />
+              </StackItem>
+            )}
             <Part title="Hardware">
               <Has machine={machine} role={role.role} />
             </Part>

@@ -14,6 +14,7 @@ import {
   CacheFields,
   deviceOf,
   KindFields,
+  NewImageSpace,
   OptionFields,
   PlaceFields,
   type Storage,
@@ -188,7 +189,7 @@ function Fields(known: Known) {
         <Stack hasGutter>
           <Title headingLevel="h2">Review</Title>
           <Facts columns="2Col" facts={summary(wish, name)} />
-          {task && <TaskProgress task={task} />}
+          {task ? <TaskProgress task={task} /> : <NewImageSpace storage={wish} />}
           {review.error !== undefined && <Trouble error={review.error} />}
           {!ready && (
             <Alert isInline variant="warning" title="An earlier step is incomplete. Go back and complete it." />
