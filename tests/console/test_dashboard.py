@@ -149,7 +149,6 @@ def test_long_the_diagram_follows_a_cluster(context: Context) -> None:
                 _shows_graphs(other)
                 assert other.barriers() == []
                 assert other.page.get_by_role("main").evaluate("(main) => main.scrollWidth <= main.clientWidth")
-                other.picture(f"TMP{width}", 2000)
                 other.context.close()
             place.power_off(place.san)
             _shows_state(window, "Nodes", first.label, "No quorum", "critical")
