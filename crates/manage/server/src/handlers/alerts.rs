@@ -1,7 +1,7 @@
 //! `/alerts`: the alerts in this host's settings and in the cluster database.
 
 use api::alerts::{AlertChange, AlertScope, AlertView, NewAlert};
-use api::operations::table as op;
+use api::operations::table::alerts as op;
 use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
