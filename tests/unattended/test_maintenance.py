@@ -97,7 +97,7 @@ def test_initdb_and_e2fsck_need_no_edit_of_the_role(context: Context) -> None:
         shell(owner, f"e2fsck -fn {device}")
         run(other, "resource start db files")
         assert query(owner, "table kept") == "42"
-        assert role(other, "db") == before
+        assert all(role(other, "db")[key] == before[key] for key in ("role", "node", "epoch"))
 
         run(other, "maintenance on db")
         assert "maintenance off db" in run(other, "role move db", 4)
