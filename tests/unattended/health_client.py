@@ -30,7 +30,7 @@ def expect_checks(cli: Cli, *wanted: str, cluster: bool = False) -> list[dict[st
 
     The hosts of a `cluster` share the test machine's disk, whose checks are ignored.
     """
-    ignored = ("file-system-space", "disk-health") if cluster else ()
+    ignored = ("file-system-space", "overcommitted", "disk-health") if cluster else ()
     found: list[dict[str, Any]] = []
 
     def names() -> list[str]:

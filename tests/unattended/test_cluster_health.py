@@ -116,3 +116,21 @@ def test_long_benchmark(context):
 
         wait.until("ten evaluations", sample, 300, step=2)
         context.note(f"ms: least {min(durations):.0f}, median {statistics.median(durations):.0f}, most {max(durations):.0f}")
+
+
+@case(seconds=400)
+def test_long_an_attached_disk_loses_its_paths(context):
+    with site(context, nodes=1, san=(STORAGE, PRIVATE)) as place:
+        place.start_san()
+        place.start_nodes()
+        (node,), san = place.nodes, place.san
+        second = f"{place.address(san, PRIVATE)}:3260"
+        san.cli.add_portal("second", second)
+        sanctum(node, "initiator", "connect", place.add_disk("data"), "--portal", place.portal, "--portal", second)
+        everywhere(context, [node])
+        place.cut(node, san, PRIVATE)
+        assert everywhere(context, [node], "path-lost warning")[0]["subject"] == second
+        place.cut(node, san, STORAGE)
+        everywhere(context, [node], "attachment-down critical", "path-lost warning")
+        place.mend()
+        everywhere(context, [node])

@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,10 @@ def serve(context, path):
     target = Target(ports.iqn("health"), (Lun(1, Device("data", 16 * MIB, path=path)),))
     context.server.add_target(target)
     return log_in(context, target)
+
+
+def faulty(context, name):
+    return FaultyFile(replace(context, directory=small(context, 100 * MIB, name)), 16 * MIB)
 
 
 def fill(place, free):
@@ -133,12 +138,12 @@ def test_overcommitment_and_days_until_full(context):
 @case(seconds=240, needs=("sanctum",))
 def test_a_hung_disk_blocks_nothing(context):
     """One file system answers nothing, not even `stat`. Another answers everything but I/O."""
-    dead, stuck = FaultyFile(context, 16 * MIB, "dead.img"), FaultyFile(context, 16 * MIB, "stuck.img")
+    dead, stuck = faulty(context, "dead"), faulty(context, "stuck")
     place = small(context, 100 * MIB)
     context = service(context)
     cli = context.server.cli
-    cli.create_device(Device("dead", 16 * MIB, path=dead.path, thin=False))
-    target = Target(ports.iqn("health"), (Lun(1, Device("stuck", 16 * MIB, path=stuck.path, thin=False)),))
+    cli.create_device(Device("dead", 16 * MIB, path=dead.path))
+    target = Target(ports.iqn("health"), (Lun(1, Device("stuck", 16 * MIB, path=stuck.path)),))
     context.server.add_target(target)
     session = log_in(context, target)
     cli.create_device(Device("good", 16 * MIB, path=place / "good.img"))
@@ -239,3 +244,17 @@ def test_promtool_accepts_the_rules_and_they_fire(tmp_path):
     for words in (("check", "rules", RULES), ("test", "rules", tmp_path / "test.yml")):
         done = run("promtool", *words)
         assert done.returncode == 0, done
+
+
+@case(seconds=120, needs=("sanctum",))
+def test_a_failed_flush_outlasts_the_fault(context):
+    file = faulty(context, "disk")
+    context = service(context)
+    target = Target(ports.iqn("health"), (Lun(1, Device("data", 16 * MIB, path=file.path, cache="write-back")),))
+    context.server.add_target(target)
+    session = log_in(context, target)
+    write(session, 0, b"x" * 4096).good()
+    file.tell("fail sync EIO")
+    session.run(scsi.synchronize_cache10())
+    file.tell("heal")
+    assert "a flush failed" in expect_checks(context.server.cli, "device-failed critical")[0]["cause"]

@@ -289,3 +289,75 @@ impl Cluster<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::tracker::covers;
+
+    fn view() -> ClusterView {
+        let node = |name| json!({"name": name, "state": "up", "version": "", "addresses": [], "roles": []});
+        let view = json!({
+            "name": "site", "id": "", "addresses": [], "sensitivity": "normal", "feature_level": 5, "told_by": "a",
+            "leader": "a", "quorum": true, "voters": [], "nodes": [node("a"), node("b")], "networks": [], "disks": [],
+            "roles": [], "events": [],
+        });
+        serde_json::from_value(view).unwrap()
+    }
+
+    /// The checks that can start, if the clock of host `b` is `offset` milliseconds ahead.
+    fn found(view: ClusterView, offset: i64, checks: Vec<HealthCheck>) -> Vec<HealthCheck> {
+        let mut findings = Findings::default();
+        let cluster = Cluster {
+            view,
+            state: &State::default(),
+            peers: &[(
+                "b".to_owned(),
+                Peer {
+                    offset,
+                    ..Peer::default()
+                },
+            )],
+            lost_portals: None,
+            previous: &Health {
+                checks,
+                ..Health::default()
+            },
+            now: 0,
+        };
+        cluster.check(&mut findings);
+        findings
+            .checks
+            .retain(|check| !covers(&findings.unknown, check));
+        findings.checks
+    }
+
+    #[test]
+    fn clock_skew_clears_at_half_of_its_threshold() {
+        assert_eq!(found(view(), 1900, Vec::new()), []);
+        let skew = found(view(), -2500, Vec::new());
+        assert_eq!(skew[0].message, "the clock of a is 2.5 s ahead of b");
+        assert_eq!(found(view(), 1900, skew.clone()).len(), 1);
+        assert_eq!(found(view(), 900, skew), []);
+    }
+
+    #[test]
+    fn the_hosts_of_a_stopped_cluster_may_go_down() {
+        let names = |view: &ClusterView| {
+            Vec::from_iter(
+                found(view.clone(), 0, Vec::new())
+                    .into_iter()
+                    .map(|check| check.name),
+            )
+        };
+        let mut view = view();
+        view.nodes[1].state = "down".to_owned();
+        assert_eq!(names(&view), ["node-down"]);
+        view.quorum = false;
+        assert_eq!(names(&view), ["quorum-lost"]);
+        view.stopped = true;
+        assert_eq!(names(&view), ["cluster-stopped"]);
+    }
+}
