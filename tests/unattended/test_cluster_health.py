@@ -5,7 +5,7 @@ import re
 import statistics
 import time
 
-from cluster.clustered import add_disk, form, is_whole, sanctum, status
+from cluster.clustered import add_disk, form, is_whole, role, sanctum, status
 from cluster.site import PRIVATE, STORAGE, site
 from harness import wait
 from harness.model import MIB
@@ -51,8 +51,8 @@ def test_long_each_fault_is_one_check(context):
         nodes, san = place.nodes, place.san
         san.cli.add_portal("second", f"{place.address(san, PRIVATE)}:3260")
         add_disk(place, "data", "--format=ext4")
-        role = ["--disk=data", "--mount=/mnt/data", "--program", "/bin/sleep", "--", "infinity"]
-        sanctum(nodes[0], "cluster", "role", "add", "db", *role)
+        words = ["--disk=data", "--mount=/mnt/data", "--program", "/bin/sleep", "--", "infinity"]
+        sanctum(nodes[0], "cluster", "role", "add", "db", *words)
         wait.until("all roles run", lambda: is_whole(place), 60)
         wait.until("the role's file system", lambda: all("/mnt/data" in node.cli.table("capacity") for node in nodes), 30)
         everywhere(context, nodes)
@@ -65,7 +65,9 @@ def test_long_each_fault_is_one_check(context):
         sanctum(nodes[0], "cluster", "maintenance", "on", "db")
         everywhere(context, nodes, "maintenance-mode warning")
         sanctum(nodes[0], "cluster", "maintenance", "off", "db")
-        request(nodes[0].cli, "cluster/roles/db/fail", {"resource": "program"})
+        resources = role(nodes[0], "db")["resources"]
+        program = next(one["name"] for one in resources if one["what"].startswith("program"))
+        request(nodes[0].cli, "cluster/roles/db/fail", {"resource": program})
         everywhere(context, nodes, "role-failed critical")
         everywhere(context, nodes)
 
@@ -102,9 +104,9 @@ def test_long_benchmark(context):
         node.cli.run("settings", "apply", "-", stdin=text, seconds=300)
         # A paused node accepts no roles. That is the worst case: every role has a failing check.
         sanctum(node, "cluster", "node", "pause", node.label)
-        role = {"resources": {"main": {"kind": {"type": "program", "program": "/bin/true"}}}}
+        definition = {"resources": {"main": {"kind": {"type": "program", "program": "/bin/true"}}}}
         for number in range(1000):
-            request(node.cli, "cluster/roles", {"name": f"r{number}", "role": role})
+            request(node.cli, "cluster/roles", {"name": f"r{number}", "role": definition})
         wait.until("all checks", lambda: sum(one["name"] == "role-failed" for one in checks(node.cli)) >= 1000, 120, step=1)
         assert len(json.loads(request(node.cli, "capacity"))["devices"]) == 1000
         durations = set()

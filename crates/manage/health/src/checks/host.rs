@@ -58,10 +58,23 @@ pub(crate) fn attachment(id: &str, status: &Status, findings: &mut Findings) {
     match status.state {
         State::Offline => {}
         State::Online => {
-            let lost = status.paths.iter().filter(|path| !path.ready);
-            findings.checks.extend(lost.map(|path| {
-                path_lost(path.home).cause(path.trouble.as_ref().unwrap_or(&path.state))
-            }));
+            for path in &status.paths {
+                // A path that cannot reach its own portal logs in through the portal of another path.
+                let mut others = status.paths.iter().filter(|other| other.home != path.home);
+                let cause = if !path.ready {
+                    path.trouble.as_ref().unwrap_or(&path.state).clone()
+                } else if others
+                    .any(|other| other.home == path.portal && other.portal == path.portal)
+                {
+                    format!(
+                        "the path now shares portal {} with another path",
+                        path.portal
+                    )
+                } else {
+                    continue;
+                };
+                findings.checks.push(path_lost(path.home).cause(cause));
+            }
         }
         State::Connecting | State::WaitingForPaths | State::Fenced | State::Failed => {
             let message = format!(
