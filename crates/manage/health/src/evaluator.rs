@@ -183,7 +183,7 @@ impl Evaluator {
                     .document
                     .alerts
                     .iter()
-                    .any(|alert| alert.codes.is_empty())
+                    .any(|alert| alert.sends_all_problems())
             }),
             checks: own.take(limits::REPORT_ENTRIES_MAX).cloned().collect(),
             file_systems: capacity.file_systems.clone(),
