@@ -22,7 +22,7 @@ const BRANCH: Page["of"] = ["branch"];
 
 export const pages: Record<string, Page[]> = {
   Host: [
-    { path: "/", title: "Dashboard", help: "administration", view: lazy(() => import("./pages/general")) },
+    { path: "/", title: "Dashboard", help: "health", view: lazy(() => import("./pages/general")) },
     {
       path: "/performance",
       title: "Performance",
@@ -36,7 +36,7 @@ export const pages: Record<string, Page[]> = {
     {
       path: "/people",
       title: "Users and tokens",
-      help: "administration",
+      help: "users",
       view: lazy(() => import("./pages/people")),
       least: "administrator",
     },

@@ -15,6 +15,7 @@ PAGES = {
     "/": "Recent events",
     "/performance": "Current activity",
     "/events": "Message",
+    "/alerts": "Create alert",
     "/settings": "Active settings",
     "/people": "Create user",
     "/targets": "IQN",

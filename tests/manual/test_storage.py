@@ -58,8 +58,8 @@ def test_administration(site):
     assert "iqn." in output(outputs, "--on san1 target list")
     san = site.host("san1")
     assert [portal["name"] for portal in json.loads(san.check("sanctum portal list --json"))] == ["portal0"]
-    san.write("alerts.toml", san.check("sanctum settings show") + pages.toml("administration")[0])
-    assert "admins@example.com" in san.check("sanctum settings diff alerts.toml")
+    san.write("alerts.toml", san.check("sanctum settings show") + pages.toml("alerts")[0])
+    assert "operations@example.com" in san.check("sanctum settings diff alerts.toml")
 
 
 def test_troubleshooting(site):
