@@ -1,7 +1,8 @@
 """The cluster stores of nodes and a witness that the release wrote open with all of their contents."""
 
-from compat import compare, level4, release, scenes, transcript
+from compat import compare, level4, level5, release, scenes, transcript
 from harness import wait
+from unattended import accounts
 
 
 def definitions(roles):
@@ -41,3 +42,21 @@ def test_stores_at_level_4_open(network):
     node = network.hosts["node2"]
     wait.until("quorum", lambda: node.sanctum("cluster status")["quorum"], 60)
     assert_level_4(node)
+
+
+def test_stores_at_level_5_open(network):
+    for name in level4.MEMBERS:
+        accounts.start(network.restore(name, level5.FIXTURES))
+    node = network.hosts["node2"]
+    wait.until("the last change", lambda: node.sanctum("cluster status").get("maintenance"), 60, step=0.2)
+    assert_level_4(node)
+    assert node.sanctum("cluster status")["stopped"]
+    assert node.sanctum("cluster role show db")["stopped"] == ["files", "share", "unit"]
+    assert accounts.sign_in(node, "oncall", level5.PASSWORD).json()["role"] == "operator"
+    alert = node.sanctum("alert show log")
+    assert (alert["scope"], alert["type"], alert["severity"]) == ("cluster", "syslog", "critical")
+    node.sanctum("cluster start")
+    node.sanctum("cluster maintenance off")
+    web = node.sanctum("cluster role show web")
+    assert (web["maintenance"], web["state"]) == (True, "offline")
+    assert node.sanctum("cluster role start web")["state"] == "online"

@@ -35,7 +35,9 @@ def follow_maintenance(site):
     unit = "sanctum-ups-start.service"
     node.write(unit, pages.file("maintenance", f"/etc/systemd/system/{unit}"))
     node.check(f"cp {unit} /run/units && systemctl daemon-reload && systemctl start {unit}")
-    wait.until("the unit has finished", lambda: "stopped-by-ups" not in node.check("ls /var/lib/sanctum"), SECONDS, step=0.2)
+    wait.until(
+        "the unit has finished", lambda: "stopped-by-ups" not in node.check("ls /var/lib/sanctum"), SECONDS, step=0.2
+    )
     client.check("pg_isready -h 10.0.1.50 -p 5433")
 
 

@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator
 
 from cluster.clustered import add_disk, ask, form, role, status
+from cluster.guests import BRIDGE, Counter, add_machine, definition
 from cluster.machine import Machine
 from cluster.scene import told
 from cluster.site import ROLE, Site, site
@@ -38,8 +39,8 @@ sleep infinity & wait
 
 
 @contextlib.contextmanager
-def cluster(context: Context) -> Iterator[Site]:
-    with site(context) as place:
+def cluster(context: Context, bridge: str = "") -> Iterator[Site]:
+    with site(context, bridge=bridge) as place:
         place.start_san()
         place.start_nodes()
         form(place)
@@ -64,7 +65,9 @@ def shell(host: Machine, line: str, *, check: bool = True) -> subprocess.Complet
 
 def query(host: Machine, sql: str) -> str:
     """Runs SQL as soon as PostgreSQL accepts connections."""
-    wait.until("PostgreSQL", lambda: shell(host, "pg_isready -h /srv/data/db", check=False).returncode == 0, SECONDS, step=0.2)
+    wait.until(
+        "PostgreSQL", lambda: shell(host, "pg_isready -h /srv/data/db", check=False).returncode == 0, SECONDS, step=0.2
+    )
     return shell(host, f"psql -h /srv/data/db -U postgres -Atc '{sql}'").stdout.strip()
 
 
@@ -82,7 +85,10 @@ def test_initdb_and_e2fsck_need_no_edit_of_the_role(context: Context) -> None:
         assert "address, data, files, setpriv" in run(other, f"{create} --stopped typo -- {server}", 2)
         assert "stopped: setpriv" in run(other, f"{create} --stopped setpriv -- {server}")
         before = role(other, "db")
-        shell(owner, f"install -d -o postgres /srv/data/db && setpriv {AS_POSTGRES} {POSTGRES}/initdb -N -A trust /srv/data/db")
+        shell(
+            owner,
+            f"install -d -o postgres /srv/data/db && setpriv {AS_POSTGRES} {POSTGRES}/initdb -N -A trust /srv/data/db",
+        )
         run(other, "resource start db setpriv")
         query(owner, "create table kept as select 42")
 
@@ -111,8 +117,12 @@ def test_initdb_and_e2fsck_need_no_edit_of_the_role(context: Context) -> None:
 
         run(other, "maintenance on")
         place.power_off(owner)
-        wait.until("the role is down", lambda: "maintenance mode" in role(other, "db").get("why", ""), SECONDS, step=0.2)
-        wait.until("the cluster address is online", lambda: role(other, "cluster")["state"] == "online", SECONDS, step=0.2)
+        wait.until(
+            "the role is down", lambda: "maintenance mode" in role(other, "db").get("why", ""), SECONDS, step=0.2
+        )
+        wait.until(
+            "the cluster address is online", lambda: role(other, "cluster")["state"] == "online", SECONDS, step=0.2
+        )
         assert "node" not in role(other, "db")
         run(other, "role start db")
         assert query(other, "table kept") == "42"
@@ -125,7 +135,9 @@ def test_a_slow_or_failed_start_shows_the_output(context: Context) -> None:
         (owner.srv / "slow").write_text(AGENT)
         agents = "/usr/lib/ocf/resource.d"
         shell(owner, f"mount -t tmpfs -o mode=755 agents {agents} && install -D /srv/slow {agents}/test/slow")
-        waiting = other.start(words(other, f"role create app --agent test:slow --possible-owner node2 --wait {SECONDS}"))
+        waiting = other.start(
+            words(other, f"role create app --agent test:slow --possible-owner node2 --wait {SECONDS}")
+        )
         wait.until("live output", lambda: "slow on node2: replaying the journal" in waiting.output(), SECONDS)
         assert "replaying the journal" in run(other, "role show app")
         (owner.srv / "continue").touch()
@@ -145,9 +157,16 @@ def test_a_site_stops_and_starts_in_order_across_a_power_outage(context: Context
         first, second = place.nodes
         add_disk(place, "data", "--format=ext4")
         (second.srv / "service").write_text(SERVICE)
-        for name, options in {"db": "--disk data --mount /srv/data", "app": "--start-after db", "idle": "--offline"}.items():
+        for name, options in {
+            "db": "--disk data --mount /srv/data",
+            "app": "--start-after db",
+            "idle": "--offline",
+        }.items():
             delay = "--start-delay 1" if name == "app" else ""
-            run(first, f"role create {name} {options} {delay} --possible-owner node2 --program /bin/sh -- /srv/service {name}")
+            run(
+                first,
+                f"role create {name} {options} {delay} --possible-owner node2 --program /bin/sh -- /srv/service {name}",
+            )
         shell(second, "echo unsynced > /srv/data/file")
 
         def order() -> list[str]:
@@ -183,3 +202,45 @@ def test_a_site_stops_and_starts_in_order_across_a_power_outage(context: Context
         assert role(first, "idle")["state"] == "offline"
         assert [node["state"] for node in status(first)["nodes"]] == ["up", "up"]
         assert NODE_LOST not in event_numbers(first)
+
+
+def reboot(place: Site, nodes: list[Machine]) -> None:
+    """Shuts the nodes down at the same time, as systemd does, and boots them."""
+    for node in nodes:
+        (node.srv / "systemctl").write_text("#!/bin/sh\necho stopping\n")
+        shell(
+            node,
+            "chmod +x /srv/systemctl && mount --bind /srv/systemctl /usr/bin/systemctl && kill $(cat /run/sanctumd.pid)",
+        )
+    for node in nodes:
+        assert node.service.popen.wait(SECONDS) == 0
+        place.power_off(node)
+    for node in nodes:
+        place.power_on(node)
+        node.serve()
+
+
+@case(seconds=600)
+def test_long_a_vm_keeps_its_memory_through_host_shutdowns(context: Context) -> None:
+    with cluster(context, BRIDGE) as place:
+        first = place.nodes[0]
+        add_disk(place, "guest")
+        add_disk(place, "state", size=256 * MIB)
+        state_disk = 'kind.machine.memory-on = "state"\n[resources.state]\nkind = { type = "disk", disk = "state" }\n'
+        with Counter(place, "guest") as counter:
+            add_machine(place, "guest", definition("guest").replace("patience = 12", "patience = 60") + state_disk)
+            counter.goes_on()
+            assert "sanctum vm stop" in run(first, "resource stop guest system", 1)
+            run(first, "stop --yes --wait 0")
+            reboot(place, place.nodes)
+            assert "1 role online" in run(first, "start")
+            counter.goes_on()
+
+            run(first, "maintenance on guest")
+            owner = role(first, "guest")["node"]
+            reboot(place, [node for node in place.nodes if node.label == owner])
+            assert "guest is offline: not restarted in maintenance mode" in run(first, "start")
+            run(first, "maintenance off guest")
+            wait.until("the VM runs", lambda: role(first, "guest")["state"] == "online", SECONDS, step=0.2)
+            counter.goes_on()
+            assert counter.starts == 1
