@@ -258,3 +258,17 @@ def test_a_failed_flush_outlasts_the_fault(context):
     session.run(scsi.synchronize_cache10())
     file.tell("heal")
     assert "a flush failed" in expect_checks(context.server.cli, "device-failed critical")[0]["cause"]
+
+
+@case(seconds=120, needs=("sanctum",))
+def test_long_a_full_file_system_does_not_hide_other_errors(context):
+    file = faulty(context, "disk")
+    context = service(context)
+    cli, session = context.server.cli, serve(context, file.path)
+    fill(file.path.parent, MIB)
+    expect_checks(cli, "file-system-space critical")
+    file.tell("fail read EIO")
+    session.run(scsi.read10(0, 8), expect_in=4096).check(scsi.MEDIUM_ERROR, 0x11)
+    expect_checks(cli, "device-failed critical", "file-system-space critical")
+    file.process.kill()
+    expect_checks(cli, "device-failed critical", "file-system-error warning", "file-system-space critical")

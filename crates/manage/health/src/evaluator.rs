@@ -76,8 +76,8 @@ impl Sources {
         paths
     }
 
-    /// The message of each device's last disk error.
-    fn disk_errors(&self) -> HashMap<String, String> {
+    /// The message of each device's last recent disk error, except for lack of space on the `explained` devices.
+    fn disk_errors(&self, explained: &HashSet<&str>) -> HashMap<String, String> {
         let events = ["device-no-space", "device-disk-error"]
             .into_iter()
             .flat_map(|code| {
@@ -87,6 +87,12 @@ impl Sources {
                     ..events::Filter::default()
                 })
             });
+        let now = Timestamp::now().as_second();
+        let events = events.filter(|event| {
+            let is_explained =
+                event.code == "device-no-space" && explained.contains(event.subject.as_str());
+            !is_explained && now.abs_diff(event.time.as_second()) <= limits::ERROR_MEMORY.as_secs()
+        });
         events.map(|event| (event.subject, event.message)).collect()
     }
 }
@@ -281,6 +287,9 @@ impl Evaluator {
                 .checks
                 .extend((now - *since >= limits::HUNG_AFTER).then(|| host::hung(place)));
         }
+        for (place, error) in measured.errors.values() {
+            findings.checks.push(host::unreadable(place, error));
+        }
         let data = measured.paths.get(self.sources.admin.data_dir().path());
         if data.is_some_and(|usage| unusable.contains(&usage.file_system.mount_point)) {
             findings.unknown.insert(Group::name("event-log"));
@@ -295,7 +304,7 @@ impl Evaluator {
         self.devices.check(
             &live,
             &explained,
-            || self.sources.disk_errors(),
+            || self.sources.disk_errors(&explained),
             now,
             findings,
         );

@@ -85,7 +85,7 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "quorum-lost" | "no-leader" => (13, 3),
         "event-log" | "failover-capacity" | "node-inactive" => (9, 3),
         "network-down" | "path-lost" | "storage-unreachable" => (7, 3),
-        "attachment-down" | "clock-skew" | "role-blocked" => (5, 3),
+        "attachment-down" | "file-system-error" | "clock-skew" | "role-blocked" => (5, 3),
         "role-failed" => (5, 9),
         "node-down" | "witness-lost" | "device-failed" | "portal-down" | "branch-cache" => (1, 3),
         "file-system-space" | "link-down" => (0, 3),

@@ -98,6 +98,8 @@ fn file_system(path: &Path, device: u64) -> io::Result<FileSystemSpace> {
 #[derive(Debug, Default)]
 pub(crate) struct Measurements {
     pub(crate) paths: HashMap<PathBuf, Usage>,
+    /// The mount point or directory, and the error, of each path whose last measurement failed.
+    pub(crate) errors: HashMap<PathBuf, (String, String)>,
     /// The start of each measurement in progress, by mount point, or by directory if the mount point is unknown.
     pub(crate) waiting: HashMap<String, Instant>,
 }
@@ -155,6 +157,10 @@ impl Sweeper {
 fn sweep(paths: Vec<PathBuf>, results: &Mutex<Measurements>) {
     let wanted = std::collections::HashSet::<_>::from_iter(&paths);
     results.lock().paths.retain(|path, _| wanted.contains(path));
+    results
+        .lock()
+        .errors
+        .retain(|path, _| wanted.contains(path));
     let mut known = HashMap::new();
     for path in paths {
         let Some(place) = results.lock().begin(&path) else {
@@ -163,7 +169,13 @@ fn sweep(paths: Vec<PathBuf>, results: &Mutex<Measurements>) {
         let usage = measure(&path, &mut known);
         let mut results = results.lock();
         let started = results.waiting.remove(&place);
-        results.paths.extend(usage.ok().map(|usage| (path, usage)));
+        match usage {
+            Ok(usage) => {
+                results.errors.remove(&path);
+                results.paths.insert(path, usage);
+            }
+            Err(error) => drop(results.errors.insert(path, (place, error.to_string()))),
+        }
         if started.is_some_and(|started| started.elapsed() > limits::INTERVAL) {
             // Another thread has measured since.
             known.clear();

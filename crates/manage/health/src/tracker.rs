@@ -48,6 +48,8 @@ pub(crate) struct Findings {
     pub(crate) checks: Vec<HealthCheck>,
     /// Checks that neither start nor clear: their facts are unknown, or another fault explains them.
     pub(crate) unknown: BTreeSet<Group>,
+    /// The cluster's lease time. It outlasts an election, and a node without quorum then stops its roles.
+    pub(crate) lease: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -56,6 +58,8 @@ struct Entry {
     first_seen: Instant,
     last_seen: Instant,
     failing: bool,
+    /// Found by every evaluation since the service started. Shown without delay, so that a fault never reads as "ok".
+    since_start: bool,
 }
 
 /// The problems seen recently, by name, subject and host.
@@ -84,6 +88,7 @@ impl Tracker {
         let Findings {
             checks,
             mut unknown,
+            lease,
         } = findings;
         for mut check in checks.into_iter().filter(|check| !covers(&unknown, check)) {
             let key = (
@@ -96,12 +101,13 @@ impl Tracker {
             if check.scope != CheckScope::Member {
                 check.since = known.map_or(time, |entry| entry.check.since);
             }
-            let (delay, _) = delays(&check);
-            // A service that starts with a failed device must not report "ok" first.
-            let at_start =
-                !self.started && check.scope == CheckScope::Host && delay < limits::INTERVAL;
-            let failing =
-                at_start || known.is_some_and(|entry| entry.failing) || now - first_seen >= delay;
+            let is_own = check.scope == CheckScope::Host;
+            let delay = match lease {
+                Some(lease) if is_own && check.name == "quorum-lost" => lease,
+                _ => delays(&check).0,
+            };
+            let since_start = is_own && known.map_or(!self.started, |entry| entry.since_start);
+            let failing = known.is_some_and(|entry| entry.failing) || now - first_seen >= delay;
             self.entries.insert(
                 key,
                 Entry {
@@ -109,6 +115,7 @@ impl Tracker {
                     first_seen,
                     last_seen: now,
                     failing,
+                    since_start,
                 },
             );
         }
@@ -118,6 +125,7 @@ impl Tracker {
                 entry.last_seen = now;
                 return entry.failing;
             }
+            entry.since_start &= entry.last_seen == now;
             now - entry.last_seen <= delays(&entry.check).1
         });
         let pending = self.entries.values().filter(|entry| !entry.failing);
@@ -127,7 +135,10 @@ impl Tracker {
     }
 
     pub(crate) fn health(&self) -> Health {
-        let failing = self.entries.values().filter(|entry| entry.failing);
+        let failing = self
+            .entries
+            .values()
+            .filter(|entry| entry.failing || entry.since_start);
         let mut checks: Vec<_> = failing.map(|entry| entry.check.clone()).collect();
         checks.sort_by_key(|check| Reverse(check.severity));
         let status = checks
@@ -148,7 +159,10 @@ mod tests {
     fn run(name: &str, rounds: &str) -> String {
         let (mut tracker, mut now) = (Tracker::default(), tasks::now());
         let round = |round| {
-            let mut findings = Findings::default();
+            let mut findings = Findings {
+                lease: Some(Duration::from_secs(5)),
+                ..Findings::default()
+            };
             let check = HealthCheck::new(HealthStatus::Warning, name, "a", String::new());
             findings
                 .checks
@@ -169,23 +183,24 @@ mod tests {
 
     #[test]
     fn an_election_is_not_a_loss_of_quorum() {
-        assert_eq!(run("quorum-lost", "xxxx..xxxx"), "..........");
-        assert_eq!(run("quorum-lost", "xxxxxxxx.."), ".......xx.");
+        assert_eq!(run("quorum-lost", ".xxx..xxx."), "..........");
+        assert_eq!(run("quorum-lost", ".xxxx.."), "....xx.");
     }
 
     #[test]
     fn retries_are_one_problem() {
-        assert_eq!(run("role-failed", "x..x...x....."), "...xxxxxxxxx.");
+        assert_eq!(run("role-failed", ".x..x...x....."), "....xxxxxxxxx.");
     }
 
     #[test]
     fn unknown_facts_neither_start_nor_clear_a_check() {
         assert_eq!(run("node-down", ".xx????.."), "..xxxxxx.");
-        assert_eq!(run("network-down", "xx!!!!xx.."), "..........");
+        assert_eq!(run("network-down", ".xx!!!!xx.."), "...........");
     }
 
     #[test]
-    fn a_device_that_fails_at_the_start_is_reported_at_once() {
-        assert_eq!(run("device-failed", "x..x.."), "xx....");
+    fn a_fault_at_the_start_is_reported_at_once() {
+        assert_eq!(run("device-failed", "x..x.."), "x.....");
+        assert_eq!(run("quorum-lost", "xx.."), "xx..");
     }
 }

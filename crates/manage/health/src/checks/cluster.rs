@@ -8,7 +8,7 @@ use api::health::HealthStatus::{Critical, Warning};
 use api::health::{CheckScope, Health, HealthCheck, cluster_checks, role_failed};
 use cluster::State;
 use cluster::events::Code;
-use cluster::model::{Life, Millis};
+use cluster::model::{Kind, Life, Millis, Reached, Wish};
 
 use super::host::path_lost;
 use crate::limits;
@@ -30,6 +30,7 @@ pub(crate) struct Cluster<'a> {
 
 impl Cluster<'_> {
     pub(crate) fn check(mut self, findings: &mut Findings) {
+        findings.lease = Some(cluster::Timing::of(self.view.sensitivity).lease);
         self.use_replicated_votes();
         let mut checks = self.recent_failures();
         checks.extend(self.storage(&mut findings.unknown));
@@ -40,6 +41,7 @@ impl Cluster<'_> {
             .for_each(|check| check.scope = CheckScope::Cluster);
         checks.extend(cluster_checks(&self.view));
         self.explain(&mut findings.unknown);
+        findings.unknown.extend(self.unmounted());
         findings.checks.append(&mut checks);
         self.members(findings);
     }
@@ -139,6 +141,29 @@ impl Cluster<'_> {
             };
             unknown.extend(is_undecided.then(|| Group::subject("role-failed", &role.name)));
         }
+    }
+
+    /// A role that fails on a full file system unmounts it, which frees no space.
+    fn unmounted(&self) -> impl Iterator<Item = Group> {
+        let wanted = self
+            .state
+            .roles
+            .values()
+            .filter(|standing| standing.role.wish == Wish::Online);
+        wanted.flat_map(|standing| {
+            standing
+                .role
+                .resources
+                .iter()
+                .filter_map(move |(name, resource)| {
+                    let Kind::FileSystem { mount, .. } = &resource.kind else {
+                        return None;
+                    };
+                    let reached = standing.at.as_ref().and_then(|at| at.reached.get(name));
+                    (reached != Some(&Reached::Running))
+                        .then(|| Group::subject("file-system-space", &mount.to_string_lossy()))
+                })
+        })
     }
 
     /// A restart can repair a resource between two evaluations, so the events are read too.

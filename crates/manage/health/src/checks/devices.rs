@@ -42,10 +42,10 @@ impl Devices {
                 errors: device.counters.errors,
                 last_error: None,
             };
-            if let Some(last) = previous.remove(&device.name)
-                && !explained.contains(device.name.as_str())
-            {
+            let is_explained = explained.contains(device.name.as_str());
+            if let Some(last) = previous.remove(&device.name) {
                 if device.running > 0
+                    && !is_explained
                     && device.erasing.is_none()
                     && last.completed == activity.completed
                 {
@@ -58,6 +58,9 @@ impl Devices {
             }
             // The counter includes requests that the disk does not support. Those leave no message.
             let error = activity.last_error.and_then(|_| errors.get(&device.name));
+            activity
+                .last_error
+                .take_if(|_| is_explained && error.is_none());
             findings.checks.extend(check(
                 device,
                 now - activity.progress >= limits::HUNG_AFTER,

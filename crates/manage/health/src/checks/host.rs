@@ -46,6 +46,13 @@ pub(crate) fn hung(place: &str) -> HealthCheck {
         .remedy("check the system log for disk errors")
 }
 
+pub(crate) fn unreadable(place: &str, error: &str) -> HealthCheck {
+    let message = format!("cannot measure the file system at {place}");
+    HealthCheck::new(Warning, "file-system-error", place, message)
+        .cause(error)
+        .remedy("check the mount, its permissions and the system log")
+}
+
 pub(crate) fn portal(name: &str, address: SocketAddr, others_listen: bool) -> HealthCheck {
     let severity = if others_listen { Warning } else { Critical };
     let message = format!("portal {name} is not listening on {address}");
