@@ -12,6 +12,7 @@ import { View } from "../parts/view";
 import { bytes } from "../parts/words";
 import { Within } from "./cluster";
 import { type Cluster, useMayAct } from "./cluster/acts";
+import { MaintenanceNotices } from "./cluster/maintenance";
 import { stateOf, useActions } from "./cluster/roles";
 import { Part } from "./cluster/shown";
 import { Create } from "./machines/create";
@@ -83,6 +84,7 @@ function Overview({ cluster }: { cluster: Cluster }) {
       }
     >
       <Stack hasGutter>
+        <MaintenanceNotices cluster={cluster} />
         <StackItem>
           <Answered of={machines}>
             {(machines) => (
@@ -99,7 +101,7 @@ function Overview({ cluster }: { cluster: Cluster }) {
                   {
                     title: "Status",
                     by: ({ state }) => state,
-                    cell: standOf,
+                    cell: (machine) => standOf(machine, cluster),
                   },
                   { title: "Node", by: ({ node }) => node ?? "", cell: ({ node }) => node ?? "None" },
                   {
@@ -134,10 +136,10 @@ function Overview({ cluster }: { cluster: Cluster }) {
 }
 
 /** How a machine stands; where it goes, if it does. */
-function standOf(machine: Schemas["MachineView"]) {
+function standOf(machine: Schemas["MachineView"], { roles }: Cluster) {
   const { moves_to, waits } = machine;
   if (moves_to) return <Label color="blue">Migrating to {moves_to}</Label>;
-  if (!waits) return stateOf(machine);
+  if (!waits) return stateOf({ ...machine, maintenance: roles.find(({ name }) => name === machine.role)?.maintenance });
   return (
     <>
       <Label color="blue">{waits.to ? `Migration to ${waits.to} queued` : "Migration queued"}</Label>

@@ -22,6 +22,11 @@ function useClose(onClose: () => void) {
   };
 }
 
+/** Scrolls to an error, which is out of sight at the end of a long form. */
+function reveal(element: HTMLElement | null) {
+  element?.scrollIntoView({ block: "nearest" });
+}
+
 interface FormProps {
   title: string;
   about?: ReactNode;
@@ -68,7 +73,11 @@ export function FormDialog({ title, about, save, wrong = false, done = false, on
           }}
         >
           {children}
-          {error !== undefined && <Trouble error={error} />}
+          {error !== undefined && (
+            <div ref={reveal}>
+              <Trouble error={error} />
+            </div>
+          )}
         </Form>
       </ModalBody>
       <ModalFooter>

@@ -54,7 +54,7 @@ export function Create() {
     ...(witness && { witness: witness.trim() }),
   };
   const [sent, setSent] = useState(false);
-  const { data, refetch } = useCreation(sent);
+  const { data, refetch, isFetchedAfterMount } = useCreation(sent);
   const create = async () => {
     setSent(true);
     try {
@@ -65,7 +65,7 @@ export function Create() {
     }
   };
   const review = useReview("Create cluster", create);
-  const creation = data?.creation;
+  const creation = isFetchedAfterMount ? data?.creation : undefined;
   // The wizard stays during its own request, so that a refusal keeps the entered values.
   if (!sent && creation && !creation.problem) return <Redirect to="/creation" replace />;
   return (

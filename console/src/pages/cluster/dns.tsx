@@ -13,7 +13,7 @@ import { Theirs } from "../../parts/theirs";
 import { UploadField } from "../../parts/upload";
 import { type Asked, type Cluster, CORE, useMayAct } from "./acts";
 import { type DnsForm, dnsOf, wrongDns } from "./role-form";
-import { ResourceState } from "./shown";
+import { ResourceState, State } from "./shown";
 
 /** The service refuses a larger keytab. */
 const KEYTAB_BYTES_MAX = 4096;
@@ -64,6 +64,8 @@ export function Dns({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
   const [open, setOpen] = useState<"name" | "key">();
   const { dns, keys } = cluster;
   const resource = cluster.roles.find(({ name }) => name === CORE)?.resources.find(({ name }) => name === "dns-name");
+  const reached = resource?.reached;
+  const state = reached?.state === "running" ? <State state="registered" /> : <ResourceState reached={reached} />;
   const remove = (key: string) =>
     ask({
       title: `Delete DNS key ${key}?`,
@@ -78,7 +80,7 @@ export function Dns({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
         facts={[
           ["Cluster DNS name", dns?.name ?? "None"],
           ["Server", dns && `${dns.server} (${dns.key ? `key ${dns.key}` : "unsigned"})`],
-          ["Registration", dns && <ResourceState key="state" reached={resource?.reached} />],
+          ["Registration", dns && state],
         ]}
       />
       {keys.length > 0 && (

@@ -31,7 +31,7 @@ export function SetWitness({ cluster, onClose }: { cluster: Cluster; onClose: ()
       about={
         previous
           ? `The new witness takes over the quorum vote of ${previous}. Roles keep running.`
-          : "The witness is a host outside the cluster, usually the SAN. It breaks the tie when nodes lose contact."
+          : "The witness is a host outside the cluster, usually the SAN. It breaks the tie when nodes lose contact. A new witness replaces any previous one."
       }
       label="Witness token"
       purpose="witness"

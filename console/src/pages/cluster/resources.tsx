@@ -13,10 +13,17 @@ type Role = Schemas["RoleView"];
 /** Polling interval, in milliseconds. */
 const POLL = 2000;
 
+/** The declared dependencies of a resource, and the disk or address that it is on. */
+function dependencies(role: Role, name: string) {
+  const { kind, needs = [] } = role.role.resources[name] ?? {};
+  const implied = kind && "on" in kind ? [kind.on] : [];
+  return [...new Set([...implied, ...needs.map((any) => any.join(" or "))])].join(", ") || "None";
+}
+
 export function Resources({ role, ask }: { role: Role; ask: Asked }) {
   const mayStop = useMayAct("operator") && role.name !== CORE && !isMachine(role);
   const act = useAct();
-  const actions = (resource: string): IAction[] => {
+  const actions = ({ name: resource, reached }: Schemas["ResourceView"]): IAction[] => {
     const at = { params: { path: { role: role.name, resource } } };
     const start = () => answerOf(client.POST("/api/v1/cluster/roles/{role}/resources/{resource}/start", at));
     const stop = {
@@ -26,9 +33,12 @@ export function Resources({ role, ask }: { role: Role; ask: Asked }) {
       done: `Stopping resource ${resource}`,
       work: () => answerOf(client.POST("/api/v1/cluster/roles/{role}/resources/{resource}/stop", at)),
     };
-    return role.stopped?.includes(resource)
-      ? [{ title: "Start resource", onClick: () => void act(`Starting resource ${resource}`, start) }]
-      : [{ title: stop.act, onClick: () => ask(stop) }];
+    const isStopped = role.stopped?.includes(resource);
+    const isDown = isStopped || reached?.state === "failed" || reached?.state === "stopped";
+    return [
+      ...(isDown ? [{ title: "Start resource", onClick: () => void act(`Starting resource ${resource}`, start) }] : []),
+      ...(isStopped ? [] : [{ title: stop.act, onClick: () => ask(stop) }]),
+    ];
   };
   const description = ({ name, what, reached }: Schemas["ResourceView"]) => {
     const kind = role.role.resources[name]?.kind;
@@ -51,10 +61,10 @@ export function Resources({ role, ask }: { role: Role; ask: Asked }) {
         { title: "Status", cell: ({ reached }) => <ResourceState reached={reached} /> },
         {
           title: "Depends on",
-          cell: ({ name }) => role.role.resources[name]?.needs?.map((any) => any.join(" or ")).join(", ") || "None",
+          cell: ({ name }) => dependencies(role, name),
         },
       ]}
-      actions={mayStop ? ({ name }) => actions(name) : undefined}
+      actions={mayStop ? actions : undefined}
       empty="This role has no resources."
     />
   );

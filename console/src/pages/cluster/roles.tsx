@@ -94,7 +94,9 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
       ...(role.state === "offline" && !role.why
         ? [{ title: "Start", onClick: () => void act(`Starting ${role.name}`, start) }]
         : [{ title: "Stop", onClick: () => ask(stopping) }]),
-      ...(role.state === "failed" ? [{ title: "Retry", onClick: () => void act(`Starting ${role.name}`, start) }] : []),
+      ...(role.state === "failed" || (role.maintenance && role.state === "offline" && role.why)
+        ? [{ title: "Retry", onClick: () => void act(`Starting ${role.name}`, start) }]
+        : []),
       ...(role.name === CORE || cluster.maintenance ? [] : [maintenance(role.maintenance, role.name)]),
       ...(inDoubt(role) ? [{ title: "Confirm fenced", onClick: () => ask(vouching) }] : []),
       ...(own && change ? [{ title: "Edit", onClick: () => change(role) }] : []),

@@ -16,6 +16,7 @@ const COLORS: Record<string, "green" | "red" | "orange" | "grey" | "blue"> = {
   up: "green",
   online: "green",
   running: "green",
+  registered: "green",
   down: "red",
   failed: "red",
   stuck: "red",
