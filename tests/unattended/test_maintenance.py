@@ -148,7 +148,14 @@ def test_a_slow_or_failed_start_shows_the_output(context: Context) -> None:
         assert "segment 7 is unreadable" in output["lines"]
 
         run(other, "stop --yes")
-        assert "app is failed" in run(other, "start", 1)
+        assert "role app (failed)" in run(other, "start", 1)
+
+        (other.srv / "crash").write_text("#!/bin/sh\necho no configuration\nexit 3\n")
+        (other.srv / "crash").chmod(0o755)
+        failure = run(other, "role create crash --program /srv/crash --preferred-owner node2", 1)
+        assert "on node2: crash: cannot run /srv/crash" in failure
+        assert "recent output of crash on node1:\n    no configuration" in failure
+        assert "node drain node1" in run(other, "maintenance on node1", 1)
 
 
 @case(seconds=400)
@@ -239,7 +246,7 @@ def test_long_a_vm_keeps_its_memory_through_host_shutdowns(context: Context) -> 
             run(first, "maintenance on guest")
             owner = role(first, "guest")["node"]
             reboot(place, [node for node in place.nodes if node.label == owner])
-            assert "guest is offline: not restarted in maintenance mode" in run(first, "start")
+            assert "guest (offline): not restarted in maintenance mode" in run(first, "start")
             run(first, "maintenance off guest")
             wait.until("the VM runs", lambda: role(first, "guest")["state"] == "online", SECONDS, step=0.2)
             counter.goes_on()

@@ -78,7 +78,10 @@ pub(crate) const ROLE_FAILED_FOR: std::time::Duration = std::time::Duration::fro
 /// Time after which a command that waits for a role shows the output of its resources.
 pub(crate) const ROLE_SLOW_TIME: std::time::Duration = std::time::Duration::from_secs(3);
 
-/// Interval at which that output is fetched.
+/// Time for which a role with a program must stay online before its start counts as successful.
+pub(crate) const ROLE_STABLE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Interval at which the output of resources is fetched.
 pub(crate) const ROLE_OUTPUT_POLL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Default wait of `cluster stop` and `cluster start`, in seconds.

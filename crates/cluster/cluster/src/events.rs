@@ -239,7 +239,7 @@ catalogue! {
     RoomBack = 321, "room-back", Info, "The cluster again has the capacity to fail over the VMs of any one node.", "",
         "";
     MaintenanceOn = 330, "maintenance-on", Info, "Maintenance mode is on: nothing is monitored, restarted or moved.",
-        "", "When the work is done, run `sanctum cluster maintenance off`.";
+        "", "When the work is done, run `sanctum cluster maintenance off`, with the role's name for a single role.";
     MaintenanceOff = 331, "maintenance-off", Info, "Maintenance mode is off.", "", "";
     DiskMissing = 400, "disk-missing", Error, "A cluster disk is unavailable.",
         "The SAN is down, or no longer presents the LUN to the node.", "Run `sanctum cluster validate --only storage`.";

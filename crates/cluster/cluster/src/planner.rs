@@ -350,7 +350,9 @@ impl Draft<'_> {
         let failures = standing.failures_within(self.seen.now, moves);
         if failures > moves.count as usize {
             let last = self.state.last_failure(name);
-            let last = last.map(|detail| format!("; last failure: {detail}"));
+            let node = standing.avoid.map(|node| self.state.node_name(node));
+            let on = node.map(|node| format!(" on {node}")).unwrap_or_default();
+            let last = last.map(|detail| format!("; last failure{on}: {detail}"));
             let why = format!(
                 "failed {failures} times within {}{}",
                 period(moves.seconds),

@@ -72,9 +72,8 @@ fn wish(state: &State, node: NodeId) -> Option<NodeWish> {
 /// It is also needed while another drained node has roles: when a whole site shuts down, they need its vote to stop.
 /// Roles that only run there count while `is_early`, for that node may be drained without shutting down.
 fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
-    // A cluster stop has its own order, and needs this node's vote until it is complete.
-    let is_stopping = state.is_stopping();
-    let (mut is_busy, mut is_needed) = (is_stopping, is_stopping);
+    // A cluster stop needs this node's vote. Its order holds only for the idle time, because a battery may be running out.
+    let (mut is_busy, mut is_needed) = (false, state.is_stopping());
     for standing in state.roles.values() {
         let Some(at) = &standing.at else { continue };
         let stops = at.order == Order::Stop;
@@ -83,6 +82,7 @@ fn progress(state: &State, node: NodeId, is_early: bool) -> (bool, bool) {
             at.from.is_some_and(|from| from.node == node) || standing.follows_from == Some(node);
         let may_move = standing.is_machine()
             && !stops
+            && !state.stopped
             && !standing.homeless
             && standing.stays < cluster::limits::STAYS_MAX;
         is_busy |= has_left || at.node == node && (standing.moving.is_some() || may_move);

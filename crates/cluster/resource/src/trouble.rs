@@ -70,6 +70,14 @@ pub enum Trouble {
         /// Its words.
         said: String,
     },
+    /// A role's program or agent does not exist on this node.
+    #[error("cannot run {}: {source}. Install it on every possible owner of the role", path.display())]
+    NoProgram {
+        /// The program.
+        path: PathBuf,
+        /// The error of the lookup.
+        source: io::Error,
+    },
     /// A file that would get root's rights.
     #[error("cannot use {}: {why}. Use a path that only root can modify", path.display())]
     Untrusted {
@@ -258,6 +266,7 @@ impl Trouble {
     pub const fn lasting(&self) -> bool {
         match self {
             Self::Missing { .. }
+            | Self::NoProgram { .. }
             | Self::Untrusted { .. }
             | Self::Senseless(_)
             | Self::NoFileSystem { .. }

@@ -19,6 +19,14 @@ const EXECUTABLE: u32 = 0o111;
 /// # Errors
 /// It is not there, is no program, or somebody other than root could replace it.
 pub(crate) fn program(path: &Path) -> Result<(), Trouble> {
+    if let Err(source) = fs::metadata(path)
+        && source.kind() == std::io::ErrorKind::NotFound
+    {
+        return Err(Trouble::NoProgram {
+            path: path.to_owned(),
+            source,
+        });
+    }
     match fs::metadata(resolve(path)?) {
         Ok(data) if data.is_file() && data.mode() & EXECUTABLE != 0 => Ok(()),
         _ => Err(refused(path, "it is not an executable file")),

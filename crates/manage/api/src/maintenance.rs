@@ -19,7 +19,7 @@ pub struct MaintenanceMode {
 /// Recent output of a resource's agent, unit or program.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct ResourceOutput {
-    /// The role's owner, or else the node on which the role last failed.
+    /// The node on which the resource wrote the lines.
     pub node: String,
     /// Resource name.
     pub resource: String,

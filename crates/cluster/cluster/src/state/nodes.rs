@@ -410,8 +410,11 @@ impl State {
                 standing.comes_clean(id);
             }
         }
-        for role in &roles {
-            self.standing(role)?.suspended = self.in_maintenance(role);
+        for role in &mut roles {
+            if self.in_maintenance(role) {
+                self.standing(role)?.suspended = true;
+                role.push_str(" (stays offline in maintenance mode)");
+            }
         }
         let detail = match roles.is_empty() {
             true => "it owned no roles".to_owned(),

@@ -251,7 +251,7 @@ impl State {
     }
 
     fn absolve(&mut self, at: Millis, name: &str) -> Result<(), Refusal> {
-        let changes = self.changes;
+        let (changes, in_maintenance) = (self.changes, self.in_maintenance(name));
         let standing = self.standing(name)?;
         let stuck = |reached: &Reached| matches!(reached, Reached::Stuck { .. });
         let placement = standing.at.as_ref();
@@ -266,6 +266,7 @@ impl State {
         if is_stuck {
             standing.renew(changes);
             standing.at = None;
+            standing.suspended = in_maintenance;
             standing.moving = None;
             standing.homeless = false;
         }

@@ -8,8 +8,9 @@ use axum::Json;
 use axum::extract::State;
 use changes::By;
 use cluster::Command;
-use cluster::model::{Kind, NodeId, Reached, Wish};
+use cluster::model::{Kind, Life, NodeId, Reached, Wish};
 use cluster_ops::members::look;
+use futures_util::future::join_all;
 use node::inspect::{Inspect, Inspected};
 use node::node::Node;
 
@@ -114,8 +115,14 @@ async fn role_output(
     let standing = look(&node, |state| state.roles.get(&role).cloned());
     let standing = standing.ok_or_else(|| not_found("role", &role))?;
     let at = standing.at.as_ref();
-    let Some(owner) = at.map(|at| at.node).or(standing.avoid) else {
-        return Ok(Json(Vec::new()));
+    let sources: Vec<NodeId> = match (at, standing.avoid) {
+        (Some(at), _) => vec![at.node],
+        // A failed role may have failed differently on each node.
+        (None, Some(_)) => look(&node, |state| {
+            let up = state.nodes.iter().filter(|(_, one)| one.life != Life::Down);
+            up.map(|(id, _)| *id).collect()
+        }),
+        (None, None) => Vec::new(),
     };
     let is_unsettled = |name: &&String| {
         let reached = at.and_then(|at| at.reached.get(*name));
@@ -128,15 +135,29 @@ async fn role_output(
         .filter(is_unsettled)
         .cloned()
         .collect();
-    let (name, inspected) = inspect(&node, owner, &Inspect { role, resources }).await?;
-    let outputs = inspected
+    let request = Inspect { role, resources };
+    let queries: Vec<_> = sources
         .into_iter()
-        .map(|(resource, details)| ResourceOutput {
-            node: name.clone(),
-            resource,
-            lines: details.output,
-        });
-    Ok(Json(outputs.filter(|one| !one.lines.is_empty()).collect()))
+        .map(|source| inspect(&node, source, &request))
+        .collect();
+    let (mut outputs, mut problem) = (Vec::new(), None);
+    for response in join_all(queries).await {
+        match response {
+            Ok((name, inspected)) => outputs.extend(inspected.into_iter().map(
+                |(resource, details)| ResourceOutput {
+                    node: name.clone(),
+                    resource,
+                    lines: details.output,
+                },
+            )),
+            Err(error) => problem = Some(error),
+        }
+    }
+    outputs.retain(|one: &ResourceOutput| !one.lines.is_empty());
+    match problem {
+        Some(problem) if outputs.is_empty() => Err(problem.into()),
+        _ => Ok(Json(outputs)),
+    }
 }
 
 async fn disk_device(State(app): State<App>, Names(disk): Names<String>) -> Answer<DiskDevice> {

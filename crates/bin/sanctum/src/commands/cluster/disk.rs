@@ -162,7 +162,7 @@ async fn show(context: &Context, disk: ClusterDiskView) -> Result<(), Failure> {
             (format!("{} on {node}", device.display()), Some(device))
         }
         Ok(_) => (
-            "none (the disk is offline or belongs to a VM)".to_owned(),
+            "none (the disk or its role is stopped, or the disk belongs to a VM)".to_owned(),
             None,
         ),
         Err(error) => (

@@ -1,5 +1,6 @@
 //! `sanctum cluster maintenance` and `sanctum cluster resource`: work on a role without interference from the cluster.
 
+use api::cluster::ClusterView;
 use api::maintenance::MaintenanceMode;
 use clap::{Args, Subcommand};
 
@@ -33,6 +34,9 @@ impl Mode {
         let enabled = matches!(self, Self::On { .. });
         let (Self::On { role } | Self::Off { role }) = self;
         let (client, mode) = (&context.client, MaintenanceMode { enabled });
+        if let Some(name) = &role {
+            require_role(client.cluster().await?, name)?;
+        }
         let (view, subject) = match &role {
             Some(role) => (
                 client.set_role_maintenance(role, &mode).await?,
@@ -55,6 +59,19 @@ impl Mode {
         let sentence = format!("maintenance mode is {word} for {subject}{rest}");
         context.output.done(&view, &sentence)
     }
+}
+
+/// Fails unless the role exists, with a hint if the name is that of a node.
+fn require_role(view: ClusterView, name: &str) -> Result<(), Failure> {
+    let is_node = view.nodes.iter().any(|node| node.name == name);
+    find(view, name).map(drop).map_err(|mut failure| {
+        if is_node {
+            failure.problem = failure.problem.next(format!(
+                "to work on a node, run `sanctum cluster node drain {name}`"
+            ));
+        }
+        failure
+    })
 }
 
 #[derive(Debug, Subcommand)]

@@ -306,7 +306,17 @@ fn told(role: &RoleView) -> String {
     let resources = role.resources.iter().map(|resource| {
         let (state, why) = reached(resource);
         let needs = text.resources.get(&resource.name);
-        let needs = needs.map(|resource| define::told_needs(&resource.needs));
+        let needs = needs.map(|resource| {
+            let implied = resource
+                .kind
+                .stands_on()
+                .into_iter()
+                .map(|name| vec![name.to_owned()]);
+            let mut all = resource.needs.clone();
+            all.extend(implied.filter(|one| !resource.needs.contains(one)));
+            all.dedup();
+            define::told_needs(&all)
+        });
         vec![
             resource.name.clone(),
             resource.what.clone(),

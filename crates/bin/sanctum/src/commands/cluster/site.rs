@@ -225,7 +225,7 @@ fn reversed(verb: &str) -> Failure {
 fn describe(role: &RoleView) -> String {
     let why = role.why.as_ref().map(|why| format!(": {why}"));
     format!(
-        "{} is {}{}",
+        "role {} ({}){}",
         role.name,
         state_word(&role.state),
         why.unwrap_or_default()

@@ -302,3 +302,23 @@ fn maintenance_requires_feature_level_5() {
         assert!(!stored.contains(&format!("\"{field}\":")), "{field}");
     }
 }
+
+#[test]
+fn confirmed_fencing_does_not_restart_a_role_in_maintenance() {
+    let mut world = World::healthy();
+    world.submit(&mode(Some(ROLE), true));
+    let at = world
+        .state
+        .roles
+        .get_mut(ROLE)
+        .unwrap()
+        .at
+        .as_mut()
+        .unwrap();
+    at.reached
+        .insert("program".to_owned(), Reached::Stuck { why: String::new() });
+    world.submit(&Command::Absolve {
+        name: ROLE.to_owned(),
+    });
+    assert!(world.running(ROLE).is_empty());
+}

@@ -112,6 +112,16 @@ impl Goal {
         role.stayed.as_ref().filter(|_| waits)
     }
 
+    /// How long the goal must hold. A program counts as running once it is spawned, even if it exits immediately.
+    fn stable_time(self, role: &RoleView) -> Duration {
+        let mut resources = role.role.resources.values();
+        match self == Self::Online && resources.any(|one| matches!(one.kind, Kind::Program { .. }))
+        {
+            true => limits::ROLE_STABLE_TIME,
+            false => Duration::ZERO,
+        }
+    }
+
     const fn word(self) -> &'static str {
         match self {
             Self::Online => "online",
@@ -143,7 +153,7 @@ pub(in super::super) async fn wait_on(
     let bar = progress::spinner(&format!("role {name}"));
     let mut looks = tokio::time::interval(limits::ROLE_LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut missed_since = None;
+    let (mut missed_since, mut reached_since) = (None, None);
     let mut follower = tail::Follower::new();
     let (role, patience) = loop {
         looks.tick().await;
@@ -152,7 +162,11 @@ pub(in super::super) async fn wait_on(
         let why = role.why.iter().map(|why| format!(": {why}"));
         let stands = state_word(&role.state).to_owned() + &why.collect::<String>();
         bar.set_message(output::visible(&stands));
-        let is_over = goal.is_reached(&role) || goal.stays(&role).is_some();
+        reached_since = goal
+            .is_reached(&role)
+            .then(|| reached_since.unwrap_or_else(Instant::now));
+        let is_stable = |since: Instant| since.elapsed() >= goal.stable_time(&role);
+        let is_over = reached_since.is_some_and(is_stable) || goal.stays(&role).is_some();
         if is_over || began.elapsed() >= patience {
             break (role, patience);
         }
@@ -172,7 +186,11 @@ pub(in super::super) async fn wait_on(
     bar.finish_and_clear();
     if goal.is_reached(&role) {
         check_arrival(name, role.node.as_deref(), to)?;
-        return context.output.done(&role, &told(&role, began.elapsed()));
+        let sentence = match goal {
+            Goal::ResourcesStopped => stop_summary(&role),
+            _ => told(&role, began.elapsed()),
+        };
+        return context.output.done(&role, &sentence);
     }
     if patience.is_zero() {
         let sentence = format!(
@@ -222,6 +240,20 @@ pub(in super::super) fn stayed(name: &str, why: Option<String>) -> Failure {
     }
     let next = "find the cause with `sanctum cluster events`, then try again";
     problem.next(next).into()
+}
+
+fn stop_summary(role: &RoleView) -> String {
+    let (name, node) = (&role.name, role.node.as_deref().unwrap_or("its owner"));
+    let summary = format!(
+        "stopped: {}; the rest of role {name} stays on {node}",
+        role.stopped.join(", ")
+    );
+    match role.maintenance {
+        true => summary,
+        false => format!(
+            "{summary}\nthe role can still move; before you work on its disk, run `sanctum cluster maintenance on {name}`"
+        ),
+    }
 }
 
 fn told(role: &RoleView, took: Duration) -> String {
