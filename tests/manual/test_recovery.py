@@ -19,7 +19,9 @@ def is_online(host, owner):
     view = ask(host, "cluster status")
     roles = {role["name"]: role for role in view["roles"]}
     voters = [voter for voter in view["voters"] if not voter.get("silent")]
-    return len(voters) == 3 and all(role["state"] == "online" for role in roles.values()) and roles["db"]["node"] == owner
+    return (
+        len(voters) == 3 and all(role["state"] == "online" for role in roles.values()) and roles["db"]["node"] == owner
+    )
 
 
 def configuration(host):
@@ -40,11 +42,15 @@ def refuses_bad_input(site, backup, restore):
     node = site.host("node1")
     middle = len(backup) // 2
     flipped = backup[:middle] + (b"B" if backup[middle : middle + 1] == b"A" else b"A") + backup[middle + 1 :]
-    state = "cd /var/lib/sanctum/node && ls && sanctum host show && sanctum user list && sanctum settings history"
+    state = (
+        "test ! -e /var/lib/sanctum/node/cluster && sanctum host show && sanctum user list && sanctum settings history"
+    )
     before = node.check(state)
     for content, passphrase in ((backup, "not the passphrase"), (flipped, PASSWORD), (backup[:middle], PASSWORD)):
         node.write("site.backup", content)
-        assert "damaged" in node.check(f"! echo {passphrase} | {site.fill_in(restore.line)} --passphrase-stdin --yes 2>&1")
+        assert "damaged" in node.check(
+            f"! echo {passphrase} | {site.fill_in(restore.line)} --passphrase-stdin --yes 2>&1"
+        )
         assert node.check(state) == before
 
 
@@ -53,7 +59,9 @@ def test_recovery(site):
     assert back_up + restore_cluster + restore_host == pages.commands("recovery")
     site.follow(pages.commands("cluster", "Create a cluster") + pages.commands("cluster", "Add a cluster disk"))
     node1, node2, san = site.host("node1"), site.host("node2"), site.host("san1")
-    node1.check("sanctum cluster role create db --ip 10.0.1.50/24 --disk data --mount /srv/data --preferred-owner node2")
+    node1.check(
+        "sanctum cluster role create db --ip 10.0.1.50/24 --disk data --mount /srv/data --preferred-owner node2"
+    )
     site.follow([pages.Command(name, "sanctum user create anna --role administrator") for name in ("node1", "san1")])
     site.follow(back_up)
     node1.check(f"mkdir /mnt/backup && echo {PASSWORD} >/etc/sanctum-passphrase")

@@ -41,7 +41,7 @@ def test_format_1_is_restored_and_nodes_return_later(context):
         first, second = place.nodes
         for node in place.nodes:
             shutil.copy(FIXTURES / "cluster-format-1.backup", node.srv / "backup")
-        assert "SAN san did not confirm" in with_passphrase(second, *RESTORE, fails=True)
+        assert "san did not answer" in with_passphrase(second, *RESTORE, fails=True)
         assert not ask(second, "host", "show").get("cluster")
         assert "node node1 is missing" in with_passphrase(second, *RESTORE, "--force")
         assert "already a cluster node" in with_passphrase(second, *RESTORE, "--force", fails=True)
@@ -56,6 +56,7 @@ def test_format_1_is_restored_and_nodes_return_later(context):
         view = status(first)
         assert {"pinned", "data", "vm1", "large4"} <= {one["name"] for one in view["roles"]}
         assert [one["role"] for one in view["roles"]] == [one["role"] for one in status(second)["roles"]]
+        assert "chat" in sanctum(first, "alert", "list")
         assert "updates" in sanctum(first, "cluster", "key", "list")
         wait.until("the user is back", lambda: "anna" in sanctum(first, "user", "list"), SECONDS, step=0.5)
 
@@ -86,7 +87,9 @@ def test_long_one_backup_is_restored_twice(context):
             place.start_nodes()
             await_silence(place.san)
             wait.until("the witness has no quorum", lambda: not status(place.san)["quorum"], SECONDS, step=0.5)
-            with_passphrase(first, *RESTORE, f"--node={token(second, 'join')}", f"--witness={token(place.san, 'witness')}")
+            with_passphrase(
+                first, *RESTORE, f"--node={token(second, 'join')}", f"--witness={token(place.san, 'witness')}"
+            )
             wait.until("all roles run", lambda: is_whole(place), SECONDS, step=0.5)
             assert first.run(["cat", "/mnt/data/file"]).stdout.strip() == text
             with Counter(place, "vm1") as counter:
@@ -115,7 +118,9 @@ def test_long_a_surviving_node_of_the_same_name_is_fenced(context):
         writer = old.start(["sh", "-c", "echo stale-write >/mnt/data/file && sync /mnt/data/file"])
         place.mend()
         assert writer.popen.wait(SECONDS) != 0
-        wait.until("the SAN refuses the old node", lambda: "outdated" in str(ask(place.san, "event", "list")), SECONDS, 1)
+        wait.until(
+            "the SAN refuses the old node", lambda: "outdated" in str(ask(place.san, "event", "list")), SECONDS, 1
+        )
         new.run(["sh", "-c", "echo current-write >/mnt/data/file && sync /mnt/data/file"])
         content = image_of(place, "data").read_bytes()
         assert (b"current-write" in content, b"stale-write" in content) == (True, False)

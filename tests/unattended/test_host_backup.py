@@ -34,7 +34,14 @@ def configuration(host):
     users = [user["name"] for user in ask(host, "user", "list")]
     devices = [(one["name"], one["live"]["naa"]) for one in ask(host, "device", "list")]
     files = [(host.data / name).read_text() for name in ("secrets/secrets.toml", "settings/policy.toml")]
-    return sanctum(host, "settings", "show"), ask(host, "host", "show"), ask(host, "token", "list"), users, devices, files
+    return (
+        sanctum(host, "settings", "show"),
+        ask(host, "host", "show"),
+        ask(host, "token", "list"),
+        users,
+        devices,
+        files,
+    )
 
 
 def populate(place):
@@ -78,12 +85,30 @@ def test_an_old_backup_loses_no_data(context):
         keys = tomllib.loads((san.data / "secrets/secrets.toml").read_text())
         assert "service is running" in with_passphrase(san, *RESTORE, fails=True)
         san.kill_service()
-        assert "vault has grown" in with_passphrase(san, *RESTORE)
+        notes = with_passphrase(san, *RESTORE)
+        assert "vault has grown" in notes
+        assert "later is not in the backup" in notes
         san.serve()
         assert ask(san, "device", "show", "vault")["size"] == 16 * MIB
         assert tomllib.loads((san.data / "secrets/secrets.toml").read_text()) == keys
         assert [user["name"] for user in ask(san, "user", "list")] == ["anna"]
         assert "later" in (san.data / "before-restore-1/settings/current.toml").read_text()
+
+
+@case(seconds=180)
+def test_a_new_installation_destroys_neither_the_backup_nor_its_keys(context):
+    with site(context, nodes=0) as place:
+        san = populate(place)
+        san.kill_service()
+        san.run(["sh", "-c", "cd /var/lib/sanctum && mv images /srv && rm -r ./*"])
+        place.start_san()
+        sanctum(san, "device", "create", "image", "vault", "--size=8M", "--encrypt")
+        assert "already exists" in with_passphrase(san, *BACKUP, fails=True)
+        san.kill_service()
+        san.run(["sh", "-c", "cd /var/lib/sanctum && rm -r images && mv /srv/images ."])
+        assert "kept as disk-key.vault.other-1" in with_passphrase(san, *RESTORE)
+        san.serve()
+        assert ask(san, "device", "show", "vault")["live"]["state"] == "ready"
 
 
 @case(seconds=180)

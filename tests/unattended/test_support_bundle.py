@@ -42,6 +42,8 @@ def plant_on_host(host):
     (host.srv / "settings.toml").write_text(sanctum(host, "settings", "show") + ALERT)
     made = [ask(host, "token", "create", "monitoring", "--role=viewer")["token"], token(host, "validate")]
     sanctum(host, "settings", "apply", "/srv/settings.toml", f"--reason=with {' and '.join(made)}, password: PLANTED")
+    host.cli.run("alert", "create", "slack", "--type=slack", "--url-file=-", stdin="http://127.0.0.1:9/PLANTED-slack")
+    sanctum(host, "alert", "test", "slack", check=False)
     return [*made, (host.data / "trust/host.key").read_text().splitlines()[2]]
 
 

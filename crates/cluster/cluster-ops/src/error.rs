@@ -55,11 +55,9 @@ pub enum Error {
     /// The cluster of a backup still runs. Holds the evidence.
     #[error("cannot restore the cluster while it is running: {0}")]
     StillRunning(String),
-    /// This SAN did not report its sessions and epochs for a restore.
-    #[error(
-        "cannot restore the cluster: SAN {0} did not confirm that the cluster disks are unused"
-    )]
-    SanUnreachable(String),
+    /// The cluster of a backup may still run. Holds the reason for the doubt.
+    #[error("cannot confirm that the old cluster has stopped: {0}")]
+    StopUnconfirmed(String),
     /// The cluster has no node with this name.
     #[error("node {0} does not exist")]
     UnknownNode(String),
@@ -131,8 +129,9 @@ impl Error {
             Self::StillRunning(_) => {
                 "nothing was changed; power off the old nodes or run `sanctum cluster forget` on them, then wait a minute"
             }
-            Self::SanUnreachable(_) => {
-                "nothing was changed; start, restore or upgrade the SAN first. If it is lost or has new addresses, use `--force`"
+            Self::StopUnconfirmed(_) => {
+                "nothing was changed; start, restore or upgrade its SANs and witness. Or make sure that all old nodes \
+                 are off, and use `--force`"
             }
             Self::NotCreated(_) | Self::NotRestored(_) => {
                 "nothing was changed; fix the reported problem, then repeat the command"

@@ -25,7 +25,7 @@ pub struct Restore<'a> {
     pub node_tokens: Vec<&'a str>,
     /// Token of the witness.
     pub witness_token: Option<&'a str>,
-    /// Continue if a SAN does not answer.
+    /// Continue without confirmation that the old cluster has stopped.
     pub force: bool,
 }
 
@@ -56,7 +56,9 @@ pub async fn restore(
     };
     let mut backup = wanted.backup;
     let seen = last_epoch(host, &backup, wanted.force).await?;
-    progress.done("check that the old cluster is not running".to_owned());
+    if !wanted.force {
+        progress.done("check that the old cluster is not running".to_owned());
+    }
     if witness.is_none() && backup.state.witness().is_some() {
         progress.advise("set the witness again with `sanctum cluster witness set`");
     }
@@ -83,6 +85,13 @@ pub async fn restore(
         progress.advise(format!(
             "on third-party arrays, allow the nodes' new initiator names, such as {example}"
         ));
+    }
+    if look(&node, |state| {
+        state.roles.values().any(|role| role.suspended)
+    }) {
+        progress.advise(
+            "roles in maintenance mode stay offline until `sanctum cluster maintenance off`",
+        );
     }
     progress.advise("check the roles with `sanctum cluster status`, then make a new backup");
     Ok(())
@@ -114,15 +123,18 @@ async fn last_epoch(
             Err(_) => {}
         }
     }
-    for (name, san) in &state.helpers {
-        let has_disks = state
-            .disks
-            .values()
-            .any(|disk| disk.gate.as_ref() == Some(name));
-        let mut own = answers.iter().filter(|(at, _)| san.addresses.contains(at));
-        if has_disks && !force && !own.any(|(_, answer)| answer.is_ok()) {
-            return Err(Error::SanUnreachable(name.clone()));
+    for (name, helper) in &state.helpers {
+        let mut own = answers
+            .iter()
+            .filter(|(at, _)| helper.addresses.contains(at));
+        if !force && !own.any(|(_, answer)| answer.is_ok()) {
+            return Err(Error::StopUnconfirmed(format!("{name} did not answer")));
         }
+    }
+    if !force && state.helpers.is_empty() && !state.disks.is_empty() {
+        return Err(Error::StopUnconfirmed(
+            "it has no witness or Sanctum SAN to ask".to_owned(),
+        ));
     }
     Ok(Epoch(epoch))
 }

@@ -38,7 +38,7 @@ pub struct RestoreCluster {
     /// Token of the witness.
     #[serde(default)]
     pub witness: Option<Secret>,
-    /// Continue if a SAN of the cluster does not answer.
+    /// Continue if the SANs and the witness cannot confirm that the old cluster has stopped.
     #[serde(default)]
     pub force: bool,
 }

@@ -60,7 +60,7 @@ pub fn cluster_problem(error: &Error) -> Problem {
         | Error::Unreachable(_)
         | Error::NotCreated(_)
         | Error::NotRestored(_)
-        | Error::SanUnreachable(_)
+        | Error::StopUnconfirmed(_)
         | Error::NodeDown(_)
         | Error::HasQuorum
         | Error::Command(_) => Code::Refused,

@@ -80,6 +80,8 @@ pub struct Label {
     pub kind: String,
     /// Name of the cluster or host.
     pub name: String,
+    /// The cluster ID, or the fingerprint of the host key.
+    pub id: String,
     /// When the backup was made.
     pub created: Timestamp,
     /// The release that wrote the backup.
@@ -87,15 +89,27 @@ pub struct Label {
 }
 
 impl Label {
+    /// The label of a backup that is made now.
+    pub fn new(kind: &str, name: &str, id: &str) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            id: id.to_owned(),
+            created: Timestamp::now(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+        }
+    }
+
     fn authenticated(&self) -> String {
         let Self {
             kind,
             name,
+            id,
             created,
             release,
         } = self;
         let created = created.as_nanosecond();
-        format!("\nsanctum-backup {FORMAT}\n{kind}\n{name}\n{created}\n{release}")
+        format!("\nsanctum-backup {FORMAT}\n{kind}\n{name}\n{id}\n{created}\n{release}")
     }
 }
 
@@ -112,17 +126,10 @@ pub struct Backup {
 impl Backup {
     /// The text of a new backup file. Deriving the key takes a moment.
     pub fn write(
-        kind: &str,
-        name: &str,
+        label: Label,
         content: &impl Serialize,
         passphrase: &str,
     ) -> Result<String, BackupError> {
-        let label = Label {
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-            created: Timestamp::now(),
-            release: env!("CARGO_PKG_VERSION").to_owned(),
-        };
         let plain = Zeroizing::new(serde_json::to_vec(content).map_err(std::io::Error::from)?);
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&plain)?;

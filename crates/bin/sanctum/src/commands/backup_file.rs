@@ -110,10 +110,12 @@ impl BackupFile {
         }
         let (shown, noun, name) = (self.file.display(), scope.noun(), &backup.name);
         if !self.may_replace(&backup.text) {
-            let what = format!("{shown} already exists and is not a backup of {noun} {name}");
+            let what = format!(
+                "{shown} already exists and is not a backup of this installation of {noun} {name}"
+            );
             let problem = Problem::new(Code::AlreadyExists, what);
             return Err(problem
-                .next("choose another file name, or delete the file")
+                .next("choose another file name, or move the file away")
                 .into());
         }
         // A symbolic link keeps pointing to the backup.
@@ -132,13 +134,10 @@ impl BackupFile {
         )
     }
 
-    /// Only an empty file or an earlier backup of the same host or cluster is replaced.
+    /// Only an empty file or an earlier backup of the same host or cluster is replaced. Names are not compared,
+    /// because a reinstalled host must not overwrite the backup that it is to be restored from.
     fn may_replace(&self, new: &str) -> bool {
-        let subject = |text: &str| {
-            Backup::parse(text)
-                .ok()
-                .map(|file| (file.label.kind, file.label.name))
-        };
+        let subject = |text: &str| Backup::parse(text).ok().map(|file| file.label.id);
         let is_earlier = |old: String| {
             old.is_empty() || subject(&old).is_some_and(|old| Some(old) == subject(new))
         };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Standing, State};
+use super::{CORE, Standing, State};
 use crate::FEATURE_LEVEL;
 use crate::model::{Epoch, Life, Node, NodeWish};
 
@@ -57,7 +57,9 @@ impl State {
         self.restored_at = Some(self.epoch);
         // A VM may have run since its memory was saved. An unused change number makes it discard that memory.
         self.changes = self.changes.saturating_add(self.epoch.0.into());
-        for standing in self.roles.values_mut() {
+        for (name, standing) in &mut self.roles {
+            // As after the loss of its node, a role in maintenance mode stays down.
+            standing.suspended = standing.maintenance || self.maintenance && name != CORE;
             standing.memory_since = standing.role.memory_disk().map_or(0, |_| self.changes);
         }
         // Earlier releases cannot fill a vacant node.
@@ -114,6 +116,15 @@ mod tests {
         assert!(epoch(0, 120) > epoch(0, 60));
         assert!(epoch(0, u32::MAX).unwrap() < u32::MAX / 8);
         assert_eq!(epoch(u32::MAX - 1, 0), None);
+    }
+
+    #[test]
+    fn roles_in_maintenance_mode_stay_down() {
+        let mut state = testing::cluster(1);
+        state.roles.entry("db".to_owned()).or_default().maintenance = true;
+        state.roles.entry("web".to_owned()).or_default();
+        let roles = state.for_backup().restored(Epoch(0), 0).unwrap().roles;
+        assert!(!roles["db"].wants_owner() && roles["web"].wants_owner());
     }
 
     #[test]

@@ -95,11 +95,12 @@ fn stage(dir: &DataDir, staging: &Path, backup: &HostBackup) -> Result<Vec<Strin
             .map_err(|error| failed("write", &path)(error.source))?;
     }
     keep_memberships(dir.path(), staging)?;
-    let secrets = keep_device_keys(dir.path(), staging)?;
     let saved = settings::parse(backup.settings.as_bytes());
     let saved = saved.map_err(|problems| errors::settings_refused(&errors::places(&problems)))?;
     let mut document = saved.clone();
-    let notes = fit_images(&mut document);
+    let mut notes = fit_images(&mut document);
+    notes.extend(dropped_devices(dir.path(), &document));
+    let secrets = keep_device_keys(dir.path(), staging, &document, &mut notes)?;
     let store = Store::open(staging).map_err(|error| tasks::internal(&error))?;
     let check = |document: &Document| crate::check(document, &|name| secrets.contains(name));
     let plan = match document == saved {
@@ -138,21 +139,72 @@ fn keep_memberships(root: &Path, staging: &Path) -> Result<(), Problem> {
 }
 
 /// The staged secrets, with the host's current encryption keys: data may have been written with them since the backup.
-fn keep_device_keys(root: &Path, staging: &Path) -> Result<Secrets, Problem> {
+/// Of two keys with one name, the key that opens the device gets the name.
+fn keep_device_keys(
+    root: &Path,
+    staging: &Path,
+    document: &Document,
+    notes: &mut Vec<String>,
+) -> Result<Secrets, Problem> {
     let mut secrets = Secrets::load(staging).map_err(|error| errors::secrets(&error))?;
     // A damaged secrets file is a reason to restore, and is kept with the other replaced files.
-    if root.join("secrets").exists()
-        && let Ok(current) = Secrets::load(root)
+    let Some(Ok(current)) = root.join("secrets").exists().then(|| Secrets::load(root)) else {
+        return Ok(secrets);
+    };
+    let (is_same_host, mut keys) = (!staging.join("trust").exists(), Vec::new());
+    for (name, key) in current
+        .iter()
+        .filter(|(_, key)| provision::is_key(key.expose_secret()))
     {
-        let keys = current
-            .iter()
-            .filter(|(_, secret)| provision::is_key(secret.expose_secret()));
-        let keys = keys.map(|(name, key)| (name.to_owned(), key.clone()));
-        secrets
-            .set_all(keys.collect())
-            .map_err(|error| errors::secrets(&error))?;
+        let Some(saved) = secrets
+            .get(name)
+            .filter(|saved| saved.expose_secret() != key.expose_secret())
+        else {
+            keys.push((name.to_owned(), key.clone()));
+            continue;
+        };
+        let only = crate::handed_over(std::iter::once((name, key)));
+        let opens = document.iscsi.devices.iter().any(|device| {
+            device.encryption.as_deref() == Some(name)
+                && matches!(provision::key_of(device, &only, root), Ok(Some(_)))
+        });
+        let (used, other) = if opens { (key, saved) } else { (saved, key) };
+        keys.push((name.to_owned(), used.clone()));
+        // A key that this host has destroyed, as in a cryptographic erase, does not return.
+        if !(opens && is_same_host) {
+            let mut names = (1..u32::MAX).map(|number| format!("{name}.other-{number}"));
+            let spare = names
+                .find(|one| !secrets.contains(one) && !current.contains(one))
+                .unwrap_or_default();
+            notes.push(format!("the host and the backup have different keys named {name}; the unused key is kept as {spare}"));
+            keys.push((spare, other.clone()));
+        }
     }
+    secrets
+        .set_all(keys)
+        .map_err(|error| errors::secrets(&error))?;
     Ok(secrets)
+}
+
+/// A note for each device of the current settings that the backup lacks.
+fn dropped_devices(root: &Path, restored: &Document) -> Vec<String> {
+    let text = fs::read(root.join("settings/current.toml")).unwrap_or_default();
+    let current = settings::parse(&text).unwrap_or_default();
+    let note = |device: &san_config::Device| {
+        let (name, path) = (&device.name, device.backing.path()?);
+        let stays = restored
+            .iscsi
+            .devices
+            .iter()
+            .any(|one| one.backing.path() == Some(path));
+        (!stays).then(|| {
+            format!(
+                "device {name} is not in the backup and is no longer served; its data stays in {}",
+                path.display()
+            )
+        })
+    };
+    current.iscsi.devices.iter().filter_map(note).collect()
 }
 
 /// Keeps the size of images that have grown since the backup. Returns a note for each grown or missing image.

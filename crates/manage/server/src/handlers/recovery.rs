@@ -13,7 +13,7 @@ use cluster_ops::restore::{Restore, restore};
 use jiff::Timestamp;
 use serde::Serialize;
 use settings::Role;
-use settings::backup::{Backup, CLUSTER};
+use settings::backup::{Backup, CLUSTER, Label};
 use tasks::blocking;
 
 use super::cluster::workflows::report;
@@ -56,7 +56,12 @@ async fn back_up_host(
         Role::Branch => "branch",
     };
     let name = current.document.service.name.clone();
-    let text = encrypt(&app, &by, (kind, name.clone()), content, new.passphrase).await?;
+    let label = Label::new(
+        kind,
+        &name,
+        &app.cluster().trust().fingerprint().to_string(),
+    );
+    let text = encrypt(&app, &by, label, content, new.passphrase).await?;
     Ok(Json(ConfigBackup {
         name,
         text,
@@ -88,7 +93,8 @@ async fn back_up_cluster(
     }
     let content = node.backup();
     let name = content.state.settings.name.clone();
-    let text = encrypt(&app, &by, (CLUSTER, name.clone()), content, new.passphrase).await?;
+    let label = Label::new(CLUSTER, &name, node.cluster());
+    let text = encrypt(&app, &by, label, content, new.passphrase).await?;
     Ok(Json(ConfigBackup {
         name,
         text,
@@ -100,16 +106,17 @@ async fn back_up_cluster(
 async fn encrypt(
     admin: &Admin,
     by: &By,
-    (kind, name): (&'static str, String),
+    label: Label,
     content: impl Serialize + Send + 'static,
     passphrase: Secret,
 ) -> Result<String, Problem> {
+    let name = &label.name;
     let entry = AuditEntry {
         code: "configuration-backed-up",
         what: format!("backed up the configuration of {name}, including its secrets"),
         subject: name.clone(),
     };
-    let text = blocking(move || Backup::write(kind, &name, &content, passphrase.expose())).await?;
+    let text = blocking(move || Backup::write(label, &content, passphrase.expose())).await?;
     let text = text.map_err(|error| problem(&error))?;
     admin.audit(by, &entry, None);
     traced(admin, &entry).await?;

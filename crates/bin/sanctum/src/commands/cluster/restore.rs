@@ -23,7 +23,7 @@ pub(crate) struct Restore {
     /// Token from `sanctum host token --for witness` on the witness; `-` reads it from standard input
     #[arg(long, value_name = "TOKEN", value_parser = host::token)]
     witness: Option<Secret>,
-    /// Continue if a SAN of the cluster does not answer
+    /// Continue if the SANs and the witness cannot confirm that the old cluster has stopped
     #[arg(long)]
     force: bool,
     /// Only verify the file and its passphrase
