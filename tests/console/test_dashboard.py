@@ -9,7 +9,7 @@ from playwright.sync_api import Locator, expect
 
 from cluster.clustered import add_disk, sanctum
 from cluster.guests import BRIDGE, Counter, add_machine, definition, form_for_machines
-from cluster.site import MACHINE_PORT, NETS, PRIVATE, PUBLIC
+from cluster.site import MACHINE_PORT, NETS, PRIVATE, PUBLIC, STORAGE
 from cluster.site import site as hosts
 from console.dashboard import clears_check, shows_check
 from console.site import PASSWORD, site
@@ -60,6 +60,7 @@ def _overcommit(window: Window, directory: str) -> None:
     window.misses(OVERCOMMITS)
     window.confirm("Create device")
     window.done()
+    window.sees("200 MiB free")
     window.press("thin")
     expect(window.page.get_by_role("main")).to_contain_text("Provisioned200 MiBUsed0 BFree200 MiB", timeout=TIMEOUT)
     window.press("Actions")
@@ -120,6 +121,7 @@ def test_long_the_diagram_follows_a_cluster(context: Context) -> None:
         form_for_machines(place)
         add_disk(place, "mail")
         first, second = place.nodes
+        sanctum(first, "cluster", "network", "set", f"{NETS[STORAGE]}.0/24", "storage")
         address = f"{place.address(first, PUBLIC)}:{MACHINE_PORT}"
         sanctum(first, "host", "console", address)
         add = ["user", "add", "anna", "--role", "administrator", "--password-stdin"]
@@ -138,7 +140,7 @@ def test_long_the_diagram_follows_a_cluster(context: Context) -> None:
             place.unplug(second, PRIVATE)
             _shows_state(window, "Networks", private, "Down", "critical")
             shows_check(window, "network-down", seconds=60)
-            window.picture("dashboard", 1300)
+            window.picture("dashboard", 1440)
             place.mend()
             _shows_state(window, "Networks", private, "Up", "ok")
             place.power_off(second)

@@ -204,7 +204,7 @@ def _look(people: Desk) -> None:
             if width > 400:  # noqa: PLR2004
                 faults += [f"{path}: {each}" for each in window.barriers()]
                 if path == "/machines/mail" and not dark:
-                    window.picture("vm", height=1000)
+                    window.picture("vm", height=1400)
         faults += window.unforeseen("/screen", "/serial")
     expect(not faults, "\n".join(faults))
 

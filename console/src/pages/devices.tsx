@@ -48,14 +48,6 @@ export default function Devices() {
 function All() {
   const devices = api.useQuery("get", "/api/v1/devices", {}, { refetchInterval: 5000 });
   const spaces = new Map(useCapacity().data?.devices.map((space) => [space.name, space] as const));
-  const spaceColumn = (title: string, field: "used" | "free") => ({
-    title,
-    by: ({ name }: Device) => spaces.get(name)?.[field] ?? 0,
-    cell: ({ name }: Device) => {
-      const space = spaces.get(name);
-      return space && <span className="whole">{bytes(space[field])}</span>;
-    },
-  });
   const operator = useMay("operator");
   const [adding, setAdding] = useState(false);
   const [changing, setChanging] = useState<Device>();
@@ -83,10 +75,8 @@ function All() {
               {
                 title: "Size",
                 by: (device) => device.live?.size ?? 0,
-                cell: (device) => bytes(device.live?.size ?? 0),
+                cell: (device) => <Size device={device} space={spaces.get(device.name)} />,
               },
-              spaceColumn("Used", "used"),
-              spaceColumn("Free", "free"),
               {
                 title: "Status",
                 by: (device) => device.live?.state ?? "",
@@ -119,6 +109,14 @@ function All() {
     </View>
   );
 }
+
+const Size = ({ device, space }: { device: Device; space?: Schemas["DeviceSpace"] }) => (
+  <div className="whole">
+    {bytes(device.live?.size ?? 0)}
+    {space && <p className="subtle">{`${bytes(space.used)} used`}</p>}
+    {space && <p className="subtle">{`${bytes(space.free)} free`}</p>}
+  </div>
+);
 
 function Add({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState("");

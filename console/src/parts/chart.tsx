@@ -67,9 +67,10 @@ export function Chart({ title, times, lines, span, words, least, binary = false,
         height,
         series: [
           {},
-          ...lines.map(({ label, color }) => ({
+          ...lines.map(({ label, color }, index) => ({
             label,
             stroke: color,
+            fill: index === 0 ? `${color}22` : undefined,
             width: 2,
             points: { show: true, size: 5, fill: color, filter: isolated },
             value: (_: uPlot, value: number | null) => (value === null ? "" : wording.current(value)),

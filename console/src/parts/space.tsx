@@ -34,7 +34,7 @@ export function useDeviceSpace(name: string) {
 export function SpaceNote({ space, added, thick }: { space: FileSystem; added: number; thick: boolean }) {
   const free = `${bytes(space.free)} is free on ${space.mount_point}.`;
   const excess = overcommitment(space, added);
-  if (added <= 0 || excess <= 0) return <p className="subtle">{free}</p>;
+  if (added <= 0 || excess <= 0) return <p>{free}</p>;
   if (thick && added > space.free) {
     return (
       <Alert isInline isLiveRegion variant="danger" title="Not enough free space">

@@ -177,7 +177,7 @@ export function NewImageSpace({ storage }: { storage: Storage }) {
   const query = storage.path ? { path: storage.path.replace(/[^/]*$/, "new.img") } : {};
   const space = api.useQuery("get", "/api/v1/capacity/image", { params: { query } }, { enabled });
   if (!enabled) return null;
-  if (space.error) return <p className="subtle">{`Free space is unknown: ${problemOf(space.error).what}`}</p>;
+  if (space.error) return <p>{`Free space is unknown: ${problemOf(space.error).what}`}</p>;
   return space.data && <SpaceNote space={space.data} added={sizeOf(storage.size) ?? 0} thick={storage.preallocated} />;
 }
 

@@ -61,7 +61,7 @@ const SAN: Graph[] = [
 ];
 const VM: Graph[] = [
   { title: "CPU usage", ...PERCENT, metrics: { Busy: "cpu" } },
-  { title: "Memory usage", ...SIZE, metrics: { "Used on the node": "memory_used", Assigned: "memory_total" } },
+  { title: "Memory usage", ...SIZE, metrics: { Resident: "memory_used", Assigned: "memory_total" } },
   ...IO,
 ];
 
@@ -120,6 +120,9 @@ function Usage({ history, graphs, range, onRange }: Props) {
 function Graphs({ history, graphs }: { history: History; graphs: Graph[] }) {
   if (!history.points.length) return <p>There are no measurements in this period.</p>;
   const times = timesOf(history);
+  // A host or VM that has just started would fill only a sliver of the hour.
+  const recorded = history.end - (history.points[0]?.time ?? history.start);
+  const span = history.step < 60 ? 300 * Math.max(1, Math.ceil(recorded / 300)) : history.end - history.start;
   return (
     <div className="graphs">
       {graphs.map(({ metrics, ...graph }) => {
@@ -133,7 +136,7 @@ function Graphs({ history, graphs }: { history: History; graphs: Graph[] }) {
             <Title headingLevel="h3" size="md">
               {graph.title}
             </Title>
-            <Chart {...graph} times={times} lines={lines} span={history.end - history.start} height={170} />
+            <Chart {...graph} times={times} lines={lines} span={span} height={170} />
           </div>
         );
       })}

@@ -71,14 +71,18 @@ function sanBoxes(cluster: Cluster, fails: Fails): Box[] {
   return grouped(cluster.disks, (disk) => disk.san ?? disk.portals?.[0] ?? disk.unit).map(([name, disks]) => {
     const portals = [...new Set(disks.flatMap((disk) => disk.portals ?? []))];
     const isCutOff = fails("storage-unreachable", name);
-    const lost = portals.filter((portal) => isCutOff || fails("path-lost", portal));
+    // A failed network has one health check, and its paths have none of their own.
+    const lost = portals.filter(
+      (portal) => isCutOff || fails("path-lost", portal) || networkOf(cluster, portal)?.silent.length,
+    );
     return {
       name,
       state: isCutOff ? "Unreachable" : lost.length ? "Degraded" : "Reachable",
       tone: isCutOff ? "critical" : lost.length ? "warning" : "ok",
       notes: [
         some(disks.length, "cluster disk"),
-        `${portals.length - lost.length} of ${some(portals.length, "path")} up`,
+        some(portals.length, "path"),
+        lost.length > 0 && `${lost.length} failing`,
       ],
       links: portals.map((portal) => ({
         to: networkOf(cluster, portal)?.subnet ?? portal,

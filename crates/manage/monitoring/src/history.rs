@@ -1,7 +1,8 @@
 //! 30 days of CPU, memory, network and I/O usage of the host and its VMs.
 //!
-//! Sampling and queries use only memory. A separate loop writes the changes to `DATA_DIR/history`, so a full or hung
-//! disk delays neither. Each node records a VM while the VM runs there, and [`of_vm`] merges the parts.
+//! Once the files in `DATA_DIR/history` are loaded, sampling and queries use only memory. A separate loop writes the
+//! changes, so a disk that fills or hangs later delays neither. Each node records a VM while the VM runs there, and
+//! [`of_vm`] merges the parts.
 
 mod limits;
 mod peers;

@@ -33,6 +33,8 @@ pub struct Store {
 #[derive(Debug)]
 pub(super) struct Files {
     directory: PathBuf,
+    /// Files that could not be loaded. They may be intact, so they are not overwritten.
+    unreadable: BTreeSet<String>,
     /// The last save failed, and the failure was logged.
     failing: bool,
 }
@@ -73,21 +75,26 @@ impl Store {
 
     /// Reads the files, before the first sample is recorded. Waits for the disk.
     pub(super) fn load(&self, directory: &Path) {
-        for name in stored_names(directory)
-            .into_iter()
-            .take(limits::VMS_MAX + 1)
-        {
+        let names = match stored_names(directory) {
+            Ok(names) => names,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeSet::new(),
+            Err(error) => return warn_unreadable(directory, &error),
+        };
+        let mut unreadable = BTreeSet::new();
+        for name in names.into_iter().take(limits::VMS_MAX + 1) {
             let (path, mut bytes) = (directory.join(&name), Vec::new());
             let file = options().read(true).open(&path);
             let read = file.and_then(|file| file.take(FILE_BYTES as u64).read_to_end(&mut bytes));
             if let Err(error) = read {
-                tracing::warn!(path = %path.display(), %error, "cannot read the usage history");
+                warn_unreadable(&path, &error);
+                unreadable.insert(name.clone());
             }
             let series = Series::decode(&bytes);
             self.series.lock().insert(name, series);
         }
         *self.files.lock() = Some(Files {
             directory: directory.to_owned(),
+            unreadable,
             failing: false,
         });
     }
@@ -95,7 +102,12 @@ impl Store {
     /// Writes the changes. The next save repeats what fails. Waits for the disk.
     pub(super) fn save(&self) {
         let mut files = self.files.lock();
-        let Some(Files { directory, failing }) = &mut *files else {
+        let Some(Files {
+            directory,
+            unreadable,
+            failing,
+        }) = &mut *files
+        else {
             return;
         };
         let names: BTreeSet<String> = self.series.lock().keys().cloned().collect();
@@ -103,11 +115,12 @@ impl Store {
         if !directory.is_dir() {
             result = DirBuilder::new().mode(0o700).create(&*directory);
         }
-        for replaced in stored_names(directory).difference(&names) {
+        let stored = stored_names(directory).unwrap_or_default();
+        for replaced in stored.difference(&names) {
             let removed = fs::remove_file(directory.join(replaced));
             result = result.and(removed);
         }
-        for name in &names {
+        for name in names.difference(unreadable) {
             let saved = self.save_series(directory, name);
             result = result.and(saved);
         }
@@ -152,13 +165,21 @@ fn options() -> OpenOptions {
 }
 
 /// The files in this format, the host's first. Other files are left alone.
-fn stored_names(directory: &Path) -> BTreeSet<String> {
-    let entries = directory
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .map_while(Result::ok);
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let is_ours = |name: &String| name == HOST || name.starts_with("vm-") && name.ends_with(".v1");
-    names.filter(is_ours).collect()
+fn stored_names(directory: &Path) -> io::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for entry in directory.read_dir()? {
+        let name = entry?.file_name().into_string().unwrap_or_default();
+        if name == HOST || name.starts_with("vm-") && name.ends_with(".v1") {
+            names.insert(name);
+        }
+    }
+    Ok(names)
+}
+
+fn warn_unreadable(path: &Path, error: &io::Error) {
+    tracing::warn!(
+        path = %path.display(),
+        %error,
+        "cannot read the usage history, so new samples are not saved; repair or delete it and restart the service"
+    );
 }

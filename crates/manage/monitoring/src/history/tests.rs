@@ -214,6 +214,19 @@ fn samples_are_kept_while_a_save_fails_or_hangs() {
 }
 
 #[test]
+fn a_file_that_could_not_be_loaded_is_not_overwritten() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join(HOST);
+    fs::create_dir(&path).unwrap();
+    let store = open(directory.path());
+    fs::remove_dir(&path).unwrap();
+    fs::write(&path, "readable again").unwrap();
+    store.record(HOST, point(START, 1.0));
+    store.save();
+    assert_eq!(fs::read_to_string(&path).unwrap(), "readable again");
+}
+
+#[test]
 fn at_the_limit_a_vm_replaces_only_an_inactive_vm() {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path());
