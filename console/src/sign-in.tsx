@@ -14,10 +14,10 @@ export function SignIn({ onDone }: { onDone: () => void }) {
   return (
     <PageSection aria-label="Sign in">
       <Answered of={setup}>
-        {({ needed, host }) => (
+        {({ needed, host, cluster }) => (
           <Card className="entry">
             <CardTitle>
-              <Title headingLevel="h1">{needed ? `Set up ${host}` : `Sign in to ${host}`}</Title>
+              <Title headingLevel="h1">{needed ? `Set up ${host}` : `Sign in to ${cluster ?? host}`}</Title>
             </CardTitle>
             <CardBody>
               <Entry first={needed} onDone={onDone} />

@@ -108,6 +108,14 @@ def test_sessions_and_tokens_follow_the_directory(scene):
         held = [session(host, "fred"), personal_token(host, "fred")]
         server.tool("user", "setpassword", "fred", f"--newpassword={PASSWORD}2")
         until("the effect of a new password", lambda: roles() == {None}, 30, 0.2)
+        held = [personal_token(host, "fred", f"{PASSWORD}2")]
+        # Denies read access to userAccountControl, then allows it again.
+        for denial, expected in (("(OD;;RP;bf967a68-0de6-11d0-a285-00aa003049e2;;AU)", None), ("", "administrator")):
+            descriptor = f"nTSecurityDescriptor: O:DAG:DAD:P{denial}(A;;RPLCLORC;;;AU)"
+            server.modify("fred", "changetype: modify", "replace: nTSecurityDescriptor", descriptor)
+            until("the effect of the ACL", lambda expected=expected: roles() == {expected}, 30, 0.2)
+        server.tool("user", "setpassword", "fred", f"--newpassword={PASSWORD}3", "--must-change-at-next-login")
+        until("the effect of a reset", lambda: roles() == {None}, 30, 0.2)
 
 
 def test_a_new_account_with_an_old_name_inherits_nothing(scene):

@@ -84,7 +84,11 @@ def test_totp_agrees_with_oathtool(network):
     assert host.request("PUT", "/api/v1/users/ben/totp", {"key": key, "code": oathtool(key)}).status == 200
     assert any(sign_in(host, "ben", code="wrong").status == 429 for _ in range(12))
     host.sanctum("--on one user totp reset ben")
-    session(host, "ben")
+    key, _ = enroll(host, "ben")
+    host.kill()
+    (host.data / "people/sealing.key").unlink()
+    start(host)
+    assert [sign_in(host, user, code=oathtool(key, 1)).status for user in ("anna ", "ben")] == [200, 401]
 
 
 def test_one_sign_in_after_a_drain_and_without_quorum(network, tmp_path):
@@ -99,11 +103,11 @@ def test_one_sign_in_after_a_drain_and_without_quorum(network, tmp_path):
     def front():
         return answers(desk, CLUSTER) and ask(desk, "GET", "/setup", at=CLUSTER).json()
 
-    assert front() == {"needed": False, "host": "node1"}
+    assert front() == {"needed": False, "host": "node1", "cluster": "site"}
     pin = first.get("/host")["fingerprint"]
     desk.sanctum(f"host add site {CLUSTER} --fingerprint {pin} --user anna --password-file -", PASSWORD)
     first.check("sanctum cluster node drain node1")
-    soon("node2 has the address", lambda: front() == {"needed": False, "host": "node2"})
+    soon("node2 has the address", lambda: front() == {"needed": False, "host": "node2", "cluster": "site"})
     assert sign_in(desk, "anna", at=CLUSTER).json()["role"] == "administrator"
     assert desk.sanctum("--on site host show")["name"] == "node2"
     assert ask(second, "POST", "/setup", {"secret": secret, "user": "eve", "password": PASSWORD}).status == 409
@@ -135,9 +139,11 @@ def test_one_sign_in_after_a_drain_and_without_quorum(network, tmp_path):
     start(second)
     assert not second.get("/cluster")["quorum"]
     assert [sign_in(second, "anna", code=one).status for one in (code, recovery[0], recovery[0])] == [401, 200, 401]
+    (first.data / "people/sealing.key").write_text("damaged")
     start(first)
     soon("quorum", lambda: all(node.get("/cluster")["quorum"] for node in (first, second)))
     add_user(second, "carl")
+    soon("node1 has the cluster's accounts", lambda: "carl" in users(first))
     assert [sign_in(first, "anna", code=one).status for one in recovery[:2]] == [401, 200]
 
 
@@ -176,8 +182,11 @@ def test_clashes_lose_nothing_and_deleted_users_stay_deleted(network):
     first.sanctum("user delete carl")
     session(second, "anna")
     add_user(second, "dora")
+    second.sanctum("user set-password anna --password-stdin", OTHER)
     first.check(f"sanctum cluster node add {token(second, 'join')}")
     soon("only dora is added", lambda: users(first) == users(second) == {"anna", "anna.node2", "dora"})
+    soon("the report", lambda: failing(first, "account-name-clash") == {"changes on node2"})
+    assert (second.data / "people/before-cluster.json").exists()
 
     first.check("sanctum cluster destroy --force --yes")
     for node in (first, second):

@@ -71,6 +71,9 @@ pub struct Beginning {
     pub needed: bool,
     /// Host name.
     pub host: String,
+    /// The cluster whose users sign in at this host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 /// The first administrator to create.

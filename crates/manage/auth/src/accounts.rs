@@ -200,8 +200,10 @@ impl Accounts {
 
     /// Removes a user's second factor.
     pub fn disable_totp(&mut self, name: &str) -> Result<(), Problem> {
-        self.find(name)?.totp = None;
-        Ok(())
+        self.find(name)?.totp.take().map(drop).ok_or_else(|| {
+            let what = format!("two-factor authentication is not enabled for {name}");
+            Problem::new(Code::NotFound, what).next("check the name with `sanctum user list`")
+        })
     }
 
     /// Accepts a one-time code or a recovery code, and marks it as used.
@@ -226,7 +228,7 @@ impl Accounts {
         clashes.retain(|clash| match clash.kind {
             ClashKind::User => self.user(&clash.new).is_some(),
             ClashKind::Token => self.token(&clash.new).is_some(),
-            ClashKind::Directory => true,
+            ClashKind::Directory | ClashKind::Edits => true,
         });
         self.clashes = clashes;
     }

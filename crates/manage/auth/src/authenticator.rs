@@ -114,12 +114,16 @@ impl Authenticator {
         let failed = |error: &dyn std::fmt::Display| {
             Problem::new(Code::Internal, "cannot read the users and tokens")
                 .detail(error.to_string())
-                .next("repair or remove the file in people/ in the data directory, then restart the service")
+                .next("restore or remove people/people.json and people/sealing.key in the data directory, then restart the service")
         };
         files::make_directory(&self.directory).map_err(|error| failed(&error))?;
         let file = self.file();
         if file.exists() {
-            let book = Accounts::read(&file).map_err(|error| failed(&error))?;
+            let book = Accounts::read(&file).map_err(|error| {
+                *self.book.write() =
+                    Arc::new(Accounts::read_without_secrets(&file).unwrap_or_default());
+                failed(&error)
+            })?;
             *self.book.write() = Arc::new(book);
         }
         if self.book().users.is_empty() {
@@ -159,9 +163,10 @@ impl Authenticator {
         let _turn = self.writing.lock();
         self.still(caller)?;
         self.is_loaded()?;
-        let mut book = (*self.book()).clone();
+        let before = self.book();
+        let mut book = (*before).clone();
         let value = edit(&mut book)?;
-        book.mark_as_diverged();
+        book.mark_as_edited(&before);
         self.write(&book)?;
         let mut current = self.book.write();
         book.keep_spent(&current);

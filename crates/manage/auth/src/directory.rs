@@ -45,6 +45,10 @@ pub struct Person {
 /// The user, or the reason why the directory denies access.
 pub type Verdict = Result<Person, &'static str>;
 
+/// The one reason for a denial that says nothing about the user's access.
+pub const UNREADABLE: &str =
+    "the service account cannot read the user's name, identifier, status or groups";
+
 impl Directory {
     /// Checks the settings against a server, and looks up the groups.
     pub async fn configure(

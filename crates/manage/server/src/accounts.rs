@@ -28,6 +28,16 @@ fn shared_node(app: &App) -> Option<Node> {
     app.cluster().node().filter(Node::has_records)
 }
 
+/// The name of the cluster whose accounts this host uses.
+pub(crate) fn cluster_name(app: &App) -> Option<String> {
+    let node = shared_node(app)?;
+    Some(
+        node.member()
+            .voter()
+            .look(|state| state.settings.name.clone()),
+    )
+}
+
 fn has_quorum(node: &Node) -> bool {
     node.member().voter().state().quorum
 }

@@ -38,6 +38,28 @@ impl Accounts {
         Ok(accounts)
     }
 
+    /// What is usable without the key. Directory users and users with a second factor cannot sign in.
+    pub(crate) fn read_without_secrets(file: &Path) -> Option<Self> {
+        let mut accounts: Self = serde_json::from_slice(&files::read(file).ok()?).ok()?;
+        accounts.check().ok()?;
+        (accounts.directory, accounts.origin) = (None, None);
+        accounts.users.retain(|user| user.directory.is_none());
+        for secret in accounts.secrets() {
+            *secret = Secret::new("");
+        }
+        Some(accounts)
+    }
+
+    /// Renames the file and its key to `*.damaged`.
+    pub(crate) fn move_aside(file: &Path) -> std::io::Result<()> {
+        for path in [file.with_file_name(KEY_FILE), file.to_owned()] {
+            if path.try_exists()? {
+                std::fs::rename(&path, path.with_extension("damaged"))?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn write(&self, file: &Path) -> Result<(), Box<dyn Error>> {
         let mut sealed = self.clone();
         let secrets = sealed.secrets();

@@ -33,6 +33,9 @@ pub struct Origin {
     pub version: Version,
     /// The copy was changed on this host.
     pub diverged: bool,
+    /// Accounts that came from the cluster were changed or deleted on this host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    edited: bool,
     users: BTreeSet<String>,
     tokens: BTreeSet<String>,
     directory: bool,
@@ -48,6 +51,8 @@ pub enum ClashKind {
     Token,
     /// Directory settings.
     Directory,
+    /// Accounts of the cluster that the node changed while it was not a member.
+    Edits,
 }
 
 /// A name clash that no administrator has acknowledged yet.
@@ -88,6 +93,7 @@ impl Accounts {
         self.origin = Some(Origin {
             version,
             diverged: false,
+            edited: false,
             users: self.users.iter().map(|user| user.name.clone()).collect(),
             tokens: self.tokens.iter().map(|token| token.name.clone()).collect(),
             directory: self.directory.is_some(),
@@ -105,6 +111,23 @@ impl Accounts {
         }
     }
 
+    /// Notes whether an edit has touched an account that came from the cluster.
+    pub(crate) fn mark_as_edited(&mut self, before: &Self) {
+        let inherited = |accounts: &Self| {
+            let origin = accounts.origin.as_ref()?;
+            let users = Vec::from_iter(origin.users.iter().map(|name| accounts.user(name)));
+            let tokens = Vec::from_iter(origin.tokens.iter().map(|name| accounts.token(name)));
+            let directory = accounts.directory.as_ref().filter(|_| origin.directory);
+            serde_json::to_vec(&(users, tokens, directory)).ok()
+        };
+        if inherited(self) != inherited(before)
+            && let Some(origin) = &mut self.origin
+        {
+            origin.edited = true;
+        }
+        self.mark_as_diverged();
+    }
+
     /// Adds the accounts of `node` that `cluster` has never had. Returns the new clashes.
     ///
     /// The limits on users and tokens do not apply, so that none is lost.
@@ -115,6 +138,16 @@ impl Accounts {
             seen.is_some_and(|seen| version.cluster == cluster || *seen >= version.revision)
         });
         let mut own = local.clone();
+        let earlier = |clash: &Clash| clash.kind == ClashKind::Edits && clash.node == node;
+        let edited = known.is_some_and(|known| known.edited);
+        self.clashes.retain(|clash| !(edited && earlier(clash)));
+        let before = self.clashes.len();
+        self.clashes.extend(edited.then(|| Clash {
+            kind: ClashKind::Edits,
+            node: node.to_owned(),
+            old: String::new(),
+            new: String::new(),
+        }));
         if let Some(known) = known {
             own.users.retain(|user| !known.users.contains(&user.name));
             own.tokens
@@ -125,14 +158,13 @@ impl Accounts {
             .digest()
             .filter(|digest| !self.imports.digests.contains(digest))
         else {
-            return Vec::new();
+            return self.clashes[before..].to_vec();
         };
         self.imports.digests.insert(0, digest);
         self.imports.digests.truncate(limits::IMPORTS_KEPT);
         for (cluster, revision) in &local.imports.clusters {
             self.descend_from(cluster, *revision);
         }
-        let before = self.clashes.len();
         match (&self.directory, own.directory) {
             (None, theirs) => self.directory = theirs,
             (Some(ours), Some(theirs)) if ours.settings != theirs.settings => {

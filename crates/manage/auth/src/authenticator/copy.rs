@@ -10,7 +10,7 @@ use api::{Problem, Secret};
 use super::Authenticator;
 use crate::accounts::{Accounts, Version};
 
-/// Holds a node's accounts from before an import that could not keep its directory settings.
+/// Holds a node's accounts from before an import that could not keep all of them.
 pub const SET_ASIDE_FILE: &str = "before-cluster.json";
 
 impl Authenticator {
@@ -23,6 +23,15 @@ impl Authenticator {
         }
         *book = Arc::new(shared);
         self.unsaved.store(true, Ordering::SeqCst);
+    }
+
+    /// Moves files that could not be read aside, so that the cluster's accounts can replace them. Waits for the disk.
+    pub fn discard_unreadable(&self) -> Result<(), Problem> {
+        let _turn = self.writing.lock();
+        Accounts::move_aside(&self.file()).map_err(|error| tasks::internal(&error))?;
+        *self.book.write() = Arc::default();
+        *self.unread.lock() = None;
+        Ok(())
     }
 
     /// Accepts a one-time code on this host alone.

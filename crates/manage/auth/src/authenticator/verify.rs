@@ -57,7 +57,7 @@ impl Authenticator {
         name: &str,
         password: Secret,
     ) -> Result<Verified, Problem> {
-        let book = self.book();
+        let (book, name) = (self.book(), name.trim());
         let user = book.user(name).filter(|user| user.directory.is_none());
         if let (None, Some(directory)) = (user, &book.directory) {
             return self

@@ -8,7 +8,7 @@ use ldap3::{Scope, ldap_escape};
 
 use super::connection::Connection;
 use super::entry::{Entry, STATUS};
-use super::{Person, Verdict};
+use super::{Person, UNREADABLE, Verdict};
 use crate::limits;
 use crate::sessions::hex;
 
@@ -94,6 +94,9 @@ impl Connection<'_> {
             [entry] if entry.is_disabled(Timestamp::now()) => {
                 return Ok(Err("the account is disabled or expired"));
             }
+            [entry] if entry.text("pwdLastSet") == Some("0") => {
+                return Ok(Err("the user must change the password"));
+            }
             [entry] => entry,
             _ => return Ok(Err("several accounts have this name")),
         };
@@ -104,9 +107,7 @@ impl Connection<'_> {
                 .map(|token| token.sids("tokenGroups"))
                 .unwrap_or_default();
             if groups.is_empty() || entry.text("userAccountControl").is_none() {
-                return Ok(Err(
-                    "the service account cannot read the user's tokenGroups and userAccountControl",
-                ));
+                return Ok(Err(UNREADABLE));
             }
             (
                 entry.values("objectGUID").first().map(|id| hex(id)),
@@ -121,9 +122,7 @@ impl Connection<'_> {
             )
         };
         let (Some(id), Some(name)) = (id, entry.text(directory.user_attribute())) else {
-            return Ok(Err(
-                "the service account cannot read the user's name and objectGUID or entryUUID",
-            ));
+            return Ok(Err(UNREADABLE));
         };
         let mapped = directory.settings.groups.iter();
         let mapped =

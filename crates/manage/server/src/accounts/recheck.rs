@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use api::Problem;
 use api::health::{HealthCheck, HealthStatus};
+use api::{Code, Problem};
 use auth::accounts::Accounts;
-use auth::directory::Directory;
+use auth::directory::{Directory, UNREADABLE};
 use auth::limits;
 use events::Draft;
 use tokio::time::sleep;
@@ -30,13 +30,17 @@ pub(super) async fn follow(app: &App) {
             continue;
         }
         checked = Some(directory.settings.clone());
-        let failure = recheck(app, &book, directory).await.err();
         let mut pause = directory.recheck_interval();
-        match failure {
-            None => confirmed = tasks::now(),
-            // One quick retry only: a wrong password of the service account counts towards its lockout.
-            Some(_) if !failed_before => pause = pause.min(limits::RECHECK_RETRY),
-            Some(_) => {}
+        let failure = match recheck(app, &book, directory).await {
+            Ok(unreadable) => {
+                confirmed = tasks::now();
+                unreadable
+            }
+            Err(problem) => Some(problem),
+        };
+        // One quick retry only: a wrong password of the service account counts towards its lockout.
+        if failure.is_some() && !failed_before {
+            pause = pause.min(limits::RECHECK_RETRY);
         }
         due = tasks::now() + pause;
         if confirmed.elapsed() > limits::DIRECTORY_GRACE {
@@ -57,7 +61,12 @@ pub(super) async fn follow(app: &App) {
     }
 }
 
-async fn recheck(app: &App, book: &Accounts, directory: &Directory) -> Result<(), Problem> {
+/// Users whose entries cannot be read are only suspended. The result then has the problem to report.
+async fn recheck(
+    app: &App,
+    book: &Accounts,
+    directory: &Directory,
+) -> Result<Option<Problem>, Problem> {
     let ids: Vec<String> = book
         .users
         .iter()
@@ -65,11 +74,14 @@ async fn recheck(app: &App, book: &Accounts, directory: &Directory) -> Result<()
         .collect();
     let verdicts = directory.recheck(&ids).await?;
     let (mut outdated, mut suspended) = (Vec::new(), BTreeSet::new());
+    let mut unreadable = BTreeSet::new();
     for (id, verdict) in ids.into_iter().zip(verdicts) {
-        if let Some(user) = book
-            .linked(&id)
-            .filter(|user| !user.agrees_with(verdict.as_ref().ok()))
-        {
+        let Some(user) = book.linked(&id) else {
+            continue;
+        };
+        if matches!(verdict, Err(UNREADABLE)) {
+            unreadable.insert(user.name.clone());
+        } else if !user.agrees_with(verdict.as_ref().ok()) {
             suspended.insert(user.name.clone());
             outdated.push((id, verdict));
         }
@@ -109,6 +121,9 @@ async fn recheck(app: &App, book: &Accounts, directory: &Directory) -> Result<()
             app.events().record(draft);
         }
     }
-    *app.auth().suspended.write() = suspended;
-    Ok(())
+    *app.auth().suspended.write() = &suspended | &unreadable;
+    Ok(unreadable.first().map(|name| {
+        Problem::new(Code::Refused, format!("{name}: {UNREADABLE}"))
+            .next("give the service account read access")
+    }))
 }

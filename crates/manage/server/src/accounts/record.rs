@@ -150,7 +150,6 @@ pub(super) async fn change<T>(
     caller: &Caller,
     edit: &(impl Fn(&mut Accounts) -> Result<T, Problem> + Sync),
 ) -> Result<T, Problem> {
-    app.auth().is_loaded()?;
     for _ in 0..limits::ACCOUNTS_ATTEMPTS {
         node.member()
             .voter()
@@ -158,11 +157,19 @@ pub(super) async fn change<T>(
             .await
             .map_err(|_| no_quorum())?;
         let (revision, mut accounts) = read(node)?;
+        if revision > 0 && app.auth().is_loaded().is_err() {
+            let host = app.clone();
+            blocking(move || host.auth().discard_unreadable()).await??;
+            let message = "This node's unreadable users and tokens were replaced with the cluster's; the old files are people/*.damaged";
+            app.events()
+                .record(events::Draft::info("accounts-replaced", "users", message));
+        }
+        app.auth().is_loaded()?;
         let stored = json(&accounts)?;
         let clashes = accounts.import(node.cluster(), node.name(), &app.auth().book());
         if clashes
             .iter()
-            .any(|clash| clash.kind == ClashKind::Directory)
+            .any(|clash| matches!(clash.kind, ClashKind::Directory | ClashKind::Edits))
         {
             let app = app.clone();
             blocking(move || app.auth().set_aside()).await??;

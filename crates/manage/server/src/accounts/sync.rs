@@ -117,6 +117,15 @@ fn clash_check(clash: &Clash, scope: CheckScope) -> HealthCheck {
     let (subject, message, cause, remedy) = match kind {
         ClashKind::User => renamed("user"),
         ClashKind::Token => renamed("token"),
+        ClashKind::Edits => (
+            format!("changes on {node}"),
+            format!("Changes to users, tokens or directory settings on {node} were replaced"),
+            format!("they were made while {node} was outside the cluster"),
+            format!(
+                "repeat the changes, which are saved in people/{} on {node}, then run `sanctum user acknowledge`",
+                auth::SET_ASIDE_FILE
+            ),
+        ),
         ClashKind::Directory => (
             format!("directory of {node}"),
             format!("The directory settings of {node} for {old} are no longer used"),

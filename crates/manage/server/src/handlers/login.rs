@@ -37,6 +37,7 @@ pub(super) fn routes() -> Routes {
 /// Whether a first administrator is to be made.
 async fn beginning(State(app): State<App>) -> Answer<Beginning> {
     Ok(Json(Beginning {
+        cluster: accounts::cluster_name(&app),
         needed: app.auth().book().users.is_empty(),
         host: app.current()?.document.service.name.clone(),
     }))

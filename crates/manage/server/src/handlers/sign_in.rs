@@ -17,6 +17,7 @@ use jiff::Timestamp;
 
 use super::login;
 use super::users::{change_accounts, deed};
+use crate::accounts;
 use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
@@ -149,13 +150,7 @@ async fn new_totp_key(
 ) -> Answer<TotpKey> {
     check_own(&caller, &name)?;
     app.auth().book().can_enable_totp(&name)?;
-    let site = match app.cluster().node() {
-        Some(node) => node
-            .member()
-            .voter()
-            .look(|state| state.settings.name.clone()),
-        None => app.cluster().options().name,
-    };
+    let site = accounts::cluster_name(&app).unwrap_or_else(|| app.cluster().options().name);
     Ok(Json(totp::generate(&site, &name)?))
 }
 
@@ -224,6 +219,12 @@ async fn acknowledge_clashes(State(app): State<App>, by: By) -> Answer<()> {
         "acknowledged the name clashes of users and tokens".to_owned(),
     );
     let clear = |book: &mut Accounts| {
+        if book.clashes.is_empty() {
+            return Err(
+                Problem::new(Code::NotFound, "there is no name clash to acknowledge")
+                    .next("see `sanctum health`"),
+            );
+        }
         book.clashes.clear();
         Ok(())
     };

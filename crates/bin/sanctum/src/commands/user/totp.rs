@@ -1,12 +1,12 @@
 //! `sanctum user totp`: two-factor authentication with one-time codes.
 
-use api::Secret;
 use api::sign_in::{DisableTotp, EnableTotp};
+use api::{ClientError, Code, Secret};
 use clap::Subcommand;
 
 use crate::cli::Context;
 use crate::failure::Failure;
-use crate::{output, prompt};
+use crate::{limits, output, prompt};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -78,12 +78,31 @@ async fn enable(context: &Context, name: &str, is_remote: bool) -> Result<(), Fa
     eprint!(
         "Add this key to an authenticator app, then enter the code that the app shows.\n{fields}"
     );
-    let request = EnableTotp {
+    let mut request = EnableTotp {
         key: new.key,
         code: ask("one-time code")?,
         password,
     };
-    let made = context.client.enable_totp(name, &request).await?;
+    let mut retries = 1..limits::QUESTION_TRIES;
+    let made = loop {
+        match context.client.enable_totp(name, &request).await {
+            Ok(made) => break made,
+            Err(ClientError::Problem(problem))
+                if problem.code == Code::InvalidRequest
+                    && prompt::interactive()
+                    && retries.next().is_some() =>
+            {
+                eprintln!("  {}", output::plain(&problem.what));
+                request.code = ask("one-time code")?;
+            }
+            Err(ClientError::Problem(problem)) => {
+                return Err(problem
+                    .detail("delete the key from the app: the next attempt has a new key")
+                    .into());
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
     let codes: Vec<&str> = made.recovery_codes.iter().map(Secret::expose).collect();
     let sentence = format!(
         "two-factor authentication enabled for {name}. Recovery codes (shown only once):\n  {}",
