@@ -31,9 +31,9 @@ def configuration(host):
     return view["name"], view["addresses"], roles, networks, [disk["name"] for disk in view["disks"]]
 
 
-def signs_in(host):
+def signs_in(host, address):
     body = json.dumps({"user": "anna", "password": PASSWORD})
-    request = f"curl -sk -H 'Content-Type: application/json' -d '{body}' https://127.0.0.1:7260/api/v1/session"
+    request = f"curl -sk -H 'Content-Type: application/json' -d '{body}' https://{address}:7260/api/v1/session"
     return "administrator" in host.check(request)
 
 
@@ -59,6 +59,7 @@ def test_recovery(site):
     assert back_up + restore_cluster + restore_host == pages.commands("recovery")
     site.follow(pages.commands("cluster", "Create a cluster") + pages.commands("cluster", "Add a cluster disk"))
     node1, node2, san = site.host("node1"), site.host("node2"), site.host("san1")
+    wait.until("all members vote", lambda: len(ask(node1, "cluster status")["voters"]) == 3, SECONDS, step=0.5)
     node1.check(
         "sanctum cluster role create db --ip 10.0.1.50/24 --disk data --mount /srv/data --preferred-owner node2"
     )
@@ -87,7 +88,7 @@ def test_recovery(site):
     assert configuration(node2) == saved
     assert node2.check("cat /srv/data/data") == data
     wait.until("the user is back", lambda: ask(node2, "user list"), SECONDS, step=0.5)
-    assert signs_in(node2)
+    assert signs_in(san, "10.0.1.12")
 
     # The SAN loses everything but its images.
     san.check("systemctl stop sanctum-san && cd /var/lib/sanctum/san && ls | grep -vx images | xargs rm -r")
@@ -95,4 +96,4 @@ def test_recovery(site):
     node1.check("sanctum cluster role move db node1")
     wait.until("the cluster uses the restored SAN", lambda: is_online(node1, "node1"), SECONDS, step=0.5)
     assert node1.check("cat /srv/data/data") == data
-    assert signs_in(san)
+    assert signs_in(san, "127.0.0.1")

@@ -76,7 +76,9 @@ def test_long_one_backup_is_restored_twice(context):
         add_disk(place, "data", "--format=ext4", ours=False)
         sanctum(first, "cluster", "role", "add", "data", "--disk=data", "--mount=/mnt/data", "--preferred-owner=node1")
         back_up(place)
-        for text in ("one", "two"):
+        for node in place.nodes:
+            with_passphrase(node, "host", "backup", "/srv/own")
+        for text in ("new host keys", "host backups"):
             sanctum(first, "cluster", "role", "move", "data", "node2")
             second.run(["sh", "-c", f"echo {text} >/mnt/data/file && sync -f /mnt/data"])
             for node in place.nodes:
@@ -84,6 +86,8 @@ def test_long_one_backup_is_restored_twice(context):
                 shutil.rmtree(node.data)
                 node.data.mkdir(mode=0o700)
                 place.power_on(node)
+                if text == "host backups":
+                    with_passphrase(node, "host", "restore", "/srv/own", "--yes")
             place.start_nodes()
             await_silence(place.san)
             wait.until("the witness has no quorum", lambda: not status(place.san)["quorum"], SECONDS, step=0.5)

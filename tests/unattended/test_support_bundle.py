@@ -53,7 +53,7 @@ def plant_in_cluster(node):
     sanctum(node, "cluster", "key", "set", "updates", "--secret-file=/srv/key")
     create = ("cluster", "role", "create")
     sanctum(node, *create, "agent", "--agent=heartbeat:Dummy", "--param=fake=PLANTED-parameter", "--offline")
-    (node.srv / "fails").write_text('#!/bin/sh\necho "cannot log in with $PIN $*"\nexit 1\n')
+    (node.srv / "fails").write_text('#!/bin/sh\necho "cannot log in with $PIN $* PLANTED-output"\nexit 1\n')
     (node.srv / "fails").chmod(0o755)
     arguments = ("PIN=PLANTED-environment", "/srv/fails", "-pPLANTED-option", 'a"PLANTED-argument')
     sanctum(node, *create, "program", "--program=/usr/bin/env", "--", *arguments, check=False)
@@ -83,7 +83,7 @@ def test_a_bundle_is_useful_and_has_no_secrets(context):
             assert 'name = "chat"' in files["settings.toml"]
             assert "settings-changed" in files["events.json"]
             assert "ready" in files["service.log"]
-        assert "cannot log in with" in files["cluster-events.json"]
+        assert "not running: [redacted]" in files["cluster-events.json"]
         assert {member["name"] for member in json.loads(files["cluster-logs.json"])["nodes"]} == {"node1", "san"}
 
         # Without the service, the log is read from the default runtime directory.

@@ -124,10 +124,12 @@ impl Error {
             }
             Self::InvalidAddress(_) => "use the form 10.0.0.100/24",
             Self::AlreadyNode(_) => {
-                "nothing was changed; to replace the cluster with the backup, run `sanctum cluster forget` on every node first"
+                "nothing was changed; to replace the cluster with the backup, first run `sanctum cluster destroy`, or \
+                 `sanctum cluster forget` on a node without quorum"
             }
             Self::StillRunning(_) => {
-                "nothing was changed; power off the old nodes or run `sanctum cluster forget` on them, then wait a minute"
+                "nothing was changed. If a node has survived, add this host there with `sanctum cluster node add`; no \
+                 restore is needed. If the old nodes were just powered off, wait a minute"
             }
             Self::StopUnconfirmed(_) => {
                 "nothing was changed; start, restore or upgrade its SANs and witness. Or make sure that all old nodes \

@@ -93,6 +93,10 @@ pub async fn restore(
             "roles in maintenance mode stay offline until `sanctum cluster maintenance off`",
         );
     }
+    progress.advise(
+        "a node's own settings are not in a cluster backup: check the web console address with `sanctum host show`, \
+         and the alerts with `sanctum alert list`",
+    );
     progress.advise("check the roles with `sanctum cluster status`, then make a new backup");
     Ok(())
 }
@@ -172,5 +176,5 @@ async fn start(node: &Node) -> Result<String, StepError> {
     let _ = timeout(limits::RESTORED_NODES_TIME_MAX, ready).await;
     let start = Command::WishCluster { wish: Wish::Online };
     node.member().ask(start).await.map_err(Error::Command)?;
-    Ok(String::new())
+    Ok("requested".to_owned())
 }

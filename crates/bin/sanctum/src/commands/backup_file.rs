@@ -95,6 +95,10 @@ impl BackupFile {
 
     /// Makes a backup and saves it.
     pub(crate) async fn write(&self, context: &Context, scope: Scope) -> Result<(), Failure> {
+        if self.file.is_dir() {
+            let what = format!("{} is a directory", self.file.display());
+            return Err(Failure::usage(what, "specify the name of the backup file"));
+        }
         let request = NewConfigBackup {
             passphrase: self.passphrase(true)?,
         };

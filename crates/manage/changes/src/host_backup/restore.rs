@@ -35,7 +35,7 @@ pub fn restore(data_dir: &Path, backup: &HostBackup) -> Result<Vec<String>, Prob
             Code::InUse,
             "cannot restore the host while its service is running",
         )
-        .next("stop the service with `systemctl stop sanctum-ROLE`, then repeat the command"),
+        .next("stop sanctumd, then repeat the command"),
         _ => problem,
     })?;
     finish_restore(&dir)?;
@@ -85,8 +85,9 @@ fn stage(dir: &DataDir, staging: &Path, backup: &HostBackup) -> Result<Vec<Strin
         let content = BASE64_STANDARD.decode(content.expose()).ok();
         let content = content.filter(|_| is_saved(name));
         let content = content.ok_or_else(|| problem(&BackupError::Malformed))?;
-        // An existing sidecar file has newer reservations and epochs.
-        if name.starts_with("devices/") && dir.path().join(name).exists() {
+        // An existing sidecar file has newer reservations and epochs. A pin belongs to the settings.
+        let is_sidecar = name.starts_with("devices/") && !name.starts_with("devices/pin-");
+        if is_sidecar && dir.path().join(name).exists() {
             continue;
         }
         let path = staging.join(name);

@@ -54,7 +54,13 @@ impl Restore {
         if !self.consent.given(&what, "Restore the host?")? {
             return nothing_done(context);
         }
-        let notes = write(&backup, &dir, unit.as_ref())?;
+        let notes = write(&backup, &dir, unit.as_ref()).map_err(|problem| match &unit {
+            Some(unit) if problem.code == Code::InUse => problem.next(format!(
+                "run `systemctl stop {}`, then repeat the command",
+                unit.name
+            )),
+            _ => problem,
+        })?;
         let start = match unit {
             Some(unit) => format!("systemctl enable --now {}", unit.name),
             None => format!("sanctumd run --data-dir {}", api::quoted(&dir)),

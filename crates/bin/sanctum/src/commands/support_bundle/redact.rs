@@ -34,14 +34,15 @@ const SECRET_PREFIXES: [&str; 7] = [
 ];
 
 /// In the message about a failed resource, the output of its program follows one of these.
-const OUTPUT_MARKERS: [&str; 6] = [
-    "not running: ",
-    " failed: ",
+const OUTPUT_MARKERS: [&str; 4] = [
+    "resource is not running: ",
     " start: ",
     " stop: ",
     " monitor: ",
-    "timed out after ",
 ];
+
+/// The output of a role's check command follows this, but so do many useful causes.
+const TOOL_MARKER: &str = " failed: ";
 
 /// Shorter program input is not searched for in other text, unless its name marks it as a secret.
 const SEARCHED_BYTES_MIN: usize = 6;
@@ -49,7 +50,7 @@ const SEARCHED_BYTES_MIN: usize = 6;
 pub(super) struct Redactor {
     /// The input of all role programs, longest first. A program may repeat its input in an error message.
     inputs: Vec<String>,
-    /// Whether `inputs` is complete. If not, program output is removed altogether.
+    /// Whether `inputs` is complete. If not, everything after [`TOOL_MARKER`] is removed too.
     knows_inputs: bool,
 }
 
@@ -125,7 +126,9 @@ impl Redactor {
             let name = line[..at].trim_end().rsplit(' ').next()?;
             is_secret_name(name).then_some(at + 1)
         });
-        let markers = OUTPUT_MARKERS.iter().filter(|_| !self.knows_inputs);
+        let markers = OUTPUT_MARKERS
+            .into_iter()
+            .chain((!self.knows_inputs).then_some(TOOL_MARKER));
         let outputs = markers.filter_map(|marker| {
             let mut places = line.match_indices(marker).map(|(at, _)| at);
             // "cannot start: " is the service's own message.
