@@ -70,6 +70,10 @@ def test_long_each_fault_is_one_check(context):
         request(nodes[0].cli, "cluster/roles/db/fail", {"resource": program})
         everywhere(context, nodes, "role-failed critical")
         everywhere(context, nodes)
+        sanctum(nodes[0], "cluster", "resource", "stop", "db", program)
+        everywhere(context, nodes, "resource-stopped warning")
+        sanctum(nodes[0], "cluster", "resource", "start", "db", program)
+        everywhere(context, nodes)
 
         name = status(nodes[0])["leader"]
         follower, leader = sorted(nodes, key=lambda node: node.label == name)

@@ -7,7 +7,10 @@ use crate::cluster::{ClusterView, NetworkView, NodeView, Reached, ResourceView, 
 /// The failing checks, most severe first. The consequences of a node that is down are left out.
 pub fn cluster_checks(view: &ClusterView) -> Vec<HealthCheck> {
     let mut checks = Vec::from_iter(quorum(view));
-    let monitored = view.roles.iter().filter(|role| !role.maintenance);
+    let monitored = view
+        .roles
+        .iter()
+        .filter(|role| !role.maintenance || role.node.is_none());
     checks.extend(monitored.filter_map(role));
     checks.extend(view.nodes.iter().filter_map(|each| node(view, each)));
     let up = view.nodes.iter().filter(|node| node.state != "down");
@@ -74,7 +77,6 @@ pub fn role_failed(name: &str, state: &str) -> HealthCheck {
         name,
         format!("role {name} {state}"),
     )
-    .cause("a resource of the role failed, or no node can run the role")
     .remedy(remedy)
 }
 
@@ -89,17 +91,13 @@ fn role(role: &RoleView) -> Option<HealthCheck> {
         });
     if let Some((resource, why)) = stuck {
         let node = role.node.as_deref().unwrap_or("its node");
-        let message = format!("cannot stop resource {resource} of role {name} on {node}: {why}");
+        let message = format!("cannot stop resource {resource} of role {name} on {node}");
         let remedy = format!(
             "reboot {node}, or make sure that the role is stopped there and run `sanctum cluster role \
              confirm-fenced {name}`"
         );
         let check = HealthCheck::new(Critical, "role-failed", name, message);
-        return Some(
-            check
-                .cause("a process or mount is blocked in the kernel")
-                .remedy(remedy),
-        );
+        return Some(check.cause(why).remedy(remedy));
     }
     let is_vital_failure = |resource: &ResourceView| {
         let defined = role.role.resources.get(&resource.name);
@@ -114,8 +112,8 @@ fn role(role: &RoleView) -> Option<HealthCheck> {
         "offline" if role.why.is_some() => (Critical, "is not running on any node"),
         _ => return None,
     };
-    let why = role.why.as_ref().map(|why| format!(": {why}"));
-    let check = role_failed(name, &format!("{state}{}", why.unwrap_or_default()));
+    let why = role.why.as_deref().unwrap_or("a resource failed");
+    let check = role_failed(name, state).cause(why);
     Some(HealthCheck { severity, ..check })
 }
 
@@ -233,6 +231,20 @@ fn maintenance(view: &ClusterView) -> Vec<HealthCheck> {
             .map(|role| mode("role", &role.name, &format!(" {}", role.name)))
             .collect(),
     };
+    for role in view
+        .roles
+        .iter()
+        .filter(|role| role.node.is_some() && !role.stopped.is_empty())
+    {
+        let name = &role.name;
+        let message = format!("role {name} runs without {}", role.stopped.join(", "));
+        let check = HealthCheck::new(Warning, "resource-stopped", name, message)
+            .cause("a user stopped a resource")
+            .remedy(format!(
+                "run `sanctum cluster resource start {name} RESOURCE`"
+            ));
+        checks.push(check);
+    }
     checks.extend(view.stopped.then(|| {
         let message = format!("cluster {} is stopped and runs no roles", view.name);
         HealthCheck::new(Warning, "cluster-stopped", &view.name, message)

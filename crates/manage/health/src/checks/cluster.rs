@@ -137,7 +137,7 @@ impl Cluster<'_> {
                 {
                     true
                 }
-                _ => role.maintenance,
+                _ => role.maintenance && role.node.is_some(),
             };
             unknown.extend(is_undecided.then(|| Group::subject("role-failed", &role.name)));
         }
@@ -180,7 +180,7 @@ impl Cluster<'_> {
             let role = &event.about;
             let is_monitored =
                 self.state.roles.contains_key(role) && !self.state.in_maintenance(role);
-            is_monitored.then(|| role_failed(role, &format!("had a failure: {}", event.detail)))
+            is_monitored.then(|| role_failed(role, "had a failure").cause(&event.detail))
         });
         checks.collect()
     }
@@ -357,6 +357,15 @@ mod tests {
             .checks
             .retain(|check| !covers(&findings.unknown, check));
         findings.checks
+    }
+
+    #[test]
+    fn a_role_that_lost_its_node_in_maintenance_mode_has_failed() {
+        let role = json!({"name": "db", "state": "offline", "why": "b is down", "maintenance": true, "resources": [], "role": {}});
+        let mut view = view();
+        view.roles.push(serde_json::from_value(role).unwrap());
+        let first = found(view, 0, Vec::new()).remove(0);
+        assert_eq!((&*first.name, &*first.cause), ("role-failed", "b is down"));
     }
 
     #[test]

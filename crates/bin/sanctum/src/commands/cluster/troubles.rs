@@ -16,7 +16,11 @@ pub(super) fn told(troubles: &[HealthCheck], color: bool) -> String {
             HealthStatus::Critical => Mood::Bad.painted("error:", color),
             _ => Mood::Care.painted("warning:", color),
         };
-        let _ = writeln!(text, "{label} {}", visible(&trouble.message));
+        let what = match trouble.name.as_str() {
+            "role-failed" => format!("{}: {}", trouble.message, trouble.cause),
+            _ => trouble.message.clone(),
+        };
+        let _ = writeln!(text, "{label} {}", visible(&what));
         let _ = writeln!(text, "  what to do: {}", visible(&trouble.remedy));
     }
     let more = troubles.len().saturating_sub(limits::STATUS_ROWS);
