@@ -182,7 +182,7 @@ def test_a_site_stops_and_starts_in_order_across_a_power_outage(context: Context
         wait.until("both services run", lambda: order() == ["start db", "start app"], SECONDS)
         assert "--yes" in run(first, "stop", 2)
         (second.srv / "hold-app").touch()
-        assert "db is online" in run(first, "stop --yes --wait 1", 1)
+        assert "role db (online)" in run(first, "stop --yes --wait 1", 1)
         (second.srv / "hold-app").unlink()
         for node in place.nodes:
             assert "is stopped" in run(node, "stop --yes")
