@@ -252,7 +252,7 @@ function Parts({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
 function Glance({ cluster }: { cluster: Cluster }) {
   const creation = useCreation().data?.creation;
   const voters = cluster.voters.map(
-    ({ name, witness, silent }) => `${name}${witness ? " (witness)" : ""}${silent ? ": not responding" : ""}`,
+    ({ name, witness, silent }) => `${name}${witness ? " (witness)" : ""}${silent ? " (not responding)" : ""}`,
   );
   const reasons = cluster.voters.map(({ name, silent }) => silent && `${name}: ${silent}`);
   return (
@@ -321,6 +321,7 @@ const PURPOSES = [
 function Networks({ cluster }: { cluster: Cluster }) {
   const administrator = useMayAct("administrator");
   const act = useAct();
+  const down = cluster.nodes.filter(({ state }) => state === "down").map(({ name }) => name);
   return (
     <Listing
       label="networks"
@@ -330,7 +331,7 @@ function Networks({ cluster }: { cluster: Cluster }) {
         { title: "Subnet", by: (network) => network.subnet, cell: (network) => network.subnet },
         { title: "Use", cell: (network) => PURPOSES.find(([role]) => role === network.role)?.[1] },
         { title: "Status", cell: (network) => <State state={network.state} /> },
-        { title: "Unreachable nodes", cell: (network) => network.silent.join(", ") || "None" },
+        { title: "Unreachable nodes", cell: (network) => [...down, ...network.silent].join(", ") || "None" },
       ]}
       actions={({ subnet, role: now }) =>
         administrator

@@ -116,10 +116,8 @@ impl Apply {
             .buffered(limits::HOSTS_AT_ONCE)
             .collect()
             .await;
-        if let Err(failure) = behind::update(|list| work.record(&rows, list)) {
-            // The exit code reports the result on the hosts.
-            eprint!("{}", failure.render(context.output.format, false));
-        }
+        let recorded = behind::update(|list| work.record(&rows, list));
+        behind::or_warn(recorded, context.output.format);
         show(context, &rows, self.dry_run)?;
         let failed: Vec<&Row> = rows.iter().filter(|row| row.failed()).collect();
         if failed.is_empty() {
@@ -182,7 +180,8 @@ fn client(host: &str, context: &Context) -> Result<Client, Failure> {
 }
 
 impl Work {
-    /// Marks unreachable hosts as behind, and clears the hosts that took the change. A refusal changes nothing.
+    /// Marks unreachable hosts as behind, and clears the hosts that took the change. A host that is already behind
+    /// waits for the latest change, even if it has refused that change.
     fn record(&self, rows: &[Row], list: &mut Behind) {
         let policy = match self {
             Self::Look(_) => return,
@@ -192,7 +191,7 @@ impl Work {
         for row in rows {
             if !row.failed() {
                 list.remove(&row.host);
-            } else if row.was_missed() {
+            } else if row.was_missed() || list.contains_key(&row.host) {
                 let earlier = list.get(&row.host);
                 let missed = Missed {
                     time: Timestamp::now(),

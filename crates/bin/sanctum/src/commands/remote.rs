@@ -233,7 +233,7 @@ struct Row<'a> {
 pub(crate) fn list(context: &Context) -> Result<(), Failure> {
     let hosts = Hosts::load()?;
     let chosen = hosts.chosen.as_deref().unwrap_or(HERE);
-    let missed = behind::load()?;
+    let missed = behind::or_warn(behind::load(), context.output.format);
     let here = Row {
         name: HERE,
         address: "this host",
@@ -308,7 +308,8 @@ pub(crate) async fn remove(context: &Context, name: &str) -> Result<(), Failure>
         Ok(client) => client.sign_out().await.is_err(),
         Err(_) => true,
     };
-    behind::update(|list| drop(list.remove(name)))?;
+    let cleared = behind::update(|list| drop(list.remove(name)));
+    behind::or_warn(cleared, context.output.format);
     hosts.all.remove(name);
     if hosts.chosen.as_deref() == Some(name) {
         hosts.chosen = None;

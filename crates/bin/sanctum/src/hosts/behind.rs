@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::input;
+use crate::output::Format;
 
 /// Largest list, in bytes. The list holds one policy for each host that is behind.
 const BYTES_MAX: u64 = 64 << 20;
@@ -79,6 +80,14 @@ pub(crate) fn update(change: impl Fn(&mut Behind)) -> Result<(), Failure> {
     let mut list = load()?;
     change(&mut list);
     write(&file, &list).map_err(failed)
+}
+
+/// Prints a failure of the list and continues, for commands whose result does not depend on the list.
+pub(crate) fn or_warn<T: Default>(result: Result<T, Failure>, format: Format) -> T {
+    result.unwrap_or_else(|failure| {
+        eprint!("{}", failure.render(format, false));
+        T::default()
+    })
 }
 
 fn lock(directory: &Path) -> io::Result<File> {

@@ -128,6 +128,28 @@ fn a_host_that_was_off_is_behind_until_it_has_caught_up() {
 }
 
 #[test]
+fn a_superseded_policy_is_not_retried_and_a_damaged_list_blocks_nothing() {
+    let (here, there) = (Site::new(), Site::new());
+    let desk = Other::new(&here);
+    let port = add_host(&desk, &there.start());
+    let file = here.scratch("branches.toml");
+    let apply = format!("apply {} --to other", file.display());
+    std::fs::write(&file, POLICY).unwrap();
+    desk.manages(&apply).fails(3, &[]);
+    let other = there.start();
+    wait_for_console(&other, port);
+    std::fs::write(&file, POLICY.replace("spin_us", "unknown")).unwrap();
+    desk.manages(&apply).fails(1, &[]);
+    desk.manages("apply --retry").fails(1, &["1 host behind"]);
+
+    std::fs::write(here.scratch("config").join("sanctum/behind.json"), "{").unwrap();
+    desk.manages("apply --status")
+        .fails(1, &["delete the file"]);
+    desk.manages("host remove other").ok();
+    assert!(!desk.manages("host list").ok().out.contains("other"));
+}
+
+#[test]
 fn a_policy_is_kept_on_all_hosts() {
     let (here, there) = (Site::new(), Site::new());
     let desk = Other::new(&here);
