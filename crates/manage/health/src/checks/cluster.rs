@@ -89,6 +89,7 @@ impl Cluster<'_> {
             let names = [
                 "quorum-lost",
                 "no-leader",
+                "role-failed",
                 "node-down",
                 "witness-lost",
                 "host-unreachable",
