@@ -26,9 +26,11 @@ def _box(window: Window, column: str, name: str) -> Locator:
     return boxes.filter(has=window.page.get_by_text(name, exact=True))
 
 
-def _shows_state(window: Window, column: str, name: str, state: str, tone: str) -> None:
+def _shows_state(window: Window, column: str, name: str, state: str, tone: str | None = None) -> None:
+    """A running host's colour also depends on the free space of the test machine, so it is not always checked."""
     expect(_box(window, column, name).get_by_text(state, exact=True)).to_be_visible(timeout=TIMEOUT)
-    expect(_box(window, column, name)).to_have_attribute("data-tone", tone)
+    if tone:
+        expect(_box(window, column, name)).to_have_attribute("data-tone", tone)
 
 
 def _shows_graphs(window: Window) -> None:
@@ -134,15 +136,18 @@ def test_long_the_diagram_follows_a_cluster(context: Context) -> None:
             assert window.barriers() == []
             window.open()
             private = f"{NETS[PRIVATE]}.0/24"
-            _shows_state(window, "Nodes", second.label, "Up", "ok")
+            _shows_state(window, "Nodes", second.label, "Up")
             _shows_state(window, "Networks", private, "Up", "ok")
-            _shows_state(window, "Storage", place.san.label, "Reachable", "ok")
+            _shows_state(window, "Storage", place.san.label, "Reachable")
             place.unplug(second, PRIVATE)
             _shows_state(window, "Networks", private, "Down", "critical")
             shows_check(window, "network-down", seconds=60)
             window.picture("dashboard", 1440)
             place.mend()
             _shows_state(window, "Networks", private, "Up", "ok")
+            sanctum(place.san, "device", "create", "image", "large", "--size", "8T")
+            assert f"{place.san.label}: " in shows_check(window, "overcommitted", seconds=60)
+            expect(_box(window, "Storage", place.san.label)).not_to_have_attribute("data-tone", "ok")
             place.power_off(second)
             _shows_state(window, "Nodes", second.label, "Down", "critical")
             for dark, width in ((True, 1280), (False, 400)):

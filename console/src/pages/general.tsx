@@ -37,7 +37,10 @@ export default function General() {
               <Capacity />
             </Panel>
             <GridItem>
-              <HostUsage iscsi={status.role === "san" || status.devices.total > 0} />
+              <HostUsage
+                name={host.data?.name ?? "this host"}
+                iscsi={status.role === "san" || status.devices.total > 0}
+              />
             </GridItem>
             <Panel title="This host" half>
               <Facts columns="2Col" facts={facts(status, host.data)} />

@@ -28,6 +28,7 @@ interface Props {
   height?: number;
 }
 
+const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "short" });
 /** 1, 2, 4 … up to a petabyte. */
 const POWERS = Array.from({ length: 51 }, (_, power) => 2 ** power);
 
@@ -66,7 +67,7 @@ export function Chart({ title, times, lines, span, words, least, binary = false,
         width: element.clientWidth,
         height,
         series: [
-          {},
+          { value: (_: uPlot, time: number | null) => (time === null ? "" : TIME.format(1000 * time)) },
           ...lines.map(({ label, color }, index) => ({
             label,
             stroke: color,

@@ -65,33 +65,34 @@ const VM: Graph[] = [
   ...IO,
 ];
 
-export function HostUsage({ iscsi }: { iscsi: boolean }) {
+export function HostUsage({ name, iscsi }: { name: string; iscsi: boolean }) {
   const [range, setRange] = useState<Range>("hour");
   const history = api.useQuery("get", "/api/v1/host/history", { params: { query: { range } } }, REFRESH);
-  return <Usage history={history} graphs={iscsi ? SAN : HOST} range={range} onRange={setRange} />;
+  return <Usage name={name} history={history} graphs={iscsi ? SAN : HOST} range={range} onRange={setRange} />;
 }
 
 export function VmUsage({ name }: { name: string }) {
   const [range, setRange] = useState<Range>("hour");
   const params = { path: { role: name }, query: { range } };
   const history = api.useQuery("get", "/api/v1/cluster/machines/{role}/history", { params }, REFRESH);
-  return <Usage history={history} graphs={VM} range={range} onRange={setRange} />;
+  return <Usage name={name} history={history} graphs={VM} range={range} onRange={setRange} />;
 }
 
 interface Props {
+  name: string;
   history: UseQueryResult<History, unknown>;
   graphs: Graph[];
   range: Range;
   onRange: (range: Range) => void;
 }
 
-function Usage({ history, graphs, range, onRange }: Props) {
+function Usage({ name, history, graphs, range, onRange }: Props) {
   const missing = history.data?.missing_nodes?.join(", ");
   return (
     <Card>
       <CardTitle>
         <Flex justifyContent={{ default: "justifyContentSpaceBetween" }}>
-          <h2>Resource usage</h2>
+          <h2>{`Resource usage of ${name}`}</h2>
           <ToggleGroup aria-label="Time range" isCompact>
             {RANGES.map(([value, text]) => (
               <ToggleGroupItem key={value} text={text} isSelected={value === range} onChange={() => onRange(value)} />

@@ -3,14 +3,23 @@
 import type { Schemas } from "../../api/client";
 import { labelOf } from "../../parts/labels";
 import { some } from "../../parts/words";
-import { type Box, type Fails, type Graph, grouped, inSubnet, type Tone, unknown } from "./graph";
+import { type Box, type Graph, grouped, inSubnet, type Tone, unknown } from "./graph";
 
 type Cluster = Schemas["ClusterView"];
 type Network = Schemas["NetworkView"];
+/** Whether a health check fails. */
+type Fails = (name: string, subject: string) => boolean;
 
 const toneOf = (state: string): Tone => (state === "up" ? "ok" : state === "down" ? "critical" : "warning");
 
-export function clusterGraph(cluster: Cluster, fails: Fails): Graph {
+export function clusterGraph(cluster: Cluster, checks: Schemas["HealthCheck"][]): Graph {
+  const fails: Fails = (name, subject) => checks.some((check) => check.name === name && check.subject === subject);
+  // A host that is up can have problems of its own, such as a full file system. The most severe check is first.
+  const withProblems = (box: Box): Box => {
+    const own = checks.filter((check) => check.host === box.name);
+    if (!own[0] || box.tone === "critical") return box;
+    return { ...box, tone: own[0].severity, notes: [some(own.length, "problem"), ...(box.notes ?? [])] };
+  };
   // A witness sends no heartbeats and logs in to no SAN.
   const isNode = cluster.nodes.some((node) => node.name === cluster.told_by);
   const monitored = (box: Box): Box =>
@@ -27,9 +36,9 @@ export function clusterGraph(cluster: Cluster, fails: Fails): Graph {
     return { name, state: labelOf(state), tone: toneOf(state), notes: ["Storage path"] };
   });
   const networks = [...cluster.networks.map(networkBox), ...paths].map(monitored);
-  const storage = [...sanBoxes(cluster, fails).map(monitored), ...witnessBoxes(cluster, fails)];
+  const storage = [...sanBoxes(cluster, fails).map(monitored).map(withProblems), ...witnessBoxes(cluster, fails)];
   return [
-    { title: "Nodes", boxes: cluster.nodes.map((node) => current(nodeBox(cluster, node, paths))) },
+    { title: "Nodes", boxes: cluster.nodes.map((node) => current(withProblems(nodeBox(cluster, node, paths)))) },
     { title: "Networks", boxes: networks.map(current) },
     { title: "Storage and witness", boxes: storage.map(current) },
   ];
@@ -97,6 +106,11 @@ function witnessBoxes(cluster: Cluster, fails: Fails): Box[] {
     .filter((voter) => voter.witness)
     .map(({ name, silent }) => {
       const state = silent || fails("witness-lost", name) ? "down" : "up";
-      return { name: `Witness ${name}`, state: labelOf(state), tone: toneOf(state) };
+      return {
+        name: `Witness ${name}`,
+        notes: ["Quorum vote; its network is not drawn"],
+        state: labelOf(state),
+        tone: toneOf(state),
+      };
     });
 }

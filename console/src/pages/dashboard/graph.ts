@@ -21,9 +21,6 @@ export interface Column {
 
 export type Graph = [Column, Column, Column];
 
-/** Whether a health check fails. */
-export type Fails = (name: string, subject: string) => boolean;
-
 export const unknown = ({ name, links }: Box): Box => ({
   name,
   state: "Unknown",

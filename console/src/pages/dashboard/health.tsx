@@ -75,7 +75,10 @@ function Check({ check }: { check: Schemas["HealthCheck"] }) {
         <Label isCompact status={VARIANTS[check.severity]}>
           {labelOf(check.severity)}
         </Label>{" "}
-        <strong>{withCode(check.message)}</strong>
+        <strong>
+          {check.scope === "member" && `${check.host}: `}
+          {withCode(check.message)}
+        </strong>
       </p>
       <p>Cause: {withCode(check.cause)}</p>
       <p>What to do: {withCode(check.remedy)}</p>

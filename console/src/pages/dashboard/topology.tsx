@@ -7,7 +7,6 @@ import { useCapacity } from "../../parts/space";
 import { Answered, Trouble } from "../../parts/trouble";
 import { clusterGraph } from "./cluster-graph";
 import { Diagram } from "./diagram";
-import type { Fails } from "./graph";
 import { branchGraph, sanGraph } from "./host-graphs";
 
 const REFRESH = { refetchInterval: 5000 };
@@ -41,12 +40,14 @@ function Cluster({ host, checks }: Props) {
     },
   );
   if (!host.cluster && !cluster.data) return null;
-  const fails: Fails = (name, subject) =>
-    Boolean(checks?.some((check) => check.name === name && check.subject === subject));
   return (
     <Answered of={cluster}>
       {(view) => (
-        <Diagram label={`Cluster ${view.name}`} graph={clusterGraph(view, fails)} stale={!checks || cluster.isError} />
+        <Diagram
+          label={`Cluster ${view.name}`}
+          graph={clusterGraph(view, checks ?? [])}
+          stale={!checks || cluster.isError}
+        />
       )}
     </Answered>
   );
