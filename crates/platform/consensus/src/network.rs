@@ -16,6 +16,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::engine::{Snapshot, Types, Vote};
 use crate::error::Failure;
@@ -76,6 +77,8 @@ pub(crate) struct Post {
     failure: OnceLock<Failure>,
     /// Why those who did not answer last did not.
     troubles: Mutex<BTreeMap<VoterId, String>>,
+    /// When the first and the last request were sent to a voter since a request to it last completed.
+    unanswered: Mutex<BTreeMap<VoterId, (Instant, Instant)>>,
 }
 
 impl fmt::Debug for Post {
@@ -95,6 +98,7 @@ impl Post {
             quorum: AtomicBool::new(false),
             failure: OnceLock::new(),
             troubles: Mutex::default(),
+            unanswered: Mutex::default(),
         }
     }
 
@@ -149,9 +153,25 @@ impl Post {
 
     /// Which of these do not answer, and why.
     pub(crate) fn troubles(&self, member: impl Fn(VoterId) -> bool) -> BTreeMap<VoterId, String> {
+        self.unanswered.lock().retain(|id, _| member(*id));
         let mut troubles = self.troubles.lock();
         troubles.retain(|id, _| member(*id));
         troubles.clone()
+    }
+
+    /// The engine cancels a heartbeat before it times out here. An idle cluster sends nothing else, so a series of
+    /// canceled requests is the only sign of a voter that has lost power.
+    fn note_request(&self, to: VoterId) {
+        let now = Instant::now();
+        let mut unanswered = self.unanswered.lock();
+        let (first, last) = unanswered.entry(to).or_insert((now, now));
+        if now - *last > self.timing.silence {
+            *first = now;
+        }
+        *last = now;
+        if now - *first > self.timing.silence {
+            self.troubles.lock().insert(to, AskError::Late.to_string());
+        }
     }
 
     pub(crate) async fn ask(
@@ -161,7 +181,9 @@ impl Post {
         request: &Request,
         patience: Duration,
     ) -> Result<Answer, AskError> {
+        self.note_request(to);
         let asked = self.ask_once(to, member, request, patience).await;
+        self.unanswered.lock().remove(&to);
         let mut troubles = self.troubles.lock();
         match &asked {
             Ok(_) => drop(troubles.remove(&to)),
