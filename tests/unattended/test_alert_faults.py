@@ -252,6 +252,7 @@ def test_long_another_node_continues_for_the_sender(context):
         for node in cluster.nodes:
             wait.until("it is published", lambda node=node: ask(node, "alert", "show", node.label)["sender"], 30, 0.3)
         cluster.start(dead)
+        assert ask(cluster.observer, "alert", "show", dead.subject)["nodes"] == [dead.subject]
         cluster.clear(dead, cluster.space_used(90))
         once = [("health-node-down", "firing"), ("health-node-down", "resolved")]
         for path in ("/both", "/node1", "/node2"):
@@ -269,3 +270,19 @@ def test_long_another_node_continues_for_the_sender(context):
         cluster.place.power_off(cut_off)
         alone = ("health-quorum-lost", "firing")
         wait.until("a node without quorum alerts", lambda: alone in cluster.inbox.changes("/hook"), 2 * BOUND)
+
+
+@case(seconds=600)
+def test_long_the_cluster_sends_what_the_alerts_of_its_san_do_not(context):
+    with watched(context) as cluster:
+        cluster.create_alerts()
+        san, inbox = cluster.place.san, cluster.inbox
+        # The SAN has no route to the sink.
+        sanctum(san, "alert", "create", "own", "--type=webhook", f"--url={inbox.url}/own", "--severity=critical")
+        cluster.start(cluster.space_used(90))
+        cluster.clear(cluster.space_used(90))
+        sanctum(san, "alert", "set", "own", "--severity=warning")
+        cluster.space_used(90).inject()
+        wait.until("the cluster steps in", lambda: len(inbox.events("/hook")) >= 4, 2 * BOUND)
+        codes = ["health-alert-undeliverable", "health-file-system-space"]
+        assert sorted(inbox.changes("/hook")[2:]) == [(code, "firing") for code in codes]

@@ -26,7 +26,9 @@ export default function Alerts() {
   const [question, setQuestion] = useState<Question>();
   // If a host's alert has the name of a cluster-wide alert, the API addresses the cluster-wide one.
   const mayEdit = (alert: AlertView) =>
-    administrator && alerts.data?.find(({ name }) => name === alert.name)?.scope === alert.scope;
+    administrator &&
+    alert.scope !== "other-node" &&
+    alerts.data?.find(({ name }) => name === alert.name)?.scope === alert.scope;
   return (
     <View
       title="Alerts"
@@ -38,7 +40,7 @@ export default function Alerts() {
           <Listing
             label="alerts"
             rows={alerts}
-            keyOf={(alert) => `${alert.scope}/${alert.name}`}
+            keyOf={(alert) => `${alert.scope}/${alert.nodes}/${alert.name}`}
             columns={[
               { title: "Name", by: (alert) => alert.name, cell: (alert) => alert.name },
               { title: "Type", cell: (alert) => TYPES[alert.type] },
@@ -48,8 +50,11 @@ export default function Alerts() {
                 cell: (alert) =>
                   alert.type === "heartbeat" ? "Every minute" : alert.codes.join(", ") || SEVERITIES[alert.severity],
               },
-              { title: "Scope", cell: (alert) => (alert.scope === "cluster" ? "Cluster" : "This host") },
-              { title: "Status", cell: (alert) => (alert.error ? `Undeliverable: ${alert.error}` : "OK") },
+              {
+                title: "Scope",
+                cell: (alert) => (alert.scope === "cluster" ? "Cluster" : alert.nodes.join(", ") || "This host"),
+              },
+              { title: "Status", cell: (alert) => (alert.error ? `Undeliverable: ${alert.error}` : "Active") },
               ...(administrator
                 ? [{ title: "Test", cell: (alert: AlertView) => mayEdit(alert) && <Test alert={alert.name} /> }]
                 : []),

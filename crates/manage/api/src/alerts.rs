@@ -60,6 +60,8 @@ pub enum AlertScope {
     Host,
     /// In the cluster database.
     Cluster,
+    /// In the settings of other nodes, where it can be changed.
+    OtherNode,
 }
 
 /// A new alert.
@@ -113,6 +115,8 @@ pub struct AlertView {
     pub kind: AlertType,
     /// Where the alert is stored.
     pub scope: AlertScope,
+    /// The cluster nodes that have the alert in their own settings.
+    pub nodes: Vec<String>,
     /// Lowest severity to send.
     pub severity: Severity,
     /// Event codes to send. Empty means no restriction.

@@ -39,8 +39,8 @@ pub use self::delivery::send_test;
 use self::ledger::Ledger;
 pub use self::rules::{Rule, RuleSet};
 use self::sender::Sender;
-pub use self::shared::catch_up;
 use self::shared::{SecretFiles, Shared};
+pub use self::shared::{catch_up, of_other_nodes};
 use self::source::Source;
 pub use self::view::view;
 use crate::limits;
@@ -54,6 +54,7 @@ pub async fn follow(admin: Admin, cluster: ClusterHost, monitor: Arc<Monitor>) {
         cluster_sender: Sender::new(&admin),
         files: SecretFiles::default(),
         member_since: None,
+        standalone_since: None,
         admin,
         monitor,
     };
@@ -66,7 +67,7 @@ pub async fn follow(admin: Admin, cluster: ClusterHost, monitor: Arc<Monitor>) {
             Some(()) = engine.host_sender.finished() => {}
             Some(()) = engine.cluster_sender.finished() => {}
         }
-        Box::pin(engine.step(cluster.node())).await;
+        Box::pin(engine.step(&cluster)).await;
     }
 }
 
@@ -81,13 +82,19 @@ struct Engine {
     files: SecretFiles,
     /// Since when this node has been up and has had quorum.
     member_since: Option<Instant>,
+    /// Since when this host has not been a node.
+    standalone_since: Option<Instant>,
 }
 
 impl Engine {
-    async fn step(&mut self, node: Option<Node>) {
+    async fn step(&mut self, cluster: &ClusterHost) {
         let Ok(current) = self.admin.current() else {
             return;
         };
+        let node = cluster.node();
+        let is_standalone = matches!(cluster.needed(), Err(cluster_ops::Error::NotANode));
+        self.standalone_since =
+            is_standalone.then(|| self.standalone_since.unwrap_or_else(tasks::now));
         let is_member = node.as_ref().is_some_and(source::is_member);
         self.member_since = is_member.then(|| self.member_since.unwrap_or_else(tasks::now));
         let is_settled = self
@@ -106,11 +113,17 @@ impl Engine {
             !monitor.is_unknown(check) && health.as_ref().is_some_and(is_latest)
         };
 
-        // Without quorum, a replica that is behind may lack alerts that still exist.
-        if node.is_none() || is_settled {
-            let exists = |id: &String| rules.iter().any(|rule| rule.local_id() == *id);
-            self.local.state.host.retain(|id, _| exists(id));
-        }
+        // A replica that is behind may lack alerts that still exist. The node is also absent while quorum is forced.
+        let has_left = self
+            .standalone_since
+            .is_some_and(|since| since.elapsed() >= limits::ALERT_FORGET_DELAY);
+        let is_known =
+            |id: &str| has_left || is_settled || !id.starts_with(rules::CLUSTER_ID_PREFIX);
+        let exists = |id: &str| rules.iter().any(|rule| rule.local_id() == id);
+        self.local
+            .state
+            .host
+            .retain(|id, _| exists(id) || !is_known(id));
         let log = admin.events();
         self.host_stream(
             &rules,
@@ -118,7 +131,7 @@ impl Engine {
         );
         if let Some(node) = &node {
             self.local.state.mirror.copy(node, log);
-        } else {
+        } else if has_left {
             (self.local.state.cluster, self.local.state.cluster_problems) = Default::default();
             monitor.report("cluster-alerts", Vec::new());
         }
@@ -129,10 +142,18 @@ impl Engine {
         };
         let source = Source::of_cluster(&node, log, health.as_deref(), &monitor, &is_resolved);
         source.record_changes(&mut self.local.state.cluster_problems);
-        let failing = match node.has_records() {
+        let mut failing = match node.has_records() {
             true => self.shared_stream(&node, &rules, &source).await,
             false => self.unshared_stream(&rules, &source),
         };
+        if let Err(error) = node.record::<RuleSet>(RuleSet::RECORD) {
+            let remedy = "upgrade this node, or restore the cluster's configuration";
+            failing.push(
+                ledger::undeliverable("*", CheckScope::Host)
+                    .cause(error.to_string())
+                    .remedy(remedy),
+            );
+        }
         self.monitor.report("cluster-alerts", failing);
         self.local.save(log);
     }
@@ -192,15 +213,15 @@ impl Engine {
         };
         let before = problems::json(&shared);
         let nodes = source::nodes(node);
-        if let Some(own) = self.files.include(own) {
-            shared.publish(node.name(), &own, &nodes);
-        }
+        let with_files = self.files.include(own);
+        let mut failing =
+            with_files.map_or_else(Vec::new, |own| shared.publish(node.name(), &own, &nodes));
         let rules = shared.rules(own);
         let unshared = &mut self.local.state.cluster;
         unshared.retain(|id, _| rules.contains_key(id) && !shared.ledgers.contains_key(id));
         shared.ledgers.retain(|id, _| rules.contains_key(id));
         let budget = limits::ALERT_SHARED_BYTES_MAX / rules.len().max(1);
-        let (mut due, mut failing) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
         for (id, rule) in &rules {
             let preferred = shared.is_preferred(id, node.name(), &nodes);
             let new = || {

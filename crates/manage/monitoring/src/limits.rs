@@ -38,6 +38,9 @@ pub(crate) const ALERT_REPEATS_MAX: usize = 32;
 /// Time with quorum before a node reports the cluster's problems. Its health checks are current by then.
 pub(crate) const ALERT_START_DELAY: Duration = Duration::from_secs(4);
 
+/// Time after leaving a cluster until a host drops its delivery state of the cluster's alerts.
+pub(crate) const ALERT_FORGET_DELAY: Duration = Duration::from_secs(60);
+
 /// Timeout of one access to the cluster database. The next tick tries again.
 pub(crate) const ALERT_DATABASE_TIMEOUT: Duration = Duration::from_secs(3);
 

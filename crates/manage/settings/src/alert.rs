@@ -51,6 +51,12 @@ impl Alert {
         self.codes.is_empty() && !self.is_heartbeat()
     }
 
+    /// Whether the alert's severity includes warnings.
+    #[must_use]
+    pub fn sends_warnings(&self) -> bool {
+        self.severity <= Severity::Warning
+    }
+
     /// The stored secrets that the alert refers to, as pairs of settings key and secret name.
     pub fn secrets(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let mail = self

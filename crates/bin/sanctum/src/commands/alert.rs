@@ -6,6 +6,7 @@ use api::Secret;
 use api::alerts::{
     AlertChange, AlertScope, AlertType, AlertView, NewAlert, SmtpTls, SyslogTransport,
 };
+use api::request::EventQuery;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -14,7 +15,10 @@ use serde::de::DeserializeOwned;
 use crate::cli::Context;
 use crate::commands::event::Severity;
 use crate::failure::Failure;
-use crate::prompt;
+use crate::{input, prompt};
+
+/// Size of a file that holds a URL.
+const URL_FILE_BYTES_MAX: u64 = 32 << 10;
 
 const TYPES: [&str; 8] = [
     "mail",
@@ -76,6 +80,8 @@ pub(crate) enum Command {
     Delete {
         /// Alert name
         alert: String,
+        #[command(flatten)]
+        consent: prompt::Consent,
     },
 }
 
@@ -152,6 +158,10 @@ impl Options {
                 "--password-file",
             )?),
         };
+        let text = self
+            .url_file
+            .map(|file| input::text(&file, URL_FILE_BYTES_MAX));
+        let url = text.transpose()?.or(self.url);
         Ok(AlertChange {
             severity: self.severity.map(Into::into),
             codes: self.codes,
@@ -162,7 +172,7 @@ impl Options {
             user: self.user,
             password,
             protocol: self.protocol,
-            url: read(self.url_file)?.or_else(|| self.url.map(Secret::new)),
+            url: url.map(|text| Secret::new(text.lines().next().unwrap_or_default())),
             token: read(self.token_file)?.or_else(|| self.no_token.then(|| Secret::new(""))),
         })
     }
@@ -197,21 +207,16 @@ impl Command {
                         settings,
                     })
                     .await?;
-                let scope = match view.scope {
-                    AlertScope::Host => "this host",
-                    AlertScope::Cluster => "the cluster",
-                };
-                let name = &view.name;
-                output.done(
-                    &view,
-                    &format!(
-                        "alert {name} created for {scope}; test it with `sanctum alert test {name}`"
-                    ),
-                )
+                let (name, scope) = (&view.name, scope(&view));
+                let done = format!(
+                    "alert {name} created (scope: {scope}); test it with `sanctum alert test {name}`"
+                );
+                output.done(&view, &(done + &unseen_codes(context, &view).await))
             }
             Self::Set { alert, options } => {
                 let view = client.change_alert(&alert, &options.into_change()?).await?;
-                output.done(&view, &format!("alert {alert} updated"))
+                let note = unseen_codes(context, &view).await;
+                output.done(&view, &format!("alert {alert} updated{note}"))
             }
             Self::Test { alert } => {
                 let view = client.test_alert(&alert).await?;
@@ -220,11 +225,45 @@ impl Command {
                     &format!("test message sent to {}", destination(&view)),
                 )
             }
-            Self::Delete { alert } => {
+            Self::Delete { alert, consent } => {
+                let what =
+                    format!("This deletes alert {alert} with its secrets and queued messages.");
+                if !consent.unless_declined(&what, "Delete it?")? {
+                    return super::nothing_done(context);
+                }
                 let view = client.remove_alert(&alert).await?;
                 output.done(&view, &format!("alert {alert} deleted"))
             }
         }
+    }
+}
+
+/// A note about codes that this host has never logged. They may be misspelled, and then never match.
+async fn unseen_codes(context: &Context, view: &AlertView) -> String {
+    let mut notes = String::new();
+    for code in &view.codes {
+        let query = EventQuery {
+            code: Some(code.clone()),
+            ..EventQuery::default()
+        };
+        if context
+            .client
+            .events(&query)
+            .await
+            .is_ok_and(|events| events.is_empty())
+        {
+            notes += &format!(
+                "\nnote: the event log has no event with the code {code}; check its spelling"
+            );
+        }
+    }
+    notes
+}
+
+fn scope(view: &AlertView) -> String {
+    match view.scope {
+        AlertScope::OtherNode => view.nodes.join(", "),
+        scope => name_of(scope),
     }
 }
 
@@ -242,7 +281,7 @@ fn severity(view: &AlertView) -> String {
 fn status(view: &AlertView) -> String {
     view.error
         .as_ref()
-        .map_or("ok", |_| "undeliverable")
+        .map_or("active", |_| "undeliverable")
         .to_owned()
 }
 
@@ -252,7 +291,7 @@ fn row(view: &AlertView) -> Vec<String> {
         name_of(view.kind),
         destination(view),
         severity(view),
-        name_of(view.scope),
+        scope(view),
         status(view),
     ]
 }
@@ -261,7 +300,7 @@ fn fields(view: &AlertView) -> Vec<(&'static str, String)> {
     let mut fields = vec![
         ("name", view.name.clone()),
         ("type", name_of(view.kind)),
-        ("scope", name_of(view.scope)),
+        ("scope", scope(view)),
         ("severity", severity(view)),
         ("codes", view.codes.join(", ")),
         ("server", view.server.clone()),

@@ -65,6 +65,10 @@ pub(super) async fn send(rule: Rule, message: Message) -> Result<(), String> {
             }
             cause = error.source();
         }
+        // This is how rustls reports a response in plain text.
+        if text.contains("InvalidContentType") {
+            return "the server does not use TLS on this port".to_owned();
+        }
         problems::one_line(&text)
     })
 }
@@ -81,9 +85,19 @@ async fn by_mail(rule: Rule, mail: Mail, content: &Message) -> Result<(), Failed
         message = message.to(to.parse()?);
     }
     let message = message.singlepart(SinglePart::plain(content.text()))?;
+    let (host, port) = mail.endpoint();
+    let default_port = match mail.tls {
+        MailTls::Starttls => 587,
+        MailTls::Always => 465,
+        MailTls::Never => 25,
+    };
+    let server = format!("{host} port {}", port.unwrap_or(default_port));
     // It reads the authorities of this host, and the password.
     let transport = blocking(move || mail_server(&rule, &mail, &domain)).await??;
-    transport.send(message).await?;
+    transport
+        .send(message)
+        .await
+        .map_err(|error| format!("{server}: {error}"))?;
     Ok(())
 }
 

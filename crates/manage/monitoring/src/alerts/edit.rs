@@ -214,7 +214,8 @@ fn apply_webhook(
     store: Store<'_>,
 ) -> Result<(), String> {
     if let Some(url) = &change.url {
-        let url = trim(url.expose());
+        let (scheme, rest) = trim(url.expose()).split_once(':').unwrap_or_default();
+        let url = &format!("{}:{rest}", scheme.to_ascii_lowercase());
         api::client::url_origin(url)
             .ok_or("the URL must be valid and start with https:// or http://")?;
         if webhook.format == WebhookFormat::Ntfy {

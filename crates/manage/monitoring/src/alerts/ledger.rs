@@ -60,12 +60,13 @@ impl Ledger {
         if alert.is_heartbeat() {
             return;
         }
-        for change in source.changes(
-            &mut self.problems,
-            |check| wants_check(alert, check),
-            bytes_max / 2,
-        ) {
-            self.push(change, 2 * limits::ALERT_EVENTS_MAX, bytes_max / 2);
+        // While the queue is nearly full, changes stay undetected. The net change follows the next delivery.
+        let count_max = 2 * limits::ALERT_EVENTS_MAX;
+        if self.queue.len() < count_max * 3 / 4 && json(&self.queue).len() < bytes_max * 3 / 8 {
+            let wanted = |check: &HealthCheck| wants_check(alert, check);
+            for change in source.changes(&mut self.problems, wanted, bytes_max / 2) {
+                self.push(change, count_max, bytes_max / 2);
+            }
         }
         // Events leave half of the queue to changes of health.
         for event in source.events(&mut self.cursor, |event| wants_event(alert, event)) {
@@ -153,17 +154,18 @@ impl Ledger {
     /// The failing health check of an undeliverable alert.
     pub(super) fn check(&self, alert: &Alert, scope: CheckScope) -> Option<HealthCheck> {
         let name = &alert.name;
-        Some(HealthCheck {
-            cause: self.error.clone()?,
-            name: UNDELIVERABLE.to_owned(),
-            subject: name.clone(),
-            scope,
-            severity: HealthStatus::Warning,
-            message: format!("alert \"{name}\" cannot be delivered"),
-            remedy: format!(
-                "check the server and `sanctum alert show {name}`, then run `sanctum alert test {name}`"
-            ),
-            ..HealthCheck::default()
-        })
+        let cause = self.error.as_ref()?;
+        let remedy = format!(
+            "check the server and `sanctum alert show {name}`, then run `sanctum alert test {name}`"
+        );
+        Some(undeliverable(name, scope).cause(cause).remedy(remedy))
+    }
+}
+
+pub(super) fn undeliverable(name: &str, scope: CheckScope) -> HealthCheck {
+    let message = format!("alert \"{name}\" cannot be delivered");
+    HealthCheck {
+        scope,
+        ..HealthCheck::new(HealthStatus::Warning, UNDELIVERABLE, name, message)
     }
 }

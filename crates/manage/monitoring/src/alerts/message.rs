@@ -96,12 +96,23 @@ impl Message {
         cut(self.subject(), TITLE_BYTES)
     }
 
+    /// Text for a service without titles. Only several events get a summary line.
+    fn chat_text(&self) -> String {
+        match self.events.as_slice() {
+            [only] if self.more == 0 => {
+                let details = only.lines().into_iter().skip(1);
+                Vec::from_iter([self.subject()].into_iter().chain(details)).join("\n")
+            }
+            _ => format!("{}\n\n{}", self.title(), self.text()),
+        }
+    }
+
     pub(super) fn generic(&self) -> Value {
         json!({ "host": self.host, "text": self.subject(), "events": self.events, "more": self.more })
     }
 
     pub(super) fn slack(&self) -> Value {
-        let text = cut(format!("{}\n\n{}", self.title(), self.text()), TEXT_BYTES);
+        let text = cut(self.chat_text(), TEXT_BYTES);
         // Mentions and links are written in angle brackets.
         let text = text
             .replace('&', "&amp;")
@@ -112,7 +123,7 @@ impl Message {
 
     pub(super) fn discord(&self) -> Value {
         let mut content = String::new();
-        for c in format!("{}\n\n{}", self.title(), self.text()).chars() {
+        for c in self.chat_text().chars() {
             if "\\*_~`|<>[]#".contains(c) || (c == '-' && content.ends_with('\n')) {
                 content.push('\\');
             }

@@ -15,6 +15,9 @@ use settings::{Alert, Document};
 
 use super::problems::{fingerprint, json};
 
+/// The start of the IDs of cluster-wide alerts.
+pub(super) const CLUSTER_ID_PREFIX: &str = "cluster/";
+
 /// The alerts of a host or of a cluster.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct RuleSet {
@@ -69,15 +72,17 @@ impl Rule {
     /// Identifies the host stream's ledger. The ledger outlasts a change of the alert.
     pub(super) fn local_id(&self) -> String {
         match self.scope {
-            AlertScope::Host => format!("host/{}", self.alert.name),
-            AlertScope::Cluster => format!("cluster/{}", self.alert.name),
+            AlertScope::Host | AlertScope::OtherNode => format!("host/{}", self.alert.name),
+            AlertScope::Cluster => format!("{CLUSTER_ID_PREFIX}{}", self.alert.name),
         }
     }
 
     /// Identifies the cluster stream's ledger. Equivalent alerts of several nodes have the same ID.
     pub(super) fn shared_id(&self) -> String {
         match self.scope {
-            AlertScope::Host => format!("{}/{:x}", self.local_id(), self.identity()),
+            AlertScope::Host | AlertScope::OtherNode => {
+                format!("{}/{:x}", self.local_id(), self.identity())
+            }
             AlertScope::Cluster => self.local_id(),
         }
     }

@@ -9,13 +9,14 @@ use std::time::Instant;
 
 use api::Secret;
 use api::alerts::AlertScope;
+use api::health::{CheckScope, HealthCheck};
 use node::node::Node;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::ledger::Ledgers;
+use super::ledger::{Ledgers, undeliverable};
 use super::problems::json;
 use super::rules::{Rule, file_key, read_secret};
 use super::source::Nodes;
@@ -45,6 +46,21 @@ pub async fn catch_up(node: &Node) -> bool {
     )
 }
 
+/// The alerts that only other nodes have in their settings.
+pub fn of_other_nodes(node: &Node) -> Vec<Rule> {
+    let (_, shared) = node.record::<Shared>(Shared::RECORD).unwrap_or_default();
+    let others = shared
+        .published
+        .into_values()
+        .filter(|published| !published.nodes.contains(node.name()));
+    others
+        .map(|published| Rule {
+            scope: AlertScope::OtherNode,
+            ..published.rule
+        })
+        .collect()
+}
+
 /// A heartbeat in a host's settings reports on that host alone.
 fn is_published(rule: &Rule) -> bool {
     rule.scope == AlertScope::Host && !rule.alert.is_heartbeat()
@@ -53,8 +69,15 @@ fn is_published(rule: &Rule) -> bool {
 impl Shared {
     pub(super) const RECORD: &str = "alerts-state";
 
-    /// Replaces the published alerts of `node`, and removes those of evicted nodes.
-    pub(super) fn publish(&mut self, node: &str, rules: &[Rule], nodes: &Nodes) {
+    /// Replaces the published alerts of `node`, and removes those of evicted nodes. Returns a failing check for
+    /// each alert that does not fit.
+    pub(super) fn publish(
+        &mut self,
+        node: &str,
+        rules: &[Rule],
+        nodes: &Nodes,
+    ) -> Vec<HealthCheck> {
+        let mut failing = Vec::new();
         self.published.retain(|_, published| {
             published
                 .nodes
@@ -75,8 +98,14 @@ impl Shared {
                     nodes: [node.to_owned()].into(),
                 };
                 self.published.insert(rule.shared_id(), published);
+            } else {
+                let check = undeliverable(&rule.alert.name, CheckScope::Host)
+                    .cause("the nodes have too many different alerts, so this alert gets no cluster problems")
+                    .remedy("replace alerts in the nodes' settings with cluster-wide alerts");
+                failing.push(check);
             }
         }
+        failing
     }
 
     /// All alerts of the cluster stream by ID, in this node's `own` version where it has one.
@@ -90,6 +119,15 @@ impl Shared {
             rule.scope == AlertScope::Cluster || self.published.contains_key(id)
         });
         published.chain(own).collect()
+    }
+
+    /// The nodes that have an alert in their settings.
+    pub(super) fn nodes_with(&self, id: &str) -> Vec<String> {
+        self.published
+            .get(id)
+            .into_iter()
+            .flat_map(|published| published.nodes.clone())
+            .collect()
     }
 
     /// Whether `node` should send an alert: it has the alert itself, or every node that has it is down.

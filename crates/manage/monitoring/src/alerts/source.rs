@@ -1,8 +1,8 @@
 //! The checks and events of a stream, and their copies in this host's event log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use api::health::{CheckScope, Health, HealthCheck};
+use api::health::{CheckScope, Health, HealthCheck, HealthStatus};
 use cluster::events::{CATALOGUE, Severity as ClusterSeverity};
 use cluster::model::Life;
 use events::{Draft, Event, Filter, Severity, Store};
@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use node::node::Node;
 use serde::{Deserialize, Serialize};
 
+use super::filter::UNDELIVERABLE;
 use super::problems::{self, CODE_PREFIX, Notification, Problems, optional_line};
 use crate::limits;
 
@@ -46,8 +47,8 @@ pub(super) struct Source<'a> {
     node: Option<&'a Node>,
     checks: Vec<&'a HealthCheck>,
     is_resolved: IsResolved<'a>,
-    /// SANs and witnesses that send their own alerts.
-    alerting_members: BTreeSet<&'a String>,
+    /// SANs and witnesses that deliver their own alerts, with the lowest severity that each sends.
+    alerting_members: BTreeMap<&'a String, HealthStatus>,
 }
 
 impl<'a> Source<'a> {
@@ -64,7 +65,7 @@ impl<'a> Source<'a> {
                 .filter(|check| check.scope == CheckScope::Host)
                 .collect(),
             is_resolved,
-            alerting_members: BTreeSet::new(),
+            alerting_members: BTreeMap::new(),
         }
     }
 
@@ -88,12 +89,17 @@ impl<'a> Source<'a> {
                     .is_none_or(|host| !nodes.contains_key(host)),
             }
         }));
+        let undeliverable = checks.iter().filter(|check| check.name == UNDELIVERABLE);
+        let undeliverable: Vec<_> = undeliverable
+            .filter_map(|check| check.host.as_ref())
+            .collect();
         let members = checks.iter().filter_map(|check| check.host.as_ref());
+        let members = members.filter(|host| !undeliverable.contains(host));
         Self {
             log,
             node: Some(node),
             alerting_members: members
-                .filter(|host| monitor.member_has_alerts(host))
+                .filter_map(|host| monitor.member_has_alerts(host).then_some((host, HealthStatus::Warning)))
                 .collect(),
             checks,
             is_resolved,
@@ -133,11 +139,11 @@ impl<'a> Source<'a> {
         bytes_max: usize,
     ) -> Vec<Notification> {
         let wanted = |check: &HealthCheck| {
-            wanted(check)
-                && check
-                    .host
-                    .as_ref()
-                    .is_none_or(|host| !self.alerting_members.contains(host))
+            let own_alerts = check
+                .host
+                .as_ref()
+                .and_then(|host| self.alerting_members.get(host));
+            wanted(check) && own_alerts.is_none_or(|lowest| check.severity < *lowest)
         };
         let mut changes = known.update(&self.checks, self.is_resolved, wanted, bytes_max);
         for change in &mut changes {

@@ -210,6 +210,19 @@ fn many_warnings_stay_within_the_budget_and_leave_room_for_a_critical_problem() 
 }
 
 #[test]
+fn a_flapping_check_does_not_crowd_out_a_later_problem() {
+    let mut host = Host::new(Threshold::Warning);
+    for _ in 0..2 * limits::ALERT_EVENTS_MAX {
+        host.collect(&[check("link", Warning)]);
+        host.collect(&[]);
+    }
+    host.collect(&[check("node", Critical)]);
+    host.ledger.settle(host.ledger.receipt(), None);
+    host.collect(&[check("node", Critical)]);
+    assert_eq!(host.queued().last(), Some(&"node Critical"));
+}
+
+#[test]
 fn another_node_takes_over_only_from_a_failed_sender() {
     let mut host = Host::new(Threshold::Warning);
     host.collect(&[check("node", Critical)]);

@@ -19,10 +19,12 @@ pub fn view(rule: &Rule, monitor: &Monitor, node: Option<&Node>) -> AlertView {
         .iter()
         .find(|check| check.name == UNDELIVERABLE && check.subject == alert.name);
     let shared = node.and_then(|node| node.record::<Shared>(Shared::RECORD).ok());
-    let ledger = shared.and_then(|(_, mut shared)| shared.ledgers.remove(&rule.shared_id()));
+    let (_, mut shared) = shared.unwrap_or_default();
+    let ledger = shared.ledgers.remove(&rule.shared_id());
     let mut view = AlertView {
         name: alert.name.clone(),
         scope: rule.scope,
+        nodes: shared.nodes_with(&rule.shared_id()),
         severity: threshold(alert),
         codes: alert.codes.clone(),
         error: check.map(|check| check.cause.clone()),

@@ -42,7 +42,7 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewAlert>) -> Answe
     let taken = rules(&app)
         .await?
         .iter()
-        .any(|rule| rule.alert.name == name);
+        .any(|rule| rule.alert.name == name && rule.scope != AlertScope::OtherNode);
     let next = format!("choose another name, or change the alert with `sanctum alert set {name}`");
     fresh(taken, &format!("alert {name}"), &next)?;
     let scope = match app.cluster().node().is_some_and(|node| node.has_records()) {
@@ -92,7 +92,7 @@ async fn test(State(app): State<App>, Names(name): Names<String>, by: By) -> Ans
     Ok(Json(view(&app, &rule)))
 }
 
-/// The cluster's alerts, then this host's.
+/// The cluster's alerts, then this host's, then those of the other nodes.
 async fn rules(app: &App) -> Result<Vec<Rule>, Problem> {
     let mut rules = Vec::new();
     if let Some(node) = app.cluster().node() {
@@ -102,6 +102,7 @@ async fn rules(app: &App) -> Result<Vec<Rule>, Problem> {
         rules = set.rules(AlertScope::Cluster);
     }
     rules.extend(RuleSet::of_host(app, &app.current()?.document).rules(AlertScope::Host));
+    rules.extend(app.cluster().node().iter().flat_map(alerts::of_other_nodes));
     Ok(rules)
 }
 
@@ -126,6 +127,12 @@ async fn edit(
     name: &str,
     edit: impl Fn(&mut RuleSet) -> Result<(), Problem> + Send + 'static,
 ) -> Result<(), Problem> {
+    if scope == AlertScope::OtherNode {
+        let nodes = view(app, &find(app, name).await?).nodes.join(", ");
+        let what = format!("cannot {verb} alert {name} here: it is in the settings of {nodes}");
+        let next = format!("{verb} the alert there; evicting a node also removes its alerts");
+        return Err(Problem::new(Code::Refused, what).next(next));
+    }
     if scope == AlertScope::Host {
         let admin = app.clone();
         let changed = app.edit_with_secrets(by, format!("{verb} alert {name}"), move |document| {
