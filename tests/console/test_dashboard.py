@@ -96,9 +96,10 @@ def test_health_capacity_and_graphs_of_a_san(context: Context) -> None:
         window.sees("1 GiB provisioned (overcommitted)")
         _shows_state(window, "Storage", str(small), "Overcommitted", "warning")
         _shows_graphs(window)
-        for button, step in (("Day", 300), ("Week", 1800), ("30 days", 7200)):
-            with window.page.expect_response(lambda got, step=step: "/history" in got.url and got.json()["step"] == step):
+        for button, period in (("Day", "day"), ("Week", "week"), ("30 days", "month")):
+            with window.page.expect_response(re.compile(rf"/history\?range={period}$")) as response:
                 window.press(button)
+            assert response.value.ok
             _shows_graphs(window)
         assert window.barriers() == []
         there.here("device", "delete", "thin", "--yes")
@@ -106,7 +107,7 @@ def test_health_capacity_and_graphs_of_a_san(context: Context) -> None:
         assert window.complaints == []
         there.service.send(signal.SIGSTOP)
         try:
-            window.sees("Health is unknown")
+            expect(window.page.get_by_text("Health is unknown")).to_be_visible(timeout=TIMEOUT)
             window.misses("No problems detected")
             expect(window.page.locator("[data-tone=ok]")).to_have_count(0)
         finally:

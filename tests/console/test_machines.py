@@ -58,6 +58,9 @@ def test_a_machine_is_made_shown_and_moved(context: Context) -> None:
             _see(anna)
             _pause(anna, first)
             _look(people)
+            anna.open("/machines/mail")
+            anna.page.get_by_role("img", name="CPU usage").wait_for(timeout=60_000)
+            anna.picture("vm", height=1500)
             _change(anna, first)
             expect_equal(anna.unforeseen("/screen", "/serial"), [], "what the page complained of")
         _who_sees_it(place, first, at)
@@ -203,8 +206,6 @@ def _look(people: Desk) -> None:
                 faults.append(f"{path} is wider than a screen of {width}")
             if width > 400:  # noqa: PLR2004
                 faults += [f"{path}: {each}" for each in window.barriers()]
-                if path == "/machines/mail" and not dark:
-                    window.picture("vm", height=1400)
         faults += window.unforeseen("/screen", "/serial")
     expect(not faults, "\n".join(faults))
 
