@@ -181,29 +181,32 @@ impl Evaluator {
             .iter()
             .filter(|check| check.scope == CheckScope::Host);
         let settings = self.sources.admin.current();
+        let alerts = settings.iter().flat_map(|current| &current.document.alerts);
+        let thresholds = alerts
+            .filter(|alert| alert.sends_all_problems())
+            .map(|alert| match alert.sends_warnings() {
+                true => HealthStatus::Warning,
+                false => HealthStatus::Critical,
+            });
         let report = HostReport {
             clock: 0,
             complete: now - self.started >= limits::WARM_UP,
-            has_alerts: settings.is_ok_and(|current| {
-                current
-                    .document
-                    .alerts
-                    .iter()
-                    .any(|alert| alert.sends_all_problems())
-            }),
+            alerts_from: thresholds.min(),
             checks: own.take(limits::REPORT_ENTRIES_MAX).cloned().collect(),
             file_systems: capacity.file_systems.clone(),
             lost_portals: self.probes.lost_portals(),
         };
         add_members(&mut capacity.file_systems, &peers);
-        let alerting = peers.into_iter().filter(|(_, peer)| peer.report.has_alerts);
+        let alerting = peers
+            .into_iter()
+            .filter_map(|(name, peer)| Some((name, peer.report.alerts_from?)));
         Snapshot {
             health,
             capacity,
             revision,
             report,
             unknown,
-            alerting_members: alerting.map(|(name, _)| name).collect(),
+            alerting_members: alerting.collect(),
             duration: now.elapsed(),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::config::Device;
-use api::health::{FileSystemSpace, Health, HealthCheck, StorageCapacity};
+use api::health::{FileSystemSpace, Health, HealthCheck, HealthStatus, StorageCapacity};
 use api::{Code, Problem};
 use changes::Admin;
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ pub struct Snapshot {
     pub(crate) revision: u64,
     pub(crate) report: HostReport,
     pub(crate) unknown: BTreeSet<Group>,
-    pub(crate) alerting_members: BTreeSet<String>,
+    pub(crate) alerting_members: BTreeMap<String, HealthStatus>,
 }
 
 /// The latest evaluation, and the checks that other parts of the service report.
@@ -86,8 +86,12 @@ impl Monitor {
 
     /// Whether another host of the cluster has alerts in its own settings.
     pub fn member_has_alerts(&self, host: &str) -> bool {
-        self.last()
-            .is_some_and(|last| last.alerting_members.contains(host))
+        self.member_alerts_from(host).is_some()
+    }
+
+    /// The lowest severity that another host of the cluster sends through its own alerts.
+    pub fn member_alerts_from(&self, host: &str) -> Option<HealthStatus> {
+        self.last()?.alerting_members.get(host).copied()
     }
 
     /// This host's answer to a node of its cluster.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::health::{FileSystemSpace, HealthCheck};
+use api::health::{FileSystemSpace, HealthCheck, HealthStatus};
 use cluster::State;
 use node::links::{CallError, Links, Place};
 use node::node::Node;
@@ -23,7 +23,8 @@ pub struct HostReport {
     pub(crate) clock: u64,
     /// False while `checks` may be incomplete after a start.
     pub(crate) complete: bool,
-    pub(crate) has_alerts: bool,
+    /// The lowest severity that the host sends through its own alerts.
+    pub(crate) alerts_from: Option<HealthStatus>,
     pub(crate) checks: Vec<HealthCheck>,
     pub(crate) file_systems: Vec<FileSystemSpace>,
     /// Portals of cluster disks that accept no connection from the host.
