@@ -43,7 +43,7 @@ def _enter_password(alice):
 
 
 @case(seconds=240)
-def test_a_directory_user_signs_in_with_a_second_factor(context: Context) -> None:
+def test_long_a_directory_user_signs_in_with_a_second_factor(context: Context) -> None:
     """From the directory form to the administrator's reset of the second factor."""
     with (
         site(context) as there,

@@ -195,7 +195,7 @@ def test_clashes_lose_nothing_and_deleted_users_stay_deleted(network):
         node.sanctum("user delete dora")
 
 
-def test_other_directory_settings_are_set_aside_and_access_ends_without_quorum(network, tmp_path):
+def test_long_other_directory_settings_are_set_aside_and_access_ends_without_quorum(network, tmp_path):
     first, second = boot(network, "node1"), boot(network, "node2")
     with openldap(tmp_path, second.address, second.machine.node) as server:
         server.add_user("alice")
@@ -246,7 +246,7 @@ def fill(host):
     return set(names), bearer({"token": tokens[-1]})
 
 
-def test_a_full_host_fits_into_a_cluster_and_a_second_one_keeps_its_own_accounts(network):
+def test_long_a_full_host_fits_into_a_cluster_and_a_second_one_keeps_its_own_accounts(network):
     first, second, third = boot(network, "node1"), boot(network, "node2"), boot(network, "client")
     names, held = fill(first)
     add_user(second, "anna")
