@@ -234,7 +234,7 @@ def test_a_viewer_is_offered_nothing(context: Context) -> None:
 
 
 def _for_viewers(path: str) -> str:
-    return {"/validation": "No reports"}.get(path, PAGES[path])
+    return {"/validation": "No reports", "/alerts": "No alerts"}.get(path, PAGES[path])
 
 
 def _furnish(there: Site) -> None:
@@ -285,5 +285,5 @@ def test_every_page_is_whole(context: Context) -> None:
     with site(context) as there, desk(there) as people:
         there.add("anna", "administrator")
         _furnish(there)
-        faults = faults_of(people, PAGES, {"/": ("dashboard", 1030), "/targets": ("targets", 660)})
+        faults = faults_of(people, PAGES, {"/targets": ("targets", 660)})
         expect(not faults, "\n".join(faults))

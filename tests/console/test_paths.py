@@ -218,6 +218,7 @@ def test_loading_empty_and_failed(context: Context) -> None:
     with site(context) as there, desk(there) as people:
         there.add("anna", "operator")
         window = people.window("anna")
+        window.misses("Loading")
         answers: list[tuple[int, object]] = []
         held: list[Route] = []
 
