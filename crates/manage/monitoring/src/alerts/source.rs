@@ -99,7 +99,7 @@ impl<'a> Source<'a> {
             log,
             node: Some(node),
             alerting_members: members
-                .filter_map(|host| monitor.member_has_alerts(host).then_some((host, HealthStatus::Warning)))
+                .filter_map(|host| Some((host, monitor.member_alerts_from(host)?)))
                 .collect(),
             checks,
             is_resolved,
