@@ -84,11 +84,6 @@ impl Monitor {
         self.reported.lock().insert(source, checks);
     }
 
-    /// Whether another host of the cluster has alerts in its own settings.
-    pub fn member_has_alerts(&self, host: &str) -> bool {
-        self.member_alerts_from(host).is_some()
-    }
-
     /// The lowest severity that another host of the cluster sends through its own alerts.
     pub fn member_alerts_from(&self, host: &str) -> Option<HealthStatus> {
         self.last()?.alerting_members.get(host).copied()
