@@ -172,7 +172,8 @@ pub enum MailTls {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Webhook {
-    /// Format of the requests. The default is `generic`.
+    /// Format of the requests.
+    #[schemars(extend("default" = "generic"))]
     #[serde(default, skip_serializing_if = "WebhookFormat::is_generic")]
     pub format: WebhookFormat,
     /// URL of the webhook.

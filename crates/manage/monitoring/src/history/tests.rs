@@ -1,3 +1,5 @@
+//! Tests of the usage history and its stored format.
+
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
