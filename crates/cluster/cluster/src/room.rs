@@ -521,6 +521,12 @@ impl State {
         })
     }
 
+    /// [`Self::obstacles`] for many roles. The load of the nodes is computed at most once.
+    pub fn obstacle_finder(&self) -> impl Fn(&Standing) -> String {
+        let taken = std::cell::LazyCell::new(move || Taken::of(self));
+        move |standing: &Standing| self.obstacles_by(&taken, standing)
+    }
+
     pub(crate) fn obstacles_by(&self, taken: &Taken, standing: &Standing) -> String {
         let here = standing.at.as_ref().map(|at| at.node);
         let mut reasons: BTreeMap<String, Vec<&str>> = BTreeMap::new();

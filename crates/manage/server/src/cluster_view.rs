@@ -55,7 +55,7 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
                 lost.then(|| "no response to the leader".to_owned())
             }),
         };
-        let free = state.free_memory();
+        let (free, obstacles) = (state.free_memory(), state.obstacle_finder());
         let events = state.events.iter();
         let shown = state.events.len().saturating_sub(EVENTS_SHOWN);
         ClusterView {
@@ -88,7 +88,7 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
             roles: state
                 .roles
                 .iter()
-                .map(|(name, role)| role_view(state, name, role))
+                .map(|(name, role)| role_view(state, name, role, &obstacles))
                 .collect(),
             moves: state.settings.moves,
             shortage: state.short_of_room.then(|| state.shortage()).flatten(),
@@ -198,7 +198,12 @@ fn disks(state: &State) -> Vec<ClusterDiskView> {
     state.disks.iter().map(view).collect()
 }
 
-fn role_view(state: &State, name: &str, standing: &Standing) -> RoleView {
+fn role_view(
+    state: &State,
+    name: &str,
+    standing: &Standing,
+    obstacles: &dyn Fn(&Standing) -> String,
+) -> RoleView {
     let at = standing.at.as_ref();
     let reached = |resource: &String| at.and_then(|at| at.reached.get(resource)).cloned();
     let resources = standing
@@ -210,7 +215,10 @@ fn role_view(state: &State, name: &str, standing: &Standing) -> RoleView {
             what: what(&resource.kind),
             reached: reached(name),
         });
-    let (word, why) = stands(state, name, standing);
+    let (word, why) = match at {
+        Some(_) => stands(state, name, standing),
+        None => nowhere(state, name, standing, obstacles),
+    };
     RoleView {
         name: name.to_owned(),
         state: word.to_owned(),
@@ -241,7 +249,7 @@ pub(crate) fn stands(
     standing: &Standing,
 ) -> (&'static str, Option<String>) {
     let Some(at) = &standing.at else {
-        return nowhere(state, name, standing);
+        return nowhere(state, name, standing, &state.obstacle_finder());
     };
     let trouble = at.reached.iter().find_map(|(name, reached)| match reached {
         Reached::Failed { why, .. } | Reached::Stuck { why } => Some(format!("{name}: {why}")),
@@ -267,7 +275,12 @@ pub(crate) fn stands(
     }
 }
 
-fn nowhere(state: &State, name: &str, standing: &Standing) -> (&'static str, Option<String>) {
+fn nowhere(
+    state: &State,
+    name: &str,
+    standing: &Standing,
+    obstacles: &dyn Fn(&Standing) -> String,
+) -> (&'static str, Option<String>) {
     if standing.role.wish == Wish::Offline || state.is_stopped(name) {
         return ("offline", None);
     }
@@ -283,7 +296,7 @@ fn nowhere(state: &State, name: &str, standing: &Standing) -> (&'static str, Opt
             Some(format!("waiting for role {first} to start")),
         );
     }
-    let nobody = || match state.obstacles(name).as_str() {
+    let nobody = || match obstacles(standing).as_str() {
         "" => "not yet assigned to a node".to_owned(),
         why => format!("no node can run the role: {why}"),
     };
