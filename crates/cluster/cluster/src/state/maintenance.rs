@@ -94,7 +94,7 @@ impl State {
         roles.map(|(_, standing)| standing)
     }
 
-    /// The roles that a cluster stop must leave running for now, because a role that starts after them still runs.
+    /// The roles that a cluster stop cannot stop yet, because a role that starts after them still runs.
     pub(crate) fn stop_later(&self) -> BTreeSet<String> {
         let direct = self.roles_to_stop().flat_map(|one| &one.role.after);
         let mut pending: Vec<&String> = direct.collect();

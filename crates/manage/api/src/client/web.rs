@@ -33,9 +33,9 @@ pub async fn post(
     url: &str,
     token: Option<&str>,
     body: &impl Serialize,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), PostError> {
-    send(url, token, patience, |http| http.post(url).json(body)).await
+    send(url, token, timeout, |http| http.post(url).json(body)).await
 }
 
 /// Sends a GET request and discards the response body.
