@@ -71,7 +71,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["server"],
         ],
     ),
-    ("binaries", &[&["sanctum", "sanctumd"]]),
+    ("binaries", &[&["sanctum", "sanctumd", "sanctum-backup"]]),
 ];
 
 /// Crates, and what they must not link, directly or through other crates of ours.

@@ -1,0 +1,3 @@
+//! Backs up LUNs to restic repositories and restores them.
+
+fn main() {}
