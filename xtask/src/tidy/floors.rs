@@ -26,6 +26,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &[
                 "san-config",
                 "attach-config",
+                "backup-protocol",
                 "branch-config",
                 "consensus-types",
             ],

@@ -1,0 +1,126 @@
+//! What a worker reports.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Source;
+
+/// The result of a successful job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The password opens the repository.
+    Opened {
+        /// The repository's ID.
+        id: String,
+        /// Whether this job created the repository.
+        created: bool,
+    },
+    /// The backup is complete and durable.
+    BackedUp(Box<BackupReport>),
+    /// The backups, oldest first.
+    Listed(Vec<Backup>),
+    /// The `details` of the backup's job.
+    Described(serde_json::Value),
+    /// No damage was found.
+    Verified {
+        /// Number of backups checked.
+        backups: u64,
+    },
+    /// Every piece was read and matched its checksums.
+    Restored {
+        /// Bytes of data, without unallocated pieces.
+        bytes: u64,
+    },
+    /// The backups are deleted.
+    Pruned {
+        /// Bytes by which the repository shrank.
+        freed_bytes: u64,
+    },
+}
+
+/// A complete backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// ID of the restic snapshot: 64 hexadecimal digits.
+    pub id: String,
+    /// What the backup holds.
+    pub source: Source,
+    /// Bytes that the backup added to the repository.
+    pub stored_bytes: u64,
+}
+
+/// How a backup went.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupReport {
+    /// The new backup.
+    pub backup: Backup,
+    /// Whether unchanged pieces were taken from the parent.
+    pub incremental: bool,
+    /// Bytes read from the LUN.
+    pub read_bytes: u64,
+    /// Offset of a piece that was reported as unchanged but differed from the parent. The whole LUN was then read,
+    /// so this backup is good, but the service must raise an alarm.
+    pub mismatch: Option<u64>,
+}
+
+/// Progress within the current phase of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The phase, for display.
+    pub phase: String,
+    /// Bytes done.
+    pub done: u64,
+    /// Bytes in total, or zero if unknown.
+    pub total: u64,
+}
+
+/// Why a job failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Error {
+    /// The class of the cause.
+    pub kind: ErrorKind,
+    /// The cause and what to do, for the user. It holds no secret.
+    pub message: String,
+}
+
+/// The class of an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ErrorKind {
+    /// The password opens none of the repository's keys.
+    WrongPassword,
+    /// Repository data is missing or corrupt.
+    Damaged,
+    /// The destination has no space left.
+    Full,
+    /// The destination does not respond, or fails.
+    Unreachable,
+    /// The destination refuses access.
+    Denied,
+    /// Another program holds a conflicting repository lock.
+    Locked,
+    /// The repository or the backup does not exist.
+    NotFound,
+    /// The job's parameters cannot be used.
+    Invalid,
+    /// Reading or writing the LUN failed.
+    Device,
+    /// The worker failed or ended without a result.
+    Worker,
+}
+
+impl Error {
+    /// Creates an error.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { kind, message }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}
