@@ -44,6 +44,7 @@ pub(crate) fn open(
     let traits = Traits {
         path: path.into(),
         id: None,
+        stamp: None,
         kind,
         block_size,
         physical_block_size: physical.max(block_size),

@@ -19,6 +19,7 @@ use crate::file::{
 };
 use crate::file_id::FileId;
 use crate::limits::{BLOCK_SIZE_MAX, BLOCK_SIZE_MIN};
+use crate::maintenance::Stamp;
 use crate::open::{check_block_size, check_device_size};
 use crate::power::Opening;
 use crate::request::CacheMode;
@@ -61,6 +62,7 @@ pub(crate) fn open(spec: &Spec<'_>) -> Result<FileDisk, DeviceError> {
     let traits = Traits {
         path: spec.path.into(),
         id: Some(id_of(&file, spec.path)?),
+        stamp: Some(Stamp::of(&stat)),
         kind,
         block_size: spec.block_size,
         physical_block_size: spec.block_size.max(BLOCK_SIZE_MAX),

@@ -33,6 +33,7 @@ pub(crate) fn open(path: &Path, mode: CacheMode) -> Result<FileDisk, DeviceError
     let traits = Traits {
         path: path.into(),
         id: Some(id_of(&file, path)?),
+        stamp: None,
         kind,
         block_size: OPTICAL_BLOCK_SIZE,
         physical_block_size: OPTICAL_BLOCK_SIZE,

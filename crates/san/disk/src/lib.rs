@@ -111,7 +111,7 @@ pub use fault::Fault;
 pub use file_id::FileId;
 pub use format::{check_raw, check_signature};
 pub use kind::{Kind, same_storage};
-pub use maintenance::{CacheFigures, FileMaintenance, Space};
+pub use maintenance::{CacheFigures, FileMaintenance, Space, Stamp};
 pub use open::{open, open_now};
 pub use power::Drive;
 pub use ram::RamDisk;

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use san_config::CacheMode;
+use serde::{Deserialize, Serialize};
 
 use crate::error::DeviceError;
 use crate::file_id::FileId;
@@ -31,10 +32,41 @@ pub struct Space {
     pub used: u64,
 }
 
+/// The inode and change time of an image file. Any write to the file changes its stamp.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Stamp {
+    /// Inode number.
+    pub inode: u64,
+    /// Change time, in seconds since 1970.
+    pub seconds: i64,
+    /// Fraction of the change time.
+    pub nanoseconds: u32,
+}
+
+impl Stamp {
+    pub(crate) fn of(stat: &rustix::fs::Stat) -> Self {
+        Self {
+            inode: stat.st_ino,
+            seconds: stat.st_ctime,
+            nanoseconds: stat.st_ctime_nsec.try_into().unwrap_or_default(),
+        }
+    }
+}
+
 /// File-only operations of a disk; see [`Disk::maintenance`](crate::Disk::maintenance).
 pub trait FileMaintenance {
     /// The open image or ISO file; `None` for a block device.
     fn file(&self) -> Option<FileId>;
+
+    /// The stamp that an image had when it was locked, before opening changed it. `None` for other devices.
+    fn stamp_at_open(&self) -> Option<Stamp> {
+        None
+    }
+
+    /// The current stamp of an image. `None` for other devices and after an error. Blocks.
+    fn stamp(&self) -> Option<Stamp> {
+        None
+    }
 
     /// Page cache statistics.
     fn cached(&self) -> CacheFigures;

@@ -79,7 +79,7 @@ pub(crate) use zero::Method;
 use crate::error::DeviceError;
 use crate::file_id::FileId;
 use crate::gate::RangeLock;
-use crate::maintenance::{CacheFigures, FileMaintenance, Space};
+use crate::maintenance::{CacheFigures, FileMaintenance, Space, Stamp};
 use crate::request::{
     CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, Reply, Request,
 };
@@ -91,6 +91,8 @@ pub(crate) struct Traits {
     pub(crate) path: PathBuf,
     /// Of a file: what is at `path` may be another one by now.
     pub(crate) id: Option<FileId>,
+    /// The stamp of an image before it was opened.
+    pub(crate) stamp: Option<Stamp>,
     pub(crate) kind: Kind,
     pub(crate) block_size: u32,
     pub(crate) physical_block_size: u32,
@@ -441,6 +443,15 @@ impl Disk for FileDisk {
 impl FileMaintenance for FileDisk {
     fn file(&self) -> Option<FileId> {
         self.core.traits.id
+    }
+
+    fn stamp_at_open(&self) -> Option<Stamp> {
+        self.core.traits.stamp
+    }
+
+    fn stamp(&self) -> Option<Stamp> {
+        self.core.traits.stamp?;
+        Some(Stamp::of(&rustix::fs::fstat(&self.core.file).ok()?))
     }
 
     fn cached(&self) -> CacheFigures {
