@@ -51,6 +51,7 @@ pub mod people;
 pub mod problem;
 pub mod recovery;
 pub mod request;
+pub mod schedule;
 pub mod secret;
 pub mod sign_in;
 pub mod view;

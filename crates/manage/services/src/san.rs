@@ -98,12 +98,13 @@ impl San {
         self.0.service.get_or_try_init(start).await
     }
 
-    fn running(&self) -> Option<&Service> {
+    /// The service, if it is running.
+    pub fn running(&self) -> Option<&Service> {
         self.0.service.get()
     }
 
     /// The service, for an operation on a named object. A service that is not running has no objects.
-    fn owner_of(&self, what: &'static str, name: &str) -> Result<&Service, ServiceError> {
+    pub fn owner_of(&self, what: &'static str, name: &str) -> Result<&Service, ServiceError> {
         self.running().ok_or_else(|| ServiceError::NotFound {
             what,
             name: name.to_owned(),

@@ -54,9 +54,9 @@ fn tables(path: &str, old: &Table, new: &Table, changes: &mut Vec<Change>) {
 }
 
 /// Lists that are left out of the document when they are empty, so that absent means the same.
-const LISTS: [&str; 13] = [
+const LISTS: [&str; 14] = [
     "portal", "device", "chap", "target", "group", "lun", "access", "alert", "server", "content",
-    "account", "origin", "redirect",
+    "account", "origin", "redirect", "schedule",
 ];
 
 fn values(path: &str, old: Option<&Value>, new: Option<&Value>, changes: &mut Vec<Change>) {

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use san_config::Config;
+use san_config::schedule::Schedule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +42,9 @@ pub struct Document {
     /// Alerts, which send problems and events. Each has one of `mail`, `webhook` and `syslog`.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
+    /// Schedules of snapshots and backups. At most 256.
+    #[serde(default, rename = "schedule", skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<Schedule>,
     /// Secrets under a passphrase; only in an export, never in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
@@ -56,6 +60,7 @@ impl Default for Document {
             initiator: attach_config::Config::default(),
             branch: branch_config::Config::default(),
             alerts: Vec::new(),
+            schedules: Vec::new(),
             sealed_secrets: None,
         }
     }
@@ -211,6 +216,7 @@ impl Document {
         check_listen(&service.listen)?;
         check_console(service)?;
         alert::check(&self.alerts)?;
+        crate::schedule::check(&self.schedules, &self.iscsi)?;
         if self.sealed_secrets.is_some() {
             let reason = "this file is an export with encrypted secrets; apply it with `sanctum settings apply FILE` and its passphrase";
             return Err(CheckError::new("sealed_secrets", reason));

@@ -86,6 +86,7 @@ mod problem;
 mod record;
 mod reference;
 mod rollback;
+mod schedule;
 mod screen;
 mod secrets;
 mod shape;
@@ -108,6 +109,7 @@ pub use policy::{Policy, PolicyError};
 pub use problem::{CheckError, Problem, Problems};
 pub use record::Generation;
 pub use reference::reference;
+pub use schedule::is_script_name;
 pub use secrets::{
     KEYTAB_SECRET, SecretAdvice, SecretFault, Secrets, SecretsError, StagedSecrets,
     check_alert_secret, check_secret, random_secret,

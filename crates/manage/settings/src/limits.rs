@@ -103,3 +103,12 @@ pub const ALERT_SECRET_BYTES_MAX: usize = 4096;
 
 /// Largest keytab of the SMB server, in bytes.
 pub const KEYTAB_BYTES_MAX: usize = 32 * 1024;
+
+/// Schedules of a host.
+pub const SCHEDULES_MAX: usize = 256;
+
+/// Longest schedule name, in bytes. Snapshot names add the date and time to it.
+pub const SCHEDULE_NAME_BYTES: usize = 40;
+
+/// Longest lock of a snapshot, in days. A mistyped date cannot be corrected.
+pub const LOCK_DAYS_MAX: u16 = 3660;

@@ -1,9 +1,11 @@
-//! Background work of the management plane: numbered tasks and blocking calls.
+//! Background work of the management plane: numbered tasks, blocking calls, run times of schedules, and retention.
 
 #![forbid(unsafe_code)]
 
+pub mod calendar;
 mod limits;
 mod registry;
+pub mod retention;
 mod runtime;
 mod ticks;
 

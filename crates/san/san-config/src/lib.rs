@@ -10,6 +10,7 @@
 //! | [`access`] | evaluation of access rules |
 //! | [`pattern`] | initiator patterns as users type them |
 //! | [`redirect`] | login redirection |
+//! | [`schedule`] | schedules and retention policies |
 //! | [`info`] | status of sessions, devices and portals |
 //! | [`limits`] | limits and defaults of settings |
 
@@ -20,6 +21,7 @@ pub mod info;
 pub mod limits;
 pub mod pattern;
 pub mod redirect;
+pub mod schedule;
 
 mod backing;
 mod chap;

@@ -17,6 +17,7 @@ pub mod health;
 pub mod history;
 pub mod maintenance;
 pub mod recovery;
+pub mod schedules;
 pub mod sign_in;
 
 use std::collections::BTreeMap;
@@ -67,6 +68,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     history::ALL,
     maintenance::ALL,
     recovery::ALL,
+    schedules::ALL,
     sign_in::ALL,
 ];
 

@@ -140,6 +140,7 @@ mod tests {
                 "initiator",
                 "branch",
                 "alert",
+                "schedule",
                 "sealed_secrets"
             ]
         );

@@ -279,8 +279,7 @@ fn document() -> impl Strategy<Value = Document> {
         iscsi,
         initiator: attach_config::Config::default(),
         branch: branch_config::Config::default(),
-        alerts: Vec::new(),
-        sealed_secrets: None,
+        ..Document::default()
     })
 }
 
