@@ -12,6 +12,7 @@
 //! | [`redirect`] | login redirection |
 //! | [`schedule`] | schedules and retention policies |
 //! | [`info`] | status of sessions, devices and portals |
+//! | [`snapshot`] | status of snapshots and changed-block tracking |
 //! | [`limits`] | limits and defaults of settings |
 
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@ pub mod limits;
 pub mod pattern;
 pub mod redirect;
 pub mod schedule;
+pub mod snapshot;
 
 mod backing;
 mod chap;
