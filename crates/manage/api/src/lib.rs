@@ -54,6 +54,7 @@ pub mod request;
 pub mod schedule;
 pub mod secret;
 pub mod sign_in;
+pub mod snapshot;
 pub mod view;
 
 pub use client::{Client, ClientError, KnownBy, Line, Passed, Place};

@@ -19,6 +19,7 @@ pub mod maintenance;
 pub mod recovery;
 pub mod schedules;
 pub mod sign_in;
+pub mod snapshots;
 
 use std::collections::BTreeMap;
 
@@ -70,6 +71,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     recovery::ALL,
     schedules::ALL,
     sign_in::ALL,
+    snapshots::ALL,
 ];
 
 /// A read, allowed for viewers.
