@@ -17,7 +17,7 @@ use crate::commands::{
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
     status, target, token, trace, user,
 };
-use crate::commands::{capacity, health};
+use crate::commands::{capacity, health, schedule, snapshot};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
@@ -119,6 +119,12 @@ enum Noun {
     /// Manage the storage behind LUNs: image files, block devices, RAM disks and ISO images
     #[command(subcommand)]
     Device(device::Command),
+    /// Take, clone, lock and roll back snapshots of devices
+    #[command(subcommand)]
+    Snapshot(Box<snapshot::Command>),
+    /// Schedule snapshots and backups, with retention
+    #[command(subcommand)]
+    Schedule(Box<schedule::Command>),
     /// Manage portals: the addresses that accept iSCSI connections
     #[command(subcommand)]
     Portal(portal::Command),
@@ -284,6 +290,8 @@ impl Cli {
             Noun::Target(command) => command.run(&context).await,
             Noun::Lun(command) => command.run(&context).await,
             Noun::Device(command) => command.run(&context).await,
+            Noun::Snapshot(command) => Box::pin(command.run(&context)).await,
+            Noun::Schedule(command) => Box::pin(command.run(&context)).await,
             Noun::Portal(command) => command.run(&context).await,
             Noun::Alert(command) => Box::pin(command.run(&context)).await,
             Noun::Chap(command) => command.run(&context).await,

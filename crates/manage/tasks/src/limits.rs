@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Tasks at work at once.
-pub(crate) const TASKS_RUNNING_MAX: usize = 4;
+pub(crate) const TASKS_RUNNING_MAX: usize = 16;
 
 /// Tasks remembered after their end.
 pub(crate) const TASKS_KEPT: usize = 100;

@@ -121,7 +121,7 @@ impl Tasks {
     /// There is none of this number.
     pub fn cancel(&self, id: u64) -> Result<Task, Problem> {
         let cell = self.cell(id)?;
-        cell.cancelled.store(true, Ordering::Relaxed);
+        cell.cancel();
         Ok(cell.task.borrow().clone())
     }
 
@@ -133,7 +133,7 @@ impl Tasks {
             state.tasks.values().cloned().collect()
         };
         for cell in &cells {
-            cell.cancelled.store(true, Ordering::Relaxed);
+            cell.cancel();
         }
         for cell in cells {
             let mut receiver = cell.task.subscribe();
@@ -142,6 +142,11 @@ impl Tasks {
                 .wait_for(|task| task.state != TaskState::Running)
                 .await;
         }
+    }
+
+    /// Whether the service is stopping.
+    pub fn is_closed(&self) -> bool {
+        self.state.lock().closed
     }
 
     fn cell(&self, id: u64) -> Result<Arc<Cell>, Problem> {
@@ -164,6 +169,12 @@ impl State {
 }
 
 impl Cell {
+    fn cancel(&self) {
+        self.cancelled.store(true, Ordering::Relaxed);
+        // Wakes `Running::cancelled`.
+        self.task.send_modify(|_| ());
+    }
+
     fn is_running(&self) -> bool {
         self.task.borrow().state == TaskState::Running
     }
@@ -205,12 +216,20 @@ impl Running {
         self.cell.cancelled.load(Ordering::Relaxed)
     }
 
+    /// Returns when the work should end.
+    pub async fn cancelled(&self) {
+        let mut changes = self.cell.task.subscribe();
+        // The sender lives in `self`, so the wait cannot fail.
+        let _ = changes.wait_for(|_| self.is_cancelled()).await;
+    }
+
     /// Ends the task.
     pub fn end(self, result: Result<u64, Problem>) {
         self.finish(result);
     }
 
-    fn finish(&self, result: Result<u64, Problem>) {
+    /// Ends a task that is shared with a progress callback.
+    pub fn finish(&self, result: Result<u64, Problem>) {
         self.cell.task.send_modify(|task| {
             task.version += 1;
             match result {

@@ -12,8 +12,8 @@ pub(crate) const VERBS: [(&[&str], &[&str]); 5] = [
 ];
 
 /// Nouns that are also accepted in the plural.
-const PLURALS: &str = "alerts clusters devices disks events hosts initiators keys luns networks nodes portals \
-    reports roles sessions targets tokens users vms";
+const PLURALS: &str = "alerts backups clusters devices disks events hosts initiators keys luns networks nodes portals \
+    reports roles schedules sessions snapshots targets tokens users vms";
 
 /// Adds the synonyms at every level, and accepts listed values in any letter case. A name that a command or an alias
 /// already has keeps its meaning.

@@ -23,6 +23,7 @@ enum Kind {
     User,
     Token,
     Alert,
+    Schedule,
     Host,
 }
 
@@ -38,6 +39,9 @@ fn kind(path: &[String], arg: &Arg) -> Option<Kind> {
         "access",
         "chap",
         "discovery",
+        "snapshot",
+        "schedule",
+        "backup",
     ]
     .contains(&noun);
     let is_cluster = ["cluster", "vm"].contains(&noun);
@@ -54,6 +58,7 @@ fn kind(path: &[String], arg: &Arg) -> Option<Kind> {
         (_, "DISK") if is_cluster => Kind::ClusterDisk,
         ("user", "NAME" | "USER") => Kind::User,
         ("alert", "ALERT") => Kind::Alert,
+        ("schedule", "SCHEDULE") => Kind::Schedule,
         ("token", "NAME" | "TOKEN") => Kind::Token,
         ("host", "NAME" | "HOST") | ("", "HOST") | ("apply", "HOST" | "HOSTS") => Kind::Host,
         _ => return None,
@@ -146,6 +151,7 @@ async fn ask(client: &Client, kind: Kind) -> Result<Vec<String>, Failure> {
             });
             names.flatten().collect()
         }
+        Kind::Schedule => each(client.schedules().await?, |view| view.schedule.name),
         Kind::Alert => each(client.alerts().await?, |alert| alert.name),
         Kind::Device => each(client.devices().await?, |view| view.device.name),
         Kind::Portal => each(client.portals().await?, |view| view.portal.name),

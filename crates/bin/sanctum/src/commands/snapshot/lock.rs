@@ -1,0 +1,62 @@
+//! `sanctum snapshot lock`
+
+use api::snapshot::SnapshotLock;
+use clap::Args;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp};
+
+use super::{Name, view};
+use crate::cli::Context;
+use crate::commands::nothing_done;
+use crate::failure::Failure;
+use crate::prompt::Consent;
+
+/// Arguments of `snapshot lock`.
+#[derive(Args, Debug)]
+pub(crate) struct Lock {
+    #[command(flatten)]
+    snapshot: Name,
+    /// End of the lock: a duration (12h, 30d, 6mo, 1y), a date (at 00:00 local time) or an RFC 3339 time
+    #[arg(long, value_name = "TIME", value_parser = until)]
+    until: Timestamp,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+fn until(text: &str) -> Result<Timestamp, String> {
+    let (text, zone) = (text.trim(), TimeZone::system());
+    let local = |_| zone.to_timestamp(text.parse::<DateTime>()?);
+    let from_now = |_| {
+        let now = Timestamp::now().to_zoned_datetime(zone.clone());
+        now.checked_add(text.parse::<Span>()?)
+            .map(|end| end.timestamp())
+    };
+    let time = text.parse::<Timestamp>().or_else(local).or_else(from_now);
+    time.map_err(|_| {
+        "expected a duration (12h, 30d, 6mo, 1y), a date (2030-01-31) or an RFC 3339 time"
+            .to_owned()
+    })
+}
+
+impl Lock {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let (Name { device, name }, until) = (&self.snapshot, self.until);
+        context.client.snapshot(device, name).await?;
+        let end = view::local_time(until);
+        let what = format!(
+            "No user can delete snapshot {name} or device {device} before {end}. This cannot be undone."
+        );
+        if !self.consent.unless_declined(&what, "Lock the snapshot?")? {
+            return nothing_done(context);
+        }
+        let locked = context
+            .client
+            .lock_snapshot(device, name, &SnapshotLock { until })
+            .await?;
+        context.output.done(
+            &locked,
+            &format!("snapshot {name} of device {device} locked until {end}"),
+        )
+    }
+}
