@@ -7,8 +7,6 @@ pub use san_config::snapshot::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::view::Task;
-
 /// Filter for the list of snapshots.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct SnapshotQuery {
@@ -48,14 +46,4 @@ pub struct SnapshotLock {
     /// End of the lock, at most 3660 days from now.
     #[schemars(with = "String", extend("format" = "date-time"))]
     pub until: Timestamp,
-}
-
-/// A rollback that has started.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct RollbackTask {
-    /// The task.
-    #[serde(flatten)]
-    pub task: Task,
-    /// Name of the snapshot that keeps the data from before the rollback.
-    pub safety_snapshot: String,
 }

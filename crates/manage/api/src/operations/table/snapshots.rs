@@ -3,8 +3,7 @@
 use super::{Delete, Operation, Post, Put, get, govern, operate, operations};
 use crate::health::DeviceTask;
 use crate::snapshot::{
-    NewClone, NewSnapshot, RollbackTask, SnapshotEstimate, SnapshotInfo, SnapshotLock,
-    SnapshotQuery,
+    NewClone, NewSnapshot, SnapshotEstimate, SnapshotInfo, SnapshotLock, SnapshotQuery,
 };
 use crate::view::Task;
 
@@ -23,7 +22,7 @@ operations! {
     clone_snapshot(device: &str, snapshot: &str) body(NewClone) -> DeviceTask
         = operate(Post, "/devices/{device}/snapshots/{snapshot}/clone");
     /// Roll a device back to a snapshot; a safety snapshot is taken first
-    roll_back_snapshot(device: &str, snapshot: &str) -> RollbackTask
+    roll_back_snapshot(device: &str, snapshot: &str) -> Task
         = operate(Post, "/devices/{device}/snapshots/{snapshot}/rollback");
     /// Lock a snapshot until a date, or extend its lock
     lock_snapshot(device: &str, snapshot: &str) body(SnapshotLock) -> SnapshotInfo
