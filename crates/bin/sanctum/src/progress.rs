@@ -148,6 +148,7 @@ mod tests {
             done: 0,
             total: 0,
             initialized: None,
+            report: None,
             problem,
             generation: None,
             version: 1,

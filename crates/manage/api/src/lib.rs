@@ -34,6 +34,7 @@
 use std::path::{Path, PathBuf};
 
 pub mod alerts;
+pub mod backup;
 pub mod branch;
 pub mod client;
 pub mod cluster;

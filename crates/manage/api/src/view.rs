@@ -394,6 +394,9 @@ pub struct Task {
     /// The file system that the task created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initialized: Option<Initialized>,
+    /// The result of a task on a backup repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<Box<crate::backup::BackupTaskReport>>,
     /// Why the task failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use san_config::Config;
+use san_config::backup::Repository;
 use san_config::schedule::Schedule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub struct Document {
     /// Alerts, which send problems and events. Each has one of `mail`, `webhook` and `syslog`.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
+    /// Backup repositories. At most 32. Add one with `sanctum backup repository create`, which stores its password.
+    #[serde(default, rename = "repository", skip_serializing_if = "Vec::is_empty")]
+    pub repositories: Vec<Repository>,
     /// Schedules of snapshots and backups. At most 256.
     #[serde(default, rename = "schedule", skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<Schedule>,
@@ -60,6 +64,7 @@ impl Default for Document {
             initiator: attach_config::Config::default(),
             branch: branch_config::Config::default(),
             alerts: Vec::new(),
+            repositories: Vec::new(),
             schedules: Vec::new(),
             sealed_secrets: None,
         }
@@ -217,6 +222,7 @@ impl Document {
         check_console(service)?;
         alert::check(&self.alerts)?;
         crate::schedule::check(&self.schedules, &self.iscsi)?;
+        crate::repository::check(&self.repositories, &self.schedules)?;
         if self.sealed_secrets.is_some() {
             let reason = "this file is an export with encrypted secrets; apply it with `sanctum settings apply FILE` and its passphrase";
             return Err(CheckError::new("sealed_secrets", reason));

@@ -85,6 +85,7 @@ mod policy;
 mod problem;
 mod record;
 mod reference;
+mod repository;
 mod rollback;
 mod schedule;
 mod screen;

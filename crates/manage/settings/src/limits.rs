@@ -101,6 +101,12 @@ pub const ALERTS_MAX: usize = 16;
 /// Longest password, token or URL of an alert, in bytes.
 pub const ALERT_SECRET_BYTES_MAX: usize = 4096;
 
+/// Backup repositories of one host.
+pub const REPOSITORIES_MAX: usize = 32;
+
+/// Lowest rate limit of a backup repository, in bytes per second.
+pub const BACKUP_RATE_MIN: u64 = 64 << 10;
+
 /// Largest keytab of the SMB server, in bytes.
 pub const KEYTAB_BYTES_MAX: usize = 32 * 1024;
 

@@ -229,7 +229,7 @@ pub fn check_secret(secret: &SecretString) -> Result<Option<SecretAdvice>, Secre
     })
 }
 
-/// Checks the password, token or URL of an alert.
+/// Checks the password, token or URL of an alert or a backup repository.
 ///
 /// # Errors
 /// The secret cannot be stored.
@@ -650,16 +650,18 @@ const _: () = assert!(limits::SECRET_NAME_BYTES == 128, "as NAME_RULE says");
 
 fn check(name: &str, secret: &SecretString) -> Result<Option<SecretAdvice>, SecretsError> {
     let of_alert = name.starts_with(ALERT_SECRET_PREFIX);
+    let of_backup = name.starts_with(san_config::backup::SECRET_PREFIX);
+    let nested = of_alert || of_backup;
     let right = (1..=limits::SECRET_NAME_BYTES).contains(&name.len())
         && name
             .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"-_.:@".contains(&b) || (of_alert && b == b'/'));
+            .all(|b| b.is_ascii_alphanumeric() || b"-_.:@".contains(&b) || (nested && b == b'/'));
     let is_keytab = name == KEYTAB_SECRET;
     if !right && !is_keytab {
         let name = printable(name);
         return Err(SecretsError::Name { name });
     }
-    let checked = match of_alert {
+    let checked = match nested {
         true => check_alert_secret(secret.expose_secret()).map(|()| None),
         false if is_keytab => check_keytab(secret.expose_secret()).map(|()| None),
         false => check_secret(secret),

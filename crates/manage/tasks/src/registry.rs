@@ -70,6 +70,7 @@ impl Tasks {
             done: 0,
             total,
             initialized: None,
+            report: None,
             problem: None,
             generation: None,
             version: 1,
@@ -209,6 +210,12 @@ impl Running {
         self.cell
             .task
             .send_modify(|task| task.initialized = Some(made));
+    }
+
+    /// Adds to the result of a task on a backup repository.
+    pub fn report(&self, edit: impl FnOnce(&mut api::backup::BackupTaskReport)) {
+        let task = &self.cell.task;
+        task.send_modify(|task| edit(task.report.get_or_insert_default()));
     }
 
     /// Whether the work should end.

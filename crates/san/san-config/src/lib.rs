@@ -10,6 +10,7 @@
 //! | [`access`] | evaluation of access rules |
 //! | [`pattern`] | initiator patterns as users type them |
 //! | [`redirect`] | login redirection |
+//! | [`backup`] | backup repositories |
 //! | [`schedule`] | schedules and retention policies |
 //! | [`info`] | status of sessions, devices and portals |
 //! | [`snapshot`] | status of snapshots and changed-block tracking |
@@ -18,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod backup;
 pub mod info;
 pub mod limits;
 pub mod pattern;

@@ -13,6 +13,7 @@
 //! the path parameter in place of the last "a": "Delete a role" becomes "delete role vm1".
 
 pub mod alerts;
+pub mod backups;
 pub mod health;
 pub mod history;
 pub mod maintenance;
@@ -65,6 +66,7 @@ use crate::view::{
 pub(super) const PARTS: &[&[Operation]] = &[
     ALL,
     alerts::ALL,
+    backups::ALL,
     health::ALL,
     history::ALL,
     maintenance::ALL,

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::Problem;
+use san_config::backup::Repository;
 use services::branch_cache::{self, BranchCache};
 use settings::Document;
 
@@ -34,8 +35,8 @@ impl Admin {
     }
 }
 
-/// Names of the secrets that a document's accounts, devices, alerts and SMB server have.
-pub(super) fn secrets_named(document: &Document) -> HashSet<&str> {
+/// Names of the secrets that a document's accounts, devices, alerts, backup repositories and SMB server have.
+pub(super) fn secrets_named(document: &Document) -> HashSet<String> {
     let initiators = document
         .iscsi
         .accounts
@@ -53,5 +54,6 @@ pub(super) fn secrets_named(document: &Document) -> HashSet<&str> {
         .chain(alerts.map(|(_, name)| name))
         .chain(&document.branch.smb.keytab)
         .chain(visitors);
-    all.map(String::as_str).collect()
+    let repositories = document.repositories.iter().flat_map(Repository::secrets);
+    all.cloned().chain(repositories).collect()
 }

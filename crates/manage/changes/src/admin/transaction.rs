@@ -182,7 +182,7 @@ impl Admin {
             None => named.contains(name.as_str()) || keys::is_key(secret),
         });
         let unnamed = stored.iter().filter(|(name, secret)| {
-            !named.contains(name) && (outlived.contains(name) || !keys::is_key(secret))
+            !named.contains(*name) && (outlived.contains(name) || !keys::is_key(secret))
         });
         let dropped = unnamed.map(|(name, _)| name.to_owned()).collect();
         SecretsChange { set, dropped }

@@ -1,0 +1,30 @@
+//! Operations for backups.
+
+use super::{Delete, Operation, Post, action, get, govern, operate, operations};
+use crate::backup::{
+    BackupInfo, NewBackup, NewRepository, PruneBackups, RepositoryAdded, RepositoryView,
+    RestoreBackup, VerifyBackups,
+};
+use crate::view::{Applied, Task};
+
+operations! {
+    /// List backup repositories with the last results of their jobs
+    repositories() -> Vec<RepositoryView> = get("/repositories");
+    /// Create a backup repository, or connect to an existing one
+    add_repository() body(NewRepository) -> RepositoryAdded = govern(Post, "/repositories");
+    /// Remove a backup repository and its password from this host; its backups are kept
+    remove_repository(repository: &str) -> Applied = govern(Delete, "/repositories/{repository}");
+    /// List the backups in a repository, oldest first
+    backups(repository: &str) -> Vec<BackupInfo> = get("/repositories/{repository}/backups");
+    /// Back up a device or a consistency group
+    run_backup(repository: &str) body(NewBackup) -> Task = operate(Post, "/repositories/{repository}/backups");
+    /// Verify a repository
+    verify_backups(repository: &str) body(VerifyBackups) -> Task = operate(Post, "/repositories/{repository}/verify");
+    /// Restore a backup as a new device; no initiator has access to it
+    restore_backup(repository: &str) body(RestoreBackup) -> Task = operate(Post, "/repositories/{repository}/restore");
+    /// Delete backups and free unused space
+    prune_backups(repository: &str) body(PruneBackups) -> Task = govern(Post, "/repositories/{repository}/prune");
+    /// List the backups that pruning would delete
+    preview_prune(repository: &str) body(PruneBackups) -> Vec<BackupInfo>
+        = action(Post, "/repositories/{repository}/prune/preview").dry_run();
+}
