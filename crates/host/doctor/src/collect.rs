@@ -83,7 +83,10 @@ pub(crate) fn now() -> Instant {
 }
 
 /// Runs `work` on a thread of its own; one that does not come back is left behind.
-pub(crate) fn within<T: Send + 'static>(
+///
+/// # Errors
+/// The work failed or timed out.
+pub fn within<T: Send + 'static>(
     bound: Duration,
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {

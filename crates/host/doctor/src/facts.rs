@@ -199,6 +199,20 @@ pub struct Storage {
     pub space: Fact<Space>,
     /// Its disk's speed.
     pub speed: Fact<Speed>,
+    /// The file systems that hold a SAN's images.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<Fact<ImageFileSystem>>,
+}
+
+/// A file system that holds images.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct ImageFileSystem {
+    /// One of its image directories.
+    pub directory: PathBuf,
+    /// Type of the file system.
+    pub kind: String,
+    /// Whether snapshots can share blocks with their image.
+    pub reflinks: bool,
 }
 
 /// Space in bytes.

@@ -83,6 +83,6 @@ pub mod show;
 pub mod support;
 pub mod wishes;
 
-pub use collect::{Roots, gather};
+pub use collect::{Roots, gather, within};
 pub use report::{Report, Style};
 pub use wishes::{Role, Wishes};

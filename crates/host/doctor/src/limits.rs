@@ -101,3 +101,6 @@ pub const FIREWALL_DEPTH_MAX: usize = 16;
 
 /// Longest that the size of packets of one path is looked for.
 pub const PATH_TIME: Duration = Duration::from_secs(20);
+
+/// Timeout for finding the images in the settings, and for testing their file systems for reflinks.
+pub const IMAGE_PROBE_TIME: Duration = Duration::from_secs(2);

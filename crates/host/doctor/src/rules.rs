@@ -23,6 +23,7 @@ use crate::wishes::Role;
 
 const ALL: &[Role] = &Role::ALL;
 const SERVERS: &[Role] = &[Role::San, Role::Node];
+const SAN: &[Role] = &[Role::San];
 const BRANCH: &[Role] = &[Role::Branch];
 const NODE: &[Role] = &[Role::Node];
 
@@ -73,6 +74,7 @@ checks! {
     "path-mtu" "Path MTU" Network ALL Host(path::mtu);
     "space" "Free space" Storage ALL Host(storage::space);
     "disk-speed" "Data directory performance" Storage ALL Host(storage::speed);
+    "reflinks" "Snapshot support" Storage SAN Host(storage::reflinks);
     "block-device" "Attach methods" Storage NODE Host(system::block_device);
     "virtualization" "Virtualization" VirtualMachines NODE Host(system::virtualization);
     "tun" "VM networking" VirtualMachines NODE Host(system::tun);

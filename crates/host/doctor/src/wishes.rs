@@ -277,6 +277,9 @@ pub struct Wishes {
     pub udp_ports: Vec<u16>,
     /// Where the service keeps its data.
     pub data_dir: PathBuf,
+    /// Directories of the existing images. Empty: the default directory in `data_dir`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub image_dirs: Vec<PathBuf>,
     /// Bytes that may be written there to measure its disk; 0: do not measure.
     pub disk_probe_bytes: u64,
 }
@@ -293,6 +296,7 @@ impl Wishes {
             ports: role.ports(),
             udp_ports: Vec::new(),
             data_dir: PathBuf::from("/var/lib/sanctum"),
+            image_dirs: Vec::new(),
             disk_probe_bytes: limits::DISK_PROBE_BYTES,
         }
     }

@@ -1,12 +1,14 @@
 //! `sanctum doctor`: whether this host is ready for a role, and what mends it. Needs no service.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ::doctor::fix::{Applied, Failed, Plan, PlanError};
 use ::doctor::rules::CHECKS;
 use ::doctor::wishes::{Network, Peer};
 use ::doctor::{Report, Role, Roots, Style, Wishes, gather};
+use api::config::{Backing, Device};
 use api::{Code, Problem};
 use clap::Args;
 use serde::Serialize;
@@ -89,6 +91,28 @@ fn probe_size(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
+/// The directories of the images in the stored settings. Empty if the settings cannot be read.
+fn image_directories(data_dir: &Path) -> Vec<PathBuf> {
+    let path = data_dir.join("settings/current.toml");
+    let text = ::doctor::within(::doctor::limits::IMAGE_PROBE_TIME, move || {
+        fs::read(path).map_err(|error| error.to_string())
+    });
+    let Some(document) = text.ok().and_then(|text| settings::parse(&text).ok()) else {
+        return Vec::new();
+    };
+    let directory = |device: &Device| match &device.backing {
+        Backing::Image { path, .. } => path.parent().map(Path::to_owned),
+        _ => None,
+    };
+    let unique: BTreeSet<_> = document
+        .iscsi
+        .devices
+        .iter()
+        .filter_map(directory)
+        .collect();
+    unique.into_iter().collect()
+}
+
 /// What `--fix` came to.
 #[derive(Serialize)]
 struct Mended<'a> {
@@ -137,6 +161,9 @@ impl Doctor {
             wishes.ports.clone_from(&self.ports);
         }
         wishes.data_dir = self.data_dir.clone().unwrap_or_else(api::default_data_dir);
+        if self.role == Role::San {
+            wishes.image_dirs = image_directories(&wishes.data_dir);
+        }
         wishes.disk_probe_bytes = self.disk_test;
         wishes
     }

@@ -3,20 +3,25 @@
 //! The measurement writes into a file that has no name (or, where the file system has no such
 //! files, one whose name goes right after it is made), so that nothing stays whatever happens.
 
+use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, Mode, OFlags, openat, statvfs};
+use rustix::fs::{CWD, Mode, OFlags, ioctl_ficlone, openat, statvfs};
 
 use crate::collect::{Roots, now, within};
-use crate::facts::{Fact, Space, Speed, Storage};
+use crate::facts::{Fact, ImageFileSystem, Space, Speed, Storage};
 use crate::limits;
-use crate::wishes::Wishes;
+use crate::wishes::{Role, Wishes};
+
+/// File systems on which a snapshot is always a copy. Sanctum does not use the reflinks of ZFS.
+const COPYING: [&str; 4] = ["ext2", "ext3", "ext4", "zfs"];
 
 pub(super) fn look(roots: &Roots, wishes: &Wishes) -> Storage {
     let directory = wishes.data_dir.clone();
     let mounts = roots.text("/proc/mounts").unwrap_or_default();
+    let images = images(wishes, mounts.clone());
     let asked = directory.clone();
     let space = within(limits::COMMAND_TIME, move || space(&asked, &mounts));
     let speed = measure(&space, wishes.disk_probe_bytes);
@@ -24,6 +29,7 @@ pub(super) fn look(roots: &Roots, wishes: &Wishes) -> Storage {
         space: Fact::from(format!("statvfs {}", directory.display()), space),
         speed: Fact::from(format!("write test in {}", directory.display()), speed),
         directory,
+        images,
     }
 }
 
@@ -32,7 +38,39 @@ pub(super) fn broken(wishes: &Wishes) -> Storage {
         directory: wishes.data_dir.clone(),
         space: super::broken("statvfs"),
         speed: super::broken("writing"),
+        images: vec![super::broken("FICLONE")],
     }
+}
+
+/// Tests each file system that holds images of a SAN.
+fn images(wishes: &Wishes, mounts: String) -> Vec<Fact<ImageFileSystem>> {
+    if wishes.role != Role::San {
+        return Vec::new();
+    }
+    let mut directories = wishes.image_dirs.clone();
+    if directories.is_empty() {
+        directories.push(wishes.data_dir.join("images"));
+    }
+    let tested = within(limits::IMAGE_PROBE_TIME, move || {
+        let mut devices = HashSet::new();
+        directories
+            .retain(|path| fs::metadata(path).map_or(true, |found| devices.insert(found.dev())));
+        let test = |directory| Fact::from("FICLONE", try_reflink(directory, &mounts));
+        Ok(directories.into_iter().map(test).collect())
+    });
+    tested.unwrap_or_else(|error| vec![Fact::unknown("FICLONE", error)])
+}
+
+/// Clones an empty file, so the test writes no data.
+fn try_reflink(directory: PathBuf, mounts: &str) -> Result<ImageFileSystem, String> {
+    let Space { at, kind, .. } = space(&directory, mounts)?;
+    let file = || nameless(&at).map_err(|error| format!("{}: {error}", at.display()));
+    let reflinks = !COPYING.contains(&kind.as_str()) && ioctl_ficlone(file()?, file()?).is_ok();
+    Ok(ImageFileSystem {
+        directory,
+        kind,
+        reflinks,
+    })
 }
 
 fn space(directory: &Path, mounts: &str) -> Result<Space, String> {

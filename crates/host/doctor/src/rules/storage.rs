@@ -1,7 +1,7 @@
 //! The data directory.
 
 use crate::check::{Judged, Seen, known};
-use crate::facts::Facts;
+use crate::facts::{Facts, ImageFileSystem};
 use crate::rules::{bytes, figure};
 use crate::wishes::Wishes;
 
@@ -87,4 +87,25 @@ pub(super) fn speed(host: &Facts, _wishes: &Wishes) -> Judged {
         figure(speed.sync_worst_us),
         "µs",
     )])
+}
+
+/// Whether snapshots of the images are instant. Copies work too, so the worst result is a note.
+pub(super) fn reflinks(host: &Facts, _wishes: &Wishes) -> Judged {
+    let judge = |found: &ImageFileSystem| {
+        let seen = if found.reflinks {
+            Seen::ok(format!(
+                "{} with reflinks: snapshots are instant",
+                found.kind
+            ))
+        } else {
+            Seen::note(format!("{} without usable reflinks", found.kind))
+                .why("Each snapshot or clone is a full copy, so snapshot schedules are expensive. Incremental backups still work.")
+                .mend("keep images on XFS with reflinks, the default of mkfs.xfs")
+        };
+        seen.about(found.directory.display().to_string())
+    };
+    let images = host.storage.images.iter();
+    Ok(images
+        .map(|fact| known(fact).map_or_else(Seen::from, judge))
+        .collect())
 }

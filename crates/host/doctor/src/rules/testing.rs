@@ -138,6 +138,7 @@ pub fn sound(name: &str) -> Facts {
                 sync_median_us: 300,
                 sync_worst_us: 900,
             }),
+            images: Vec::new(),
         },
         interfaces: seen(vec![
             interface("eth0", "10.0.1.1/24"),
