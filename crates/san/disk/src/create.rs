@@ -71,6 +71,7 @@ pub fn create_image(
     let file = pending.file.as_fd();
     rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
         .map_err(failed(path, "locking the file"))?;
+    disable_copy_on_write(file);
     rustix::fs::ftruncate(file, size)
         .map_err(|errno| fullness(path, "setting the size", size, errno))?;
     if provisioning == Provisioning::Preallocated {
@@ -83,6 +84,14 @@ pub fn create_image(
     }
     rustix::fs::fsync(file).map_err(|errno| fullness(path, "syncing the file", size, errno))?;
     pending.finish()
+}
+
+/// Sets the no-copy-on-write attribute of an empty file, so that btrfs overwrites in place instead of fragmenting the
+/// image. Other file systems refuse or ignore the attribute.
+fn disable_copy_on_write(file: BorrowedFd<'_>) {
+    if let Ok(flags) = rustix::fs::ioctl_getflags(file) {
+        rustix::fs::ioctl_setflags(file, flags | rustix::fs::IFlags::NOCOW).ok();
+    }
 }
 
 /// Removes an image file, what lies beside it and, where `path` is a link to it, the link,

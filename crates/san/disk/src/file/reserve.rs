@@ -10,6 +10,10 @@
 //!
 //! Write-through reserves too, so that a full disk fails one write and not the shared sync. It skips the reservation
 //! where the write call itself accounts for the space, and an image then grows only by the blocks written.
+//!
+//! `fallocate` reserves nothing for blocks that are shared with a snapshot or clone, and a thick image has no table at
+//! all. The guarantee then rests on XFS and btrfs, which reserve the space for the copy inside the write call: the write
+//! fails, never a later sync. `tests/snapshots/test_space.py` checks this on the running kernel.
 
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
