@@ -24,7 +24,18 @@ from harness.server import NoServer, Server
 from harness.tgt import TgtServer
 
 #: Suites whose cases start all that they need.
-_SERVERLESS = ("hostile", "cluster", "console", "packages", "units", "branch", "machines", "shares")
+_SERVERLESS = (
+    "hostile",
+    "cluster",
+    "console",
+    "packages",
+    "units",
+    "branch",
+    "machines",
+    "shares",
+    "snapshots",
+    "backup",
+)
 #: Suites that install Debian packages, and so stay in the host's network.
 _ONLINE = ("packages", "units")
 _CLEANUP_SECONDS = 300

@@ -93,6 +93,8 @@ LONG = (
     "soak/test_soak.py::*",
     "unattended/*::test_long_*",
     "shares/*::test_long_*",
+    "snapshots/*::test_long_*",
+    "backup/*::test_long_*",
     "console/*::test_long_*",
     "manual/*::test_long_*",
     "wire/test_stuck.py::*",

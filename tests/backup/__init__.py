@@ -1,0 +1,1 @@
+"""Backup and restore, checked with stock restic."""

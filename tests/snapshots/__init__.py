@@ -1,0 +1,1 @@
+"""Snapshots, clones and changed-block tracking on real file systems."""

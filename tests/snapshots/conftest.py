@@ -1,0 +1,5 @@
+"""The fixtures of this suite."""
+
+from snapshots.site import new_site, site
+
+__all__ = ["new_site", "site"]
