@@ -12,6 +12,8 @@
 //! file is made under its name and removed on failure; a crash then leaves a file that is shorter
 //! than the settings say or not locked, which opening tells.
 
+pub(crate) mod writer;
+
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -49,6 +51,22 @@ pub fn create_image(
     provisioning: Provisioning,
     progress: &mut dyn FnMut(u64, u64) -> bool,
 ) -> Result<FileId, DeviceError> {
+    let pending = begin_image(path, size)?;
+    let file = pending.file.as_fd();
+    if provisioning == Provisioning::Preallocated {
+        enough_space(file, path, size)?;
+        let all = preallocate(file, 0, size, &mut |done| progress(done, size))
+            .map_err(|errno| fullness(path, "reserving space", size, errno))?;
+        if !all {
+            return Err(DeviceError::Cancelled { path: path.into() });
+        }
+    }
+    rustix::fs::fsync(file).map_err(|errno| fullness(path, "syncing the file", size, errno))?;
+    pending.finish()
+}
+
+/// Creates the locked, sparse file of a new image.
+fn begin_image(path: &Path, size: u64) -> Result<Pending<'_>, DeviceError> {
     check_device_size(size, 512)?;
     if path.symlink_metadata().is_ok() {
         return Err(DeviceError::Exists { path: path.into() });
@@ -74,16 +92,7 @@ pub fn create_image(
     disable_copy_on_write(file);
     rustix::fs::ftruncate(file, size)
         .map_err(|errno| fullness(path, "setting the size", size, errno))?;
-    if provisioning == Provisioning::Preallocated {
-        enough_space(file, path, size)?;
-        let all = preallocate(file, 0, size, &mut |done| progress(done, size))
-            .map_err(|errno| fullness(path, "reserving space", size, errno))?;
-        if !all {
-            return Err(DeviceError::Cancelled { path: path.into() });
-        }
-    }
-    rustix::fs::fsync(file).map_err(|errno| fullness(path, "syncing the file", size, errno))?;
-    pending.finish()
+    Ok(pending)
 }
 
 /// Sets the no-copy-on-write attribute of an empty file, so that btrfs overwrites in place instead of fragmenting the

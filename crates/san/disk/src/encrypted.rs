@@ -11,7 +11,7 @@
 
 mod aws_lc;
 mod key;
-mod xts;
+pub(crate) mod xts;
 
 use std::sync::{Arc, LazyLock};
 

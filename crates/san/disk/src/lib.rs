@@ -103,6 +103,7 @@ mod tests;
 mod wanted;
 
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
+pub use create::writer::{ImageWriter, write_image};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};
 pub use encrypted::{Encrypted, Key, NoKey, verify_key};

@@ -16,10 +16,10 @@ use super::key::Key;
 
 /// Bytes of a data unit: no larger than what a disk writes whole, so that a torn write leaves old and new units and none that is
 /// neither.
-pub(super) const UNIT: usize = 512;
+pub(crate) const UNIT: usize = 512;
 
 /// Both halves of a key, ready for use; wiped when dropped.
-pub(super) struct Xts {
+pub(crate) struct Xts {
     key: Box<Zeroizing<[u8; 64]>>,
     fallback: Xts128<Aes256>,
 }
@@ -31,7 +31,7 @@ impl fmt::Debug for Xts {
 }
 
 impl Xts {
-    pub(super) fn new(key: &Key) -> Self {
+    pub(crate) fn new(key: &Key) -> Self {
         let (data, tweak) = key.halves();
         let mut both = Box::new(Zeroizing::new([0; 64]));
         both[..32].copy_from_slice(data);
@@ -43,7 +43,7 @@ impl Xts {
     }
 
     /// Encrypts whole units; the first has this number.
-    pub(super) fn encrypt(&self, first: u64, bytes: &mut [u8]) {
+    pub(crate) fn encrypt(&self, first: u64, bytes: &mut [u8]) {
         let mut context = Context::new(&self.key, true);
         for (unit, number) in bytes.as_chunks_mut::<UNIT>().0.iter_mut().zip(first..) {
             match &mut context {
