@@ -17,7 +17,7 @@ use crate::commands::{
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
     status, target, token, trace, user,
 };
-use crate::commands::{capacity, health, schedule, snapshot};
+use crate::commands::{backup, capacity, health, schedule, snapshot};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
@@ -122,6 +122,9 @@ enum Noun {
     /// Take, clone, lock and roll back snapshots of devices
     #[command(subcommand)]
     Snapshot(Box<snapshot::Command>),
+    /// Back up and restore devices with restic repositories
+    #[command(subcommand)]
+    Backup(Box<backup::Command>),
     /// Schedule snapshots and backups, with retention
     #[command(subcommand)]
     Schedule(Box<schedule::Command>),
@@ -291,6 +294,7 @@ impl Cli {
             Noun::Lun(command) => command.run(&context).await,
             Noun::Device(command) => command.run(&context).await,
             Noun::Snapshot(command) => Box::pin(command.run(&context)).await,
+            Noun::Backup(command) => Box::pin(command.run(&context)).await,
             Noun::Schedule(command) => Box::pin(command.run(&context)).await,
             Noun::Portal(command) => command.run(&context).await,
             Noun::Alert(command) => Box::pin(command.run(&context)).await,

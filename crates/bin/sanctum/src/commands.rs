@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod alert;
 pub(crate) mod apply;
+pub(crate) mod backup;
 mod backup_file;
 pub(crate) mod bench;
 pub(crate) mod branch;

@@ -1,0 +1,228 @@
+//! `sanctum backup repository`
+
+use std::path::PathBuf;
+
+use api::Secret;
+use api::backup::{NewRepository, Repository, RepositoryView};
+use clap::{ArgGroup, Args, Subcommand};
+
+use super::{absolute, password};
+use crate::cli::Context;
+use crate::commands::nothing_done;
+use crate::commands::snapshot::view::local_time;
+use crate::failure::Failure;
+use crate::prompt::{self, Consent};
+use crate::{input, limits, progress};
+
+const SAVE_PASSWORD: &str =
+    "Keep a copy of the password away from this host: no backup can be restored without it.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List repositories and the last results of their jobs
+    #[command(after_help = "Examples:\n  sanctum backup repository list")]
+    List,
+    /// Create a repository, or connect to an existing one
+    ///
+    /// Keep a copy of the password away from this host: no backup can be restored without it.
+    #[command(after_help = "Examples:\n  \
+        sanctum backup repository create nas --path /mnt/backup/san1 --password-file password.txt\n  \
+        sanctum backup repository create vault --rest https://backup.example.com:8000/san1 --user san1\n  \
+        sanctum backup repository create cloud --s3 https://s3.example.com/bucket/san1 --access-key KEY")]
+    Create(Box<Create>),
+    /// Remove a repository and its password from this host; its backups are kept
+    #[command(after_help = "Examples:\n  sanctum backup repository delete nas")]
+    Delete {
+        /// Repository name
+        name: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+/// Arguments of `backup repository create`.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("destination").required(true).args(["path", "rest", "s3"])))]
+pub(crate) struct Create {
+    /// Repository name: letters, digits, "-", "_" and "."
+    name: String,
+    /// Directory on the SAN host, such as a mounted disk or NFS share
+    #[arg(long, value_name = "DIR")]
+    path: Option<PathBuf>,
+    /// URL of the repository on a restic REST server
+    #[arg(long, value_name = "URL")]
+    rest: Option<String>,
+    /// URL of an existing S3 bucket, optionally followed by a prefix
+    #[arg(long, value_name = "URL", requires = "user")]
+    s3: Option<String>,
+    /// File with the repository password, or "-" for standard input (default: prompt)
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// User name for the REST server, or S3 access key ID
+    #[arg(
+        long,
+        value_name = "NAME",
+        visible_alias = "access-key",
+        conflicts_with = "path"
+    )]
+    user: Option<String>,
+    /// File with the REST user's password or the S3 secret key (default: prompt)
+    #[arg(long, value_name = "FILE", requires = "user")]
+    secret_file: Option<PathBuf>,
+    /// S3 region (default: us-east-1)
+    #[arg(long, conflicts_with_all = ["path", "rest"])]
+    region: Option<String>,
+    /// PEM file with the certificates to trust instead of the system's
+    #[arg(long, value_name = "FILE", conflicts_with = "path")]
+    ca_file: Option<PathBuf>,
+    /// Limit a job's reads and writes of the device to SIZE per second, such as 100M
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    device_rate: Option<u64>,
+    /// Limit a job's transfers to and from the repository to SIZE per second, such as 10M
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    transfer_rate: Option<u64>,
+    /// Replace all settings and stored secrets of the repository with this name; its backups are kept
+    #[arg(long)]
+    replace: bool,
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    user_text::size::parse(text.strip_suffix("/s").unwrap_or(text))
+}
+
+impl Command {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        match self {
+            Self::Create(create) => create.run(context).await,
+            Self::List => {
+                let views = context.client.repositories().await?;
+                let header = ["name", "location", "last backup", "verified", "problems"];
+                context
+                    .output
+                    .list(&views, &header, views.iter().map(row).collect())
+            }
+            Self::Delete { name, consent } => {
+                let what = format!(
+                    "This removes repository {name} and its password from this host. {SAVE_PASSWORD}"
+                );
+                if !consent.unless_declined(&what, "Continue?")? {
+                    return nothing_done(context);
+                }
+                let applied = context.client.remove_repository(&name).await?;
+                context.output.done(
+                    &applied,
+                    &format!("repository {name} removed from this host; its backups are kept"),
+                )
+            }
+        }
+    }
+}
+
+fn row(view: &RepositoryView) -> Vec<String> {
+    let last_backup = view
+        .devices
+        .iter()
+        .filter_map(|device| device.last_success)
+        .max();
+    let verified = view
+        .verification
+        .as_ref()
+        .filter(|last| last.error.is_none());
+    let failed = view
+        .devices
+        .iter()
+        .filter(|status| status.last_failure.is_some());
+    let mut problems =
+        Vec::from_iter(failed.map(|status| format!("last backup of {} failed", status.device)));
+    if view.verification.is_some() && verified.is_none() {
+        problems.push("verification failed".to_owned());
+    }
+    vec![
+        view.settings.name.clone(),
+        view.settings.location.clone(),
+        last_backup.map(local_time).unwrap_or_default(),
+        verified
+            .map(|last| local_time(last.time))
+            .unwrap_or_default(),
+        problems.join("; "),
+    ]
+}
+
+impl Create {
+    async fn run(&self, context: &Context) -> Result<(), Failure> {
+        let (name, location) = (&self.name, self.location()?);
+        let ca = self
+            .ca_file
+            .as_ref()
+            .map(|file| input::text(file, limits::CERTIFICATE_BYTES_MAX));
+        let settings = Repository {
+            name: name.clone(),
+            location: location.clone(),
+            user: self.user.clone(),
+            region: self.region.clone(),
+            ca: ca.transpose()?,
+            device_rate: self.device_rate.unwrap_or(0),
+            transfer_rate: self.transfer_rate.unwrap_or(0),
+        };
+        let Some(password) = self.password()? else {
+            return nothing_done(context);
+        };
+        let secret = |user: &String| {
+            prompt::secret(
+                &format!("secret of {user}"),
+                self.secret_file.as_deref(),
+                "--secret-file",
+            )
+        };
+        let user_secret = self.user.as_ref().map(secret).transpose()?;
+        let new = NewRepository {
+            settings,
+            password,
+            user_secret,
+            replace: self.replace,
+        };
+        let added = progress::waiting(
+            &format!("open repository {name}"),
+            context.client.add_repository(&new),
+        )
+        .await?;
+        let done = match added.created {
+            true => format!("new repository {name} created in {location}\n{SAVE_PASSWORD}"),
+            false => format!("connected to the existing repository in {location} as {name}"),
+        };
+        context.output.done(&added, &done)
+    }
+
+    fn location(&self) -> Result<String, Failure> {
+        for (prefix, url) in [("rest:", &self.rest), ("s3:", &self.s3)] {
+            if let Some(url) = url {
+                return Ok(format!(
+                    "{prefix}{}",
+                    user_text::trim(url).trim_start_matches(prefix)
+                ));
+            }
+        }
+        let path = self.path.clone().unwrap_or_default();
+        if path.to_str().is_none_or(|text| text.contains("://")) {
+            let what = format!("{} is not a valid directory path", path.display());
+            return Err(Failure::usage(
+                what,
+                "give a UTF-8 path, or use --rest or --s3 for a URL",
+            ));
+        }
+        Ok(absolute(&path)?.display().to_string())
+    }
+
+    /// Returns `None` if the user typed a password and has not saved it.
+    fn password(&self) -> Result<Option<Secret>, Failure> {
+        match &self.password_file {
+            Some(file) => password::read(file).map(Some),
+            None if prompt::interactive() => {
+                let password = prompt::hidden_twice("Repository password")?;
+                eprintln!("{SAVE_PASSWORD}");
+                Ok(prompt::yes_or_no("Have you saved the password?")?.then_some(password))
+            }
+            None => prompt::secret("repository password", None, "--password-file").map(Some),
+        }
+    }
+}
