@@ -47,7 +47,9 @@ ln -s "$3/roles" /run/sanctum/node/roles
 #: Does what installing the Debian packages does, without the time that it takes to build them.
 _INSTALL = """set -e
 cd /run/source
-for program in sanctum sanctumd; do touch /usr/bin/$program; mount --bind /run/programs/$program /usr/bin/$program; done
+for program in sanctum sanctumd sanctum-backup; do
+    touch /usr/bin/$program; mount --bind /run/programs/$program /usr/bin/$program
+done
 cp systemd/*.service /lib/systemd/system
 for role in san branch; do cat systemd/unprivileged.conf >> /lib/systemd/system/sanctum-$role.service; done
 systemd-sysusers "$PWD/debian/sanctumd.sysusers"

@@ -139,6 +139,7 @@ def test_data_outlives_the_packages(context: Context) -> None:
         all_is_there("while an upgrade is half done")
         tree.run("dpkg", "--configure", "--pending")
         expect("0.1.1" in tree.run("dpkg-query", "--show", "sanctumd"), "the new version")
+        expect("sanctum-backup" in tree.run("sanctum-backup", "--version"), "the backup worker runs")
         all_is_there("after an upgrade")
         tree.apt("install", "--allow-downgrades", *older)
         all_is_there("after a downgrade")

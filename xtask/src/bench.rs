@@ -120,6 +120,7 @@ const BRANCH: Needs = Needs {
 const SAN: Needs = Needs {
     name: "san",
     packages: &[
+        "btrfs-progs",
         "iproute2",
         "libiscsi-bin",
         "libssl-dev",
@@ -129,7 +130,9 @@ const SAN: Needs = Needs {
         "python3-venv",
         "qemu-block-extra",
         "qemu-utils",
+        "restic",
         "tgt",
+        "xfsprogs",
     ],
     build: &["-p", "loadgen"],
 };

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use crate::workspace::cargo;
 use crate::{process, service};
 
-/// Cargo builds each of the two packages and its console from nothing.
+/// Cargo builds each package and the console from nothing.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 const TOOL_TIMEOUT: Duration = Duration::from_secs(120);
 const LUN_BYTES: u64 = 64 << 20;
@@ -35,7 +35,7 @@ fn install(root: &Path, scratch: &Path) -> Result<()> {
     install
         .args(["install", "--locked", "--git"])
         .arg(format!("file://{}", root.display()))
-        .args(["sanctumd", "sanctum", "--root"])
+        .args(["sanctumd", "sanctum", "sanctum-backup", "--root"])
         .arg(scratch)
         .env("CARGO_TARGET_DIR", &target)
         .current_dir(scratch);

@@ -15,7 +15,7 @@ use crate::{console, packages, process};
 const TOOLS: [&str; 5] = ["debhelper", "dpkg-dev", "help2man", "libssl-dev", "pkgconf"];
 
 /// The programs that are packed.
-const PROGRAMS: [&str; 2] = ["sanctum", "sanctumd"];
+const PROGRAMS: [&str; 3] = ["sanctum", "sanctumd", "sanctum-backup"];
 
 const BUILD_BOUND: Duration = Duration::from_secs(3600);
 const PACK_BOUND: Duration = Duration::from_secs(600);

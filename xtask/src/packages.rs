@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 46] = [
+const PACKAGES: [&str; 50] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -63,6 +63,10 @@ const PACKAGES: [&str; 46] = [
     "oathtool",
     "smartmontools",
     "rsyslog",
+    "btrfs-progs",
+    "libfaketime",
+    "rclone",
+    "restic",
 ];
 
 /// What only measurements run.

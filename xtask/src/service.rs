@@ -135,17 +135,29 @@ pub(crate) enum Profile {
     Release,
 }
 
-/// Builds the console, the service and its client. Returns the directory of the binaries.
+/// Builds the console, the service, its backup worker and its client. Returns the directory of the binaries.
 pub(crate) fn build(root: &Path, profile: Profile) -> Result<PathBuf> {
     console::build(root)?;
     let (selection, directory): (&[&str], _) = match profile {
         // The example makes Cargo pick the features that tests have: nothing is compiled twice.
         Profile::Dev => (&["--workspace", "--example", "lun"], "debug"),
-        Profile::Release => (&["--release", "-p", "sanctumd", "-p", "sanctum"], "release"),
+        Profile::Release => (
+            &[
+                "--release",
+                "-p",
+                "sanctumd",
+                "-p",
+                "sanctum",
+                "-p",
+                "sanctum-backup",
+            ],
+            "release",
+        ),
     };
     let mut build = cargo();
     build
         .args(["build", "--locked", "--bin", "sanctumd", "--bin", "sanctum"])
+        .args(["--bin", "sanctum-backup"])
         .args(selection)
         .current_dir(root);
     let bound = Duration::from_secs(3600);

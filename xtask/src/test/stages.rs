@@ -16,12 +16,14 @@ use crate::tidy;
 use crate::workspace::target_dir;
 
 /// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
-pub(super) const SUITES: [&str; 22] = [
+pub(super) const SUITES: [&str; 24] = [
     "branch",
     "cluster",
     "unattended",
     "manual",
     "shares",
+    "snapshots",
+    "backup",
     "packages",
     "console",
     "hostile",

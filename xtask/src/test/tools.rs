@@ -13,6 +13,7 @@ use crate::{console, packages, process};
 
 const NEXTEST_VERSION: &str = "0.9.143";
 const DENY_VERSION: &str = "0.19.0";
+const BACKUP_PEERS: [&str; 2] = ["rclone=1.73.3", "restic=0.18.1"];
 const INSTALL_TIME_MAX: Duration = Duration::from_mins(30);
 
 /// What a stage needs besides Rust.
@@ -30,6 +31,7 @@ pub(super) fn install(root: &Path, needs: &[Need], debian: bool) -> Result<()> {
     // First, because the others may use these packages.
     if debian && needs.contains(&Need::Debian) {
         packages::install(&[])?;
+        install_backup_peers(root);
     }
     let one = |need| match need {
         Need::Debian => Ok(()),
@@ -69,10 +71,7 @@ fn install_nextest() -> Result<()> {
 
 /// Takes conda-forge's build where micromamba is installed: compiling it takes minutes.
 fn install_cargo_deny(root: &Path) -> Result<()> {
-    let mut conda = Command::new("micromamba");
-    conda.args(["create", "--quiet", "--yes", "--override-channels"]);
-    conda.args(["--channel", "conda-forge", "--prefix"]);
-    conda.arg(deny_prefix(root));
+    let mut conda = conda_create(&deny_prefix(root));
     conda.arg(format!("cargo-deny={DENY_VERSION}"));
     let mut compile = cargo_with("install --locked cargo-deny --version");
     compile.args([DENY_VERSION, "--root"]);
@@ -80,6 +79,25 @@ fn install_cargo_deny(root: &Path) -> Result<()> {
     let installed = cargo_deny(root).exists() || succeeds(&mut conda) || succeeds(&mut compile);
     ensure!(installed, "cannot install cargo-deny {DENY_VERSION}");
     Ok(())
+}
+
+/// Debian 12's rclone has no S3 server. Without micromamba, the tests that need these versions are skipped.
+fn install_backup_peers(root: &Path) {
+    let prefix = target_dir(root).join("backup-peers");
+    if !prefix.join("bin/rclone").exists() && !succeeds(conda_create(&prefix).args(BACKUP_PEERS)) {
+        println!(
+            "cannot install {} with micromamba",
+            BACKUP_PEERS.join(" and ")
+        );
+    }
+}
+
+fn conda_create(prefix: &Path) -> Command {
+    let mut conda = Command::new("micromamba");
+    conda.args(["create", "--quiet", "--yes", "--override-channels"]);
+    conda.args(["--channel", "conda-forge", "--prefix"]);
+    conda.arg(prefix);
+    conda
 }
 
 fn succeeds(command: &mut Command) -> bool {

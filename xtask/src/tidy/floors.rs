@@ -67,7 +67,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["tasks"],
             &["auth", "services"],
             &["changes"],
-            &["health"],
+            &["backup-jobs", "health"],
             &["monitoring", "console-assets"],
             &["server"],
         ],
