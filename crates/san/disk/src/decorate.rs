@@ -2,17 +2,18 @@
 
 /// The methods of [`crate::Disk`] that a decorator leaves to its `inner` disk: all but `execute`, and
 /// `at_once`, which would go past it where it has something to do.
+#[macro_export]
 macro_rules! as_inner {
     () => {
-        fn geometry(&self) -> $crate::request::Geometry {
+        fn geometry(&self) -> $crate::Geometry {
             self.inner.geometry()
         }
 
-        fn features(&self) -> $crate::request::Features {
+        fn features(&self) -> $crate::Features {
             self.inner.features()
         }
 
-        fn cache_mode(&self) -> $crate::request::CacheMode {
+        fn cache_mode(&self) -> $crate::CacheMode {
             self.inner.cache_mode()
         }
 
@@ -20,7 +21,7 @@ macro_rules! as_inner {
             self.inner.notes()
         }
 
-        fn broken(&self) -> Option<$crate::request::DiskError> {
+        fn broken(&self) -> Option<$crate::DiskError> {
             self.inner.broken()
         }
 
@@ -30,24 +31,21 @@ macro_rules! as_inner {
 
         fn set_cache_mode(
             &self,
-            mode: $crate::request::CacheMode,
+            mode: $crate::CacheMode,
             wanted: &$crate::Wanted,
-        ) -> Result<(), $crate::error::DeviceError> {
+        ) -> Result<(), $crate::DeviceError> {
             self.inner.set_cache_mode(mode, wanted)
         }
 
-        fn grow(
-            &self,
-            bytes: Option<u64>,
-        ) -> Result<$crate::request::Geometry, $crate::error::DeviceError> {
+        fn grow(&self, bytes: Option<u64>) -> Result<$crate::Geometry, $crate::DeviceError> {
             self.inner.grow(bytes)
         }
 
-        fn is_blank(&self) -> Result<bool, $crate::error::DeviceError> {
+        fn is_blank(&self) -> Result<bool, $crate::DeviceError> {
             self.inner.is_blank()
         }
 
-        fn flush_blocking(&self) -> Result<(), $crate::error::DeviceError> {
+        fn flush_blocking(&self) -> Result<(), $crate::DeviceError> {
             self.inner.flush_blocking()
         }
     };

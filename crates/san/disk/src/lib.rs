@@ -75,6 +75,7 @@
 pub mod beside;
 pub mod delay;
 pub mod fault;
+pub mod folder;
 pub mod limits;
 pub mod power;
 
