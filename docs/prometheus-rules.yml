@@ -30,3 +30,18 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.mountpoint }} on {{ $labels.host }} will be full within a week"
+      # The health checks cover active schedules. These two rules also cover manual backups and paused schedules.
+      - alert: SanctumBackupOld
+        expr: time() - max without (repository) (sanctum_backup_last_success_timestamp_seconds) > 35 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.device }} on {{ $labels.instance }} has no good backup from the last 35 days"
+      - alert: SanctumBackupNotVerified
+        expr: time() - sanctum_backup_verified_timestamp_seconds > 35 * 86400
+        for: 7d
+        labels:
+          severity: warning
+        annotations:
+          summary: "Repository {{ $labels.repository }} has no recent verification. Run `sanctum backup verify`"

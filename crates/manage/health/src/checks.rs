@@ -3,3 +3,4 @@
 pub(crate) mod cluster;
 pub(crate) mod devices;
 pub(crate) mod host;
+pub(crate) mod protection;

@@ -20,6 +20,7 @@ use crate::capacity::{self, Image, Storage};
 use crate::checks::cluster::Cluster;
 use crate::checks::devices::Devices;
 use crate::checks::host;
+use crate::checks::protection::Protection;
 use crate::monitor::{Monitor, Snapshot};
 use crate::peers::{HostReport, Peer, Probes};
 use crate::probe::Sweeper;
@@ -35,6 +36,8 @@ pub struct Sources {
     pub host: ClusterHost,
     /// The status of a member's cluster, as the API reports it.
     pub view: Box<dyn Fn(&Member) -> ClusterView + Send + Sync>,
+    /// The state of snapshots, backups and schedules, from memory.
+    pub protection: Box<dyn Fn() -> Protection + Send + Sync>,
 }
 
 impl fmt::Debug for Sources {
@@ -164,6 +167,9 @@ impl Evaluator {
         let mut capacity = self.check_storage(directories, now, &mut findings);
         self.estimate(&mut capacity, time);
         self.check_services(&mut findings);
+        let protection = (self.sources.protection)();
+        let failing = protection.check(&capacity.devices, &self.previous.report.checks, time);
+        findings.checks.extend(failing);
         findings
             .checks
             .extend(self.monitor.reported.lock().values().flatten().cloned());
@@ -203,6 +209,7 @@ impl Evaluator {
         Snapshot {
             health,
             capacity,
+            protection,
             revision,
             report,
             unknown,

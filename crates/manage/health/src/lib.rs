@@ -18,6 +18,7 @@ mod smart;
 mod tracker;
 mod trend;
 
+pub use checks::protection::{DeviceSnapshots, Protection};
 pub use evaluator::{Sources, follow};
 pub use monitor::{Monitor, Snapshot};
 pub use peers::HostReport;

@@ -31,6 +31,9 @@ pub const SPACE_CRITICAL: u8 = 98;
 /// Percentage points by which usage must fall below a threshold to clear it.
 pub const SPACE_HYSTERESIS: u8 = 2;
 
+/// A scheduled snapshot or backup may be late by one interval of its schedule, but at most by this time.
+pub const SCHEDULE_GRACE_MAX: Duration = Duration::from_secs(86_400);
+
 /// Seconds between the samples of a usage trend.
 pub const TREND_STEP: i64 = 3600;
 /// Seconds for which a sample is kept.
@@ -88,7 +91,7 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "attachment-down" | "file-system-error" | "clock-skew" | "role-blocked" => (5, 3),
         "role-failed" => (5, 9),
         "node-down" | "witness-lost" | "device-failed" | "portal-down" | "branch-cache" => (1, 3),
-        "file-system-space" | "link-down" => (0, 3),
+        "file-system-space" | "snapshot-space" | "link-down" => (0, 3),
         _ => (0, 0),
     };
     (Duration::from_secs(raise), Duration::from_secs(clear))

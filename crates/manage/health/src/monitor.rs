@@ -14,6 +14,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::capacity::{self, Image};
+use crate::checks::protection::Protection;
 use crate::limits;
 use crate::peers::HostReport;
 use crate::probe::{self, Measurements, Usage};
@@ -26,6 +27,8 @@ pub struct Snapshot {
     pub health: Arc<Health>,
     /// Space of devices and file systems.
     pub capacity: StorageCapacity,
+    /// State of snapshots, backups and schedules.
+    pub protection: Protection,
     /// How long the evaluation took.
     pub duration: Duration,
     /// The settings revision that was evaluated.

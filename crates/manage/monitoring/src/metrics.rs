@@ -2,6 +2,7 @@
 
 mod branch;
 mod checks;
+mod protection;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -283,6 +284,7 @@ impl Collector for Metrics {
         self.san(&mut to)?;
         if let Some(snapshot) = &self.health {
             checks::write(snapshot, &mut to)?;
+            protection::write(&snapshot.protection, &mut to)?;
         }
         if let Some(status) = &self.branch {
             branch::write(status, &mut to)?;

@@ -13,6 +13,7 @@ pub async fn follow_health(app: App) {
     let sources = health::Sources {
         admin: Admin::clone(&app),
         host: app.cluster().clone(),
+        protection: Box::new(health::Protection::default),
         view: Box::new(move |member| match app.cluster().node() {
             Some(node) => cluster_view::of_node(&app, &node),
             None => cluster_view::of_witness(&app, member),
