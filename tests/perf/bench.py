@@ -25,7 +25,16 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import programs  # noqa: E402
-from perf import branch_latency, branch_proxy, file_shares, hashing, hosted_cache, vm_disks  # noqa: E402
+from perf import (  # noqa: E402
+    backups,
+    branch_latency,
+    branch_proxy,
+    file_shares,
+    hashing,
+    hosted_cache,
+    snapshots,
+    vm_disks,
+)
 from perf.programs import ROOT  # noqa: E402
 from perf.report import Promise, Report, Section, machine, said  # noqa: E402
 from perf.san import measure as san  # noqa: E402
@@ -84,6 +93,12 @@ def summary(options: argparse.Namespace) -> dict[str, Measuring]:
     return _select(options, ["goals", "durable", "digests", "idle"], whole)
 
 
+def data_protection(options: argparse.Namespace) -> dict[str, Measuring]:
+    """Snapshots, changed-block tracking and backups."""
+    whole = {"snapshots": snapshots.measure, "tracking": snapshots.measure_tracking, "backup": backups.measure}
+    return _select(options, [], whole)
+
+
 def _packaged(name: str) -> tuple[str, ...]:
     return ("dpkg-query", "--show", "--showformat", "${Version}", name)
 
@@ -97,6 +112,7 @@ REPORTS = {
         {"openssl": ("openssl", "version"), "nginx": ("nginx", "-v"), "squid": ("squid", "-v"), "samba": _packaged("samba")},
     ),
     "san": Plan("The SAN, measured", whole_san, _SAN_PEERS),
+    "snapshots": Plan("Snapshots and backups, measured", data_protection, {"restic": ("restic", "version")}),
 }
 
 #: The load from which on others use the machine.

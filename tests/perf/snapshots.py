@@ -1,0 +1,137 @@
+"""Snapshots: the write pause, the time for a large image, and the cost of changed-block tracking."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from harness import ports, programs
+from harness.model import MIB, Device, Lun, Target
+from harness.runner import Context
+from harness.sanctum import SanctumServer
+from harness.server import NoServer
+from perf.report import OURS, Measure, Promise, Section, in_turn, on_cores, random_file
+from perf.san.load import Load, Place, run
+from perf.san.servers import CACHE_LIMIT
+from perf.throughput import qemu_iops
+from snapshots.site import Site
+
+_SIZE = 256 * MIB
+_LARGE = 100 << 30
+_WRITES = Load(write=True)
+_UNTRACKED, _PREVIOUS = "without tracking", "previous release"
+
+
+@contextlib.contextmanager
+def _site(directory: Path, kind: str) -> Iterator[Site]:
+    with contextlib.ExitStack() as cleanup:
+        yield Site(Context(NoServer(directory, "", 0), directory, cleanup), kind, 16 << 30)
+
+
+def _filled(server: SanctumServer, device: Device) -> Place:
+    target = Target(ports.iqn(device.name), (Lun(1, device),))
+    server.add_target(target)
+    place = Place(server.host, server.port, target.name, 1, server.pid())
+    qemu_iops(place.url(), MIB, 4, _SIZE // MIB, write=True)
+    return place
+
+
+def _pause(section: Section, site: Site, kind: str, rounds: int) -> None:
+    place = _filled(site.server, Device("busy", _SIZE, path=site.images / "busy.img"))
+    with ThreadPoolExecutor() as pool:
+        for _ in range(rounds):
+            load = pool.submit(run, _WRITES, place, 2, False)
+            while not load.done() and not site.run("session", "list"):
+                pass
+            [snapshot] = site.run("snapshot", "create", "busy", "one")
+            p99 = load.result()[0]["p99"]
+            section.add(f"{kind}, under load", OURS, pause=snapshot["pause_micros"] / 1000, p99=p99 / 1000)
+            site.run("snapshot", "delete", "busy", "one")
+
+
+def _large(section: Section, site: Site, kind: str, rounds: int) -> None:
+    # Reflinks skip holes and preallocated ranges, so the whole image must hold data.
+    image = site.images / "large.img"
+    random_file(image, _SIZE)
+    with image.open("r+b") as file:
+        for offset in range(_SIZE, _LARGE, _SIZE):
+            assert os.copy_file_range(file.fileno(), file.fileno(), _SIZE, 0, offset) == _SIZE
+        os.fsync(file.fileno())
+    site.run("device", "create", "image", "large", "--existing", "--path", image)
+    for _ in range(rounds):
+        start = time.monotonic()
+        site.run("snapshot", "create", "large", "one")
+        created = time.monotonic()
+        site.run("snapshot", "clone", "large", "one", "copy")
+        section.add(f"{kind}, 100 GiB", OURS, snapshot=created - start, clone=time.monotonic() - created)
+        site.run("device", "delete", "copy", "--delete-file")
+        site.run("snapshot", "delete", "large", "one")
+        subprocess.run(["sync", "--file-system", image], check=True)
+
+
+def measure(directory: Path, _charts: Path, rounds: int) -> Section:
+    """Times snapshots and clones on each file system that has reflinks."""
+    text = (
+        "File systems on loop devices. The load is 4 KiB random writes at depth 32, and the service reports the pause. "
+        "The 100 GiB image repeats 256 MiB of data by reflink; its times are those of the whole command."
+    )
+    measures = {
+        "pause": Measure("write pause", "ms", 1, more=False),
+        "p99": Measure("write latency, 99th percentile", "ms", 1, more=False),
+        "snapshot": Measure("snapshot", "s", 2, more=False),
+        "clone": Measure("clone", "s", 2, more=False),
+    }
+    section = Section("Snapshots", text, measures, "")
+    for kind in ("xfs", "btrfs"):
+        with _site(directory, kind) as site:
+            _pause(section, site, kind, rounds)
+            _large(section, site, kind, rounds)
+    for case in section.rounds:
+        for key, limit in {"pause": 50, "snapshot": 2, "clone": 2}.items():
+            if spread := section.spread(case, OURS, key):
+                what = f"Snapshots, {case}: longest {measures[key].name}, {measures[key].unit}"
+                section.promises.append(Promise(what, spread.most, limit, at_least=False))
+    return section
+
+
+def _write(section: Section, server: SanctumServer, place: Place, cache: str, who: str) -> None:
+    """One run on the device that is named after its cache mode."""
+    if who == OURS:
+        server.cli.run("snapshot", "create", cache, "one")
+        server.cli.run("snapshot", "delete", cache, "one")
+    # Marks every region, and gives all runs the same start.
+    qemu_iops(place.url(), MIB, 4, _SIZE // MIB, write=True)
+    os.sync()
+    section.add(f"cache mode {cache}", who, iops=run(_WRITES, place, 1, True)[0]["iops"])
+    if who == OURS:
+        server.cli.run("snapshot", "stop-tracking", cache)
+
+
+def measure_tracking(directory: Path, _charts: Path, rounds: int) -> Section:
+    """Writes to one image with and without tracking, and through the programs in `SANCTUM_PREVIOUS` if that is set."""
+    text = "4 KiB random writes at depth 32 to regions that are already marked. Server and client have one core each."
+    section = Section("Changed-block tracking", text, {"iops": Measure("rate", "IOPS", swings=True)}, _UNTRACKED)
+    servers = {SanctumServer(directory / "new", programs.directory()): [OURS, _UNTRACKED]}
+    if previous := os.environ.get("SANCTUM_PREVIOUS"):
+        servers[SanctumServer(directory / "old", Path(previous))] = [_PREVIOUS]
+    with contextlib.ExitStack() as cleanup:
+        for server in servers:
+            cleanup.callback(server.stop)
+            with on_cores(1):
+                server.start()
+        for cache in ("none", "write-back"):
+            device = Device(cache, _SIZE, cache=cache, more={} if cache == "none" else {"cache_limit": CACHE_LIMIT})
+            places = {server: _filled(server, device) for server in servers}
+            # A difference of 5 % is below the noise of a few rounds.
+            in_turn(
+                3 * rounds,
+                [partial(_write, section, one, places[one], cache, who) for one in servers for who in servers[one]],
+            )
+            section.promise(f"cache mode {cache}", "iops", 0.95)
+    return section
