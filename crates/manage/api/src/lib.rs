@@ -56,6 +56,7 @@ pub mod schedule;
 pub mod secret;
 pub mod sign_in;
 pub mod snapshot;
+pub mod snapshot_export;
 pub mod view;
 
 pub use client::{Client, ClientError, KnownBy, Line, Passed, Place};

@@ -10,6 +10,14 @@ pub use cluster::room::BASELINE;
 
 use crate::cluster::RoleText;
 
+/// A snapshot to take of a VM.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewVmSnapshot {
+    /// Snapshot name: 1 to 64 letters, digits, `-`, `_` and `.`.
+    pub name: String,
+}
+
 /// The timeout of a new VM in seconds: two minutes for a shutdown, plus the time to save its memory at 50 MiB/s.
 #[must_use]
 pub fn default_timeout(machine: &Machine) -> u32 {

@@ -20,7 +20,9 @@ pub mod maintenance;
 pub mod recovery;
 pub mod schedules;
 pub mod sign_in;
+pub mod snapshot_exports;
 pub mod snapshots;
+pub mod vm_snapshots;
 
 use std::collections::BTreeMap;
 
@@ -74,6 +76,8 @@ pub(super) const PARTS: &[&[Operation]] = &[
     schedules::ALL,
     sign_in::ALL,
     snapshots::ALL,
+    snapshot_exports::ALL,
+    vm_snapshots::ALL,
 ];
 
 /// A read, allowed for viewers.
