@@ -82,6 +82,31 @@ impl Node {
         self.host.vm_usage(limit).await
     }
 
+    /// Runs `action` to its end, if possible with the guest of a VM on this node frozen. Returns the action's result,
+    /// and the reason if the guest was not frozen throughout.
+    pub async fn while_frozen<T>(
+        &self,
+        role: &str,
+        action: impl Future<Output = T>,
+    ) -> (T, Option<String>) {
+        let find = || self.inner.look(|state| machine(state, role));
+        let Some((place, false)) = find() else {
+            return (
+                action.await,
+                Some("the VM is stopped or migrating".to_owned()),
+            );
+        };
+        let stays = || find() == Some((place.clone(), false));
+        let (mut action, mut result) = (std::pin::pin!(action), None);
+        let attempt = async { result = Some(action.as_mut().await) };
+        let frozen = self.host.while_frozen(&place, stays, attempt).await;
+        let reason = frozen.err().map(|error| error.to_string());
+        match result {
+            Some(result) => (result, reason),
+            None => (action.await, reason),
+        }
+    }
+
     async fn guest_here(&self, role: &str, ask: &Ask) -> Result<Guest, GuestError> {
         let nowhere = || GuestError::Nowhere(role.to_owned());
         let find = || self.inner.look(|state| machine(state, role));
@@ -124,7 +149,8 @@ impl Node {
 }
 
 /// The node that has a role, and where it is reached.
-fn owner(state: &State, role: &str) -> Option<(NodeId, Whereabouts)> {
+#[must_use]
+pub fn owner(state: &State, role: &str) -> Option<(NodeId, Whereabouts)> {
     let at = state.roles.get(role)?.at.as_ref()?;
     let node = state.nodes.get(&at.node)?;
     let place = Whereabouts::of(&node.host, &node.addresses)?;

@@ -200,7 +200,9 @@ impl Host {
         };
         all.iter()
             .for_each(|record| shared.watch(&record.orders.place));
-        Ok(Self(Arc::new(shared)))
+        let host = Self(Arc::new(shared));
+        host.resume_thaws();
+        Ok(host)
     }
 
     /// What was started in this boot, by this run of the service or an earlier one, and not yet ended. It may

@@ -58,6 +58,7 @@ mod disk;
 mod dns;
 mod ended;
 mod family;
+mod freeze;
 mod growth;
 mod guests;
 mod host;

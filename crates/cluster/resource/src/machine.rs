@@ -111,6 +111,7 @@ impl<'a> Guest<'a> {
         let (Some((served, mut whose)), Some(first)) = (self.memory(host), first) else {
             return Ok(());
         };
+        vm::freeze::thawed(&self.directory(host)).await?;
         let mut monitor = self.monitor(host, sockets::MONITOR).await?;
         stir(host, self.place, &mut monitor).await?;
         let paused = is_paused(host, self.place);

@@ -115,6 +115,7 @@ impl Host {
     ) -> Result<Sent, Trouble> {
         let record = self.machine(place)?;
         let (host, guest) = (&self.0, guest(&record.orders)?);
+        vm::freeze::thawed(&guest.directory(host)).await?;
         // Whoever sees that its own memory comes has the socket for moves until then.
         let stand = Stand::of(&mut guest.monitor(host, sockets::MONITOR).await?).await?;
         if stand == Stand::Comes {

@@ -44,6 +44,10 @@ commands! {
     "guest-network-get-interfaces" QueryInterfaces {} -> Vec<Interface>;
     /// Shuts the guest down. Only a failure is answered.
     "guest-shutdown" ShutDown {} -> Done;
+    /// Flushes and freezes the guest's file systems, and returns their number.
+    "guest-fsfreeze-freeze" Freeze {} -> u32;
+    /// Thaws the guest's file systems, and returns the number that were frozen.
+    "guest-fsfreeze-thaw" Thaw {} -> u32;
     /// Its clock: nanoseconds since 1970.
     "guest-get-time" QueryTime {} -> i64;
     /// Sets it.

@@ -25,6 +25,7 @@ pub mod console;
 mod disk;
 pub mod firewall;
 pub mod firmware;
+pub mod freeze;
 pub mod growth;
 pub mod guest;
 pub mod limits;

@@ -57,6 +57,15 @@ pub const TRIAL_TIME: Duration = Duration::from_secs(30);
 /// How long a guest's agent may take for all that it is asked at once.
 pub const AGENT_TIME: Duration = Duration::from_secs(3);
 
+/// How long a guest may take to freeze its file systems. After that, its snapshot is crash-consistent.
+pub const FREEZE_TIME: Duration = Duration::from_secs(7);
+
+/// The longest time from a freeze request to the thaw request. Windows allows 10 seconds.
+pub const FROZEN_TIME_MAX: Duration = Duration::from_secs(9);
+
+/// The pause between attempts to thaw a guest.
+pub const THAW_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Letters of a text that a guest says of itself.
 pub const AGENT_TEXT_MAX: usize = 128;
 

@@ -1,0 +1,139 @@
+//! Freezes and thaws a guest's file systems through its agent.
+//!
+//! A marker file in the VM's directory exists from before the freeze request until the agent confirms the thaw. Like
+//! QEMU, the marker outlives the service, so the next start of the service thaws the guest.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use qmp::agent::{Freeze, QueryTime, Thaw};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::setup::sockets;
+use crate::{Agent, AgentError, limits};
+
+const MARKER: &str = "frozen";
+
+/// Why a guest was not frozen for the whole of an action.
+#[derive(Debug, thiserror::Error)]
+pub enum FreezeError {
+    /// The agent failed.
+    #[error(transparent)]
+    Agent(#[from] AgentError),
+    /// The marker file cannot be created.
+    #[error("cannot record the freeze: {0}")]
+    Marker(io::Error),
+    /// The agent has not confirmed an earlier thaw.
+    #[error(
+        "the guest may still be frozen for a snapshot: check its guest agent, or restart the VM"
+    )]
+    NotThawed,
+    /// The agent did not answer the freeze request.
+    #[error("the guest did not freeze within {} s", limits::FREEZE_TIME.as_secs())]
+    TimedOut,
+    /// The agent froze nothing.
+    #[error("the guest has no file system that can be frozen")]
+    NoFileSystem,
+    /// The action took too long, or the guest restarted.
+    #[error("the guest was thawed before the SAN confirmed the snapshot")]
+    ThawedEarly,
+}
+
+/// A recorded freeze. Afterwards, call [`thaw`] for as long as [`needs_thaw`] is true.
+#[derive(Debug)]
+pub struct Freezer {
+    agent: Agent,
+    directory: PathBuf,
+}
+
+impl Freezer {
+    /// Connects to the agent of the VM in `directory`, and records that the guest must be thawed.
+    ///
+    /// # Errors
+    /// [`FreezeError`]
+    pub async fn prepare(directory: &Path) -> Result<Self, FreezeError> {
+        if needs_thaw(directory) {
+            return Err(FreezeError::NotThawed);
+        }
+        let agent = connect(directory).await?;
+        File::create_new(directory.join(MARKER)).map_err(FreezeError::Marker)?;
+        let directory = directory.to_owned();
+        Ok(Self { agent, directory })
+    }
+
+    /// Freezes the guest, polls `action`, and thaws the guest when the action ends or the time is up.
+    ///
+    /// # Errors
+    /// The guest was not frozen throughout. The action may not have started or ended.
+    pub async fn run(mut self, action: impl Future<Output = ()>) -> Result<(), FreezeError> {
+        let deadline = Instant::now() + limits::FROZEN_TIME_MAX;
+        let frozen = timeout(limits::FREEZE_TIME, self.agent.ask(&Freeze {})).await;
+        let frozen = frozen.map_err(|_| FreezeError::TimedOut)?;
+        let in_time = matches!(frozen, Ok(1..)) && timeout_at(deadline, action).await.is_ok();
+        let thawed = request_thaw(&mut self.agent, &self.directory).await;
+        match (frozen?, thawed?) {
+            (0, _) => Err(FreezeError::NoFileSystem),
+            (_, 1..) if in_time => Ok(()),
+            _ => Err(FreezeError::ThawedEarly),
+        }
+    }
+}
+
+/// Whether the guest of the VM in `directory` may be frozen.
+#[must_use]
+pub fn needs_thaw(directory: &Path) -> bool {
+    directory.join(MARKER).exists()
+}
+
+/// Makes one attempt to thaw a guest.
+///
+/// # Errors
+/// [`AgentError`]
+pub async fn thaw(directory: &Path) -> Result<(), AgentError> {
+    let mut agent = connect(directory).await?;
+    request_thaw(&mut agent, directory).await.map(drop)
+}
+
+/// Waits for a freeze to end. The marker does not follow a guest that migrates or is saved.
+///
+/// # Errors
+/// The guest may still be frozen.
+pub async fn thawed(directory: &Path) -> Result<(), FreezeError> {
+    let ended = async {
+        while needs_thaw(directory) {
+            sleep(limits::THAW_INTERVAL).await;
+        }
+    };
+    let ended = timeout(limits::FROZEN_TIME_MAX + limits::AGENT_TIME, ended).await;
+    ended.map_err(|_| FreezeError::NotThawed)
+}
+
+async fn connect(directory: &Path) -> Result<Agent, AgentError> {
+    let socket = directory.join(sockets::AGENT);
+    let connected = timeout(limits::AGENT_TIME, Agent::connect(&socket)).await;
+    connected.map_err(|_| AgentError::Silent)?
+}
+
+/// Returns the number of file systems that were frozen.
+async fn request_thaw(agent: &mut Agent, directory: &Path) -> Result<u32, AgentError> {
+    let thawed = timeout(limits::AGENT_TIME, agent.ask(&Thaw {})).await;
+    let thawed = thawed.map_err(|_| AgentError::Silent)?;
+    // An agent also reports an error if the command is disabled, or if its hook fails after the thaw. A frozen agent
+    // refuses to read the clock.
+    let is_thawed = match &thawed {
+        Ok(_) => true,
+        Err(AgentError::Refused { .. }) => {
+            matches!(
+                timeout(limits::AGENT_TIME, agent.ask(&QueryTime {})).await,
+                Ok(Ok(_))
+            )
+        }
+        Err(_) => false,
+    };
+    if is_thawed {
+        // A marker that stays only causes another thaw.
+        let _ = fs::remove_file(directory.join(MARKER));
+    }
+    thawed
+}
