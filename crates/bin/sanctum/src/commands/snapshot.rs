@@ -1,16 +1,19 @@
 //! `sanctum snapshot`: snapshots, clones and rollback.
 
+mod export;
 mod lock;
 pub(super) mod view;
 
 use api::request::NewLun;
 use api::snapshot::{
-    Consistency, NewClone, NewSnapshot, SnapshotInfo, SnapshotMethod, SnapshotQuery,
+    Consistency, NewClone, NewSnapshot, SnapshotEstimate, SnapshotInfo, SnapshotMethod,
+    SnapshotQuery,
 };
 use api::{Code, Problem};
 use clap::{Args, Subcommand};
 
 use crate::cli::Context;
+use crate::commands::cluster::vm;
 use crate::commands::target::names::resolve;
 use crate::commands::{capacity, count, duration, nothing_done};
 use crate::failure::Failure;
@@ -67,6 +70,11 @@ pub(crate) enum Command {
         after_help = "Examples:\n  sanctum snapshot delete data monday\n  sanctum snapshot delete data --all"
     )]
     Delete(Delete),
+    /// Print the VM definition that `vm snapshot` stored, for `vm create --file` and `vm edit --file`
+    #[command(after_help = "Examples:\n  sanctum snapshot vm-definition mail before-upgrade")]
+    VmDefinition(Name),
+    #[command(flatten)]
+    Nbd(export::Command),
     /// Turn off changed-block tracking until the device's next snapshot or backup
     ///
     /// Snapshots are kept. The next backup reads the whole device.
@@ -146,6 +154,10 @@ impl Command {
             Self::Rollback { snapshot, consent } => roll_back(context, snapshot, consent).await,
             Self::Lock(lock) => lock.run(context).await,
             Self::Delete(delete) => delete.run(context).await,
+            Self::VmDefinition(Name { device, name }) => {
+                vm::snapshot::definition(context, &device, &name).await
+            }
+            Self::Nbd(command) => command.run(context).await,
             Self::StopTracking { device } => {
                 client.stop_tracking(&device).await?;
                 context.output.done(
@@ -165,18 +177,22 @@ pub(super) async fn copy_costs(
     let mut lines = Vec::new();
     for device in devices {
         let estimate = context.client.snapshot_estimate(device).await?;
-        if estimate.method == SnapshotMethod::Copy {
-            lines.push(format!(
-                "A snapshot of {device} is a full copy: {} in about {}, to {} ({} free). Images on XFS or btrfs have \
-                 instant snapshots.",
-                size::show(estimate.bytes),
-                duration(estimate.seconds.max(1)),
-                estimate.directory.display(),
-                size::show(estimate.space.free),
-            ));
-        }
+        lines.extend(copy_cost(&estimate));
     }
     Ok(lines)
+}
+
+/// The size and duration of a snapshot, if it is a full copy.
+pub(super) fn copy_cost(estimate: &SnapshotEstimate) -> Option<String> {
+    let device = &estimate.device;
+    (estimate.method == SnapshotMethod::Copy).then(|| format!(
+            "A snapshot of {device} is a full copy: {} in about {}, to {} ({} free). Images on XFS or btrfs have \
+             instant snapshots.",
+            size::show(estimate.bytes),
+            duration(estimate.seconds.max(1)),
+            estimate.directory.display(),
+            size::show(estimate.space.free),
+))
 }
 
 /// Shows `notes`, also in a script, and asks on a terminal. Without notes the answer is yes.

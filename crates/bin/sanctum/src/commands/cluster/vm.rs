@@ -8,6 +8,7 @@ mod remove;
 mod rules;
 mod serial;
 mod set;
+pub(crate) mod snapshot;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -126,6 +127,11 @@ pub(crate) enum Command {
     #[command(alias = "console")]
     #[command(after_help = "Examples:\n  sanctum vm serial mail")]
     Serial(serial::Serial),
+    /// Take a snapshot of the disks and definition of a VM, with the guest's file systems frozen
+    ///
+    /// Without a working guest agent the snapshot is crash-consistent. Manage it with `sanctum snapshot` on the SAN.
+    #[command(after_help = "Examples:\n  sanctum vm snapshot mail before-upgrade")]
+    Snapshot(snapshot::Snapshot),
     /// Live-migrate a VM to another node
     #[command(alias = "move")]
     #[command(
@@ -199,6 +205,7 @@ impl Command {
                 ask(context, &vm, Ask::Insert { number }, "CD-ROM inserted").await
             }
             Self::Serial(serial) => serial.run(context).await,
+            Self::Snapshot(snapshot) => snapshot.run(context).await,
             Self::Migrate(moving) => moving.run(context).await,
             Self::CancelMigration { vm } => {
                 let view = client.keep_machine(&vm).await?;

@@ -1,0 +1,56 @@
+//! `sanctum vm snapshot` and `sanctum snapshot vm-definition`.
+
+use api::cluster::RoleText;
+use api::machine::NewVmSnapshot;
+use api::{Code, Problem};
+use clap::Args;
+
+use super::file;
+use crate::cli::Context;
+use crate::commands::nothing_done;
+use crate::commands::snapshot::{confirm, copy_cost};
+use crate::failure::Failure;
+use crate::progress;
+use crate::prompt::Consent;
+
+/// Arguments of `vm snapshot`.
+#[derive(Args, Debug)]
+pub(crate) struct Snapshot {
+    /// VM name
+    vm: String,
+    /// Snapshot name: letters, digits, "-", "_" and "."
+    name: String,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+impl Snapshot {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let client = &context.client;
+        let estimates = client.vm_snapshot_estimate(&self.vm).await?;
+        let costs: Vec<_> = estimates.iter().filter_map(copy_cost).collect();
+        if !confirm(context, self.consent, &costs)? {
+            return nothing_done(context);
+        }
+        let new = NewVmSnapshot { name: self.name };
+        let task = progress::follow(client, client.add_vm_snapshot(&self.vm, &new).await?).await?;
+        context
+            .output
+            .done(&task, task.step.as_deref().unwrap_or_default())
+    }
+}
+
+/// Prints the definition that is stored with a snapshot, as a VM file.
+pub(crate) async fn definition(context: &Context, device: &str, name: &str) -> Result<(), Failure> {
+    let snapshot = context.client.snapshot(device, name).await?;
+    let json = snapshot.labels.vm_definition.ok_or_else(|| {
+        let what = format!("snapshot {name} of device {device} has no VM definition");
+        Problem::new(Code::NotFound, what)
+            .next("take snapshots of a VM with `sanctum vm snapshot` on a node")
+    })?;
+    let role: RoleText = serde_json::from_str(&json)
+        .map_err(|error| Failure::local("cannot read the VM definition", &error.into()))?;
+    context
+        .output
+        .done(&role, file::shortest(&role)?.trim_end())
+}
