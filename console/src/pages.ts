@@ -49,6 +49,16 @@ export const pages: Record<string, Page[]> = {
     { path: "/network", title: "Network", help: "san", view: lazy(() => import("./pages/network")), of: DISKS },
     { path: "/sessions", title: "Sessions", help: "san", view: lazy(() => import("./pages/sessions")), of: DISKS },
   ],
+  "Data protection": [
+    {
+      path: "/snapshots",
+      title: "Snapshots",
+      help: "snapshots",
+      view: lazy(() => import("./pages/snapshots")),
+      of: DISKS,
+    },
+    { path: "/backups", title: "Backups", help: "backup", view: lazy(() => import("./pages/backups")), of: DISKS },
+  ],
   Disks: [
     {
       path: "/disks",

@@ -26,6 +26,8 @@ PAGES = {
     "/chap": "Used by",
     "/network": "Interfaces",
     "/sessions": "No sessions",
+    "/snapshots": "No snapshots",
+    "/backups": "No repositories",
     "/disks": "Disks on this host",
     "/cluster": "This host is not in a cluster",
     "/machines": "One node is enough",

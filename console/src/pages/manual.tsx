@@ -10,6 +10,8 @@ const CONTENTS = {
   Guides: [
     ["install", "Installation", "packages, ports, upgrades and sizing"],
     ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
+    ["snapshots", "Snapshots and clones", "rollback, schedules, locks and changed-block tracking"],
+    ["backup", "LUN backup", "repositories, verification and restore"],
     ["initiators", "Initiators", "connecting Windows, Linux and hypervisors"],
     ["cluster", "Failover cluster", "nodes, quorum, cluster disks and roles"],
     ["maintenance", "Cluster maintenance", "draining, maintenance mode and stopping a site"],

@@ -35,7 +35,7 @@ function Below({ id, help, wrong }: { id: string; help?: ReactNode; wrong?: stri
 interface TextProps extends Common {
   value: string;
   onChange: (value: string) => void;
-  type?: "text" | "password" | "number";
+  type?: "text" | "password" | "number" | "date" | "time";
   required?: boolean;
   placeholder?: string;
   autoComplete?: string;
