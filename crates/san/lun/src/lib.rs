@@ -18,8 +18,8 @@
 //! |---|---|---|
 //! | State store | [`store::StateStore`] | the sidecar file |
 //! | Barrier participant | [`Participant`] | the shards of the iSCSI target |
-//! | Quiesce | [`Coordinator::quiesce`] | the key change of a cryptographic erase |
-//! | Layer stack | [`Layer`], [`Stack`] | [`Encryption`] |
+//! | Quiesce | [`Coordinator::quiesce`] | the cut of a snapshot; the key change of a cryptographic erase |
+//! | Layer stack | [`Layer`], [`Stack`] | [`Encryption`], [`snapshot`], [`tracking`] |
 //!
 //! `tests/barrier_model.rs` explores every interleaving of the barrier protocol.
 
@@ -29,8 +29,10 @@ pub mod gate;
 pub mod limits;
 pub mod persist;
 pub mod settings;
+pub mod snapshot;
 pub mod status;
 pub mod store;
+pub mod tracking;
 
 mod assemble;
 mod barrier;

@@ -1,5 +1,7 @@
 //! Limits of a logical unit.
 
+use std::time::Duration;
+
 /// Queued commands per LUN. A further command gets TASK SET FULL.
 pub const GATE_QUEUE_MAX: usize = 4096;
 /// Queued commands per LUN from one initiator, across all its sessions.
@@ -13,3 +15,27 @@ pub const UNIT_REQUESTS_MAX: usize = 64;
 pub const COUNTER_COPIES: usize = 8;
 /// I_T nexuses per device that are remembered as notified of possibly lost writes.
 pub const TOLD_MAX: usize = 1024;
+/// Snapshots per device.
+pub const SNAPSHOTS_MAX: usize = 1024;
+/// Failed snapshots that stay listed per device. A new snapshot removes the oldest ones.
+pub const FAILED_SNAPSHOTS_MAX: usize = 8;
+/// Size of a device's snapshot catalogue, including VM definitions, above which new snapshots are refused.
+pub const CATALOGUE_BYTES_MAX: usize = 2 << 20;
+/// Target duration of one reflink or copy call while a snapshot fills.
+pub const SNAPSHOT_STEP_TIME: Duration = Duration::from_millis(5);
+/// Pieces of 1 MiB in one such call.
+pub const SNAPSHOT_STEP_PIECES_MAX: u64 = 16;
+/// Threads per device that save old data for waiting writes.
+pub const SNAPSHOT_THREADS_MAX: usize = 4;
+/// Longest time that a write waits for its old data to be saved. Then the snapshot fails and the write continues.
+pub const SNAPSHOT_WRITE_WAIT_MAX: Duration = Duration::from_secs(15);
+/// Free bytes that a copied or temporary snapshot leaves for writes. Below this, the snapshot fails.
+pub const SNAPSHOT_COPY_FREE_MIN: u64 = 32 << 20;
+/// Checkpoints of changed-block tracking per device. Beyond this, the oldest one that is not the base of a backup is deleted.
+pub const CHECKPOINTS_MAX: usize = 128;
+/// Backup repositories per device whose base checkpoint is protected from deletion.
+pub const CHECKPOINT_HOLDERS_MAX: usize = 64;
+/// Interval at which the changed blocks of a device are saved while it takes writes.
+pub const TRACKING_SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// If an image changed more than this after a crash of the service, all its blocks count as changed.
+pub const TRACKING_CRASH_MARGIN: Duration = Duration::from_secs(180);

@@ -1,0 +1,38 @@
+//! Snapshots of a running LUN, as plain raw files.
+//!
+//! 1. [`Group::begin`] records "filling" and creates a sparse file for each device.
+//! 2. [`Group::cut`] runs while the units are quiesced. From then on, a change to a 1 MiB piece waits
+//!    until that piece is saved, by reflink or by copying.
+//! 3. [`Group::finish`] saves the other pieces, syncs and renames the files, and records "complete".
+//!
+//! The files hold the stored bytes, below encryption. A [`Temporary`] snapshot omits the catalogue and
+//! step 3, and reads unchanged pieces from the device.
+//!
+//! # Invariants
+//!
+//! - A piece that is not saved has not changed since the cut, or the snapshot has failed.
+//! - A failure to save a piece fails the snapshot, never the change.
+//! - A file has its final name only when its contents are complete and durable.
+//! - All files of a group have their final names before the first member records "complete". After a
+//!   crash, [`settle_groups`] lets the other members follow that record.
+//! - Deletion and rollback are recorded before they start, and can be repeated.
+//!
+//! `tests/crashes` runs this code under seeded crashes, power cuts and I/O errors.
+
+mod capture;
+mod catalogue;
+mod create;
+mod error;
+mod layer;
+mod reader;
+mod rollback;
+mod snapshots;
+mod transfer;
+
+pub use catalogue::{Catalogue, CatalogueStore};
+pub use create::{Group, New, settle_groups};
+pub use error::{Error, ErrorKind};
+pub use layer::LAYER;
+pub use reader::{Decrypt, Reader, Temporary};
+pub use snapshots::{Image, Snapshots};
+pub use transfer::{PIECE_BYTES, Progress};

@@ -1,0 +1,243 @@
+//! The contents of a device at a cut, while they are being saved piece by piece.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+use std::{io, thread};
+
+use disk::Extent;
+use disk::folder::{File, Folder};
+use parking_lot::{Condvar, Mutex};
+use san_config::snapshot::SnapshotMethod;
+
+use super::error::{Error, ErrorKind};
+use super::transfer::{self, PIECE_BYTES};
+use crate::limits::{SNAPSHOT_COPY_FREE_MIN, SNAPSHOT_STEP_PIECES_MAX, SNAPSHOT_STEP_TIME};
+
+/// One bit for each piece.
+#[derive(Debug)]
+struct Pieces(Vec<AtomicU64>);
+
+impl Pieces {
+    fn new(size: u64) -> Self {
+        let words = 0..size.div_ceil(64 * PIECE_BYTES);
+        Self(words.map(|_| AtomicU64::new(0)).collect())
+    }
+
+    fn word(&self, piece: u64) -> &AtomicU64 {
+        &self.0[usize::try_from(piece / 64).unwrap_or(usize::MAX)]
+    }
+
+    fn has(&self, piece: u64) -> bool {
+        self.word(piece).load(Ordering::SeqCst) >> (piece % 64) & 1 == 1
+    }
+
+    fn add(&self, piece: u64) {
+        self.word(piece)
+            .fetch_or(1 << (piece % 64), Ordering::SeqCst);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Capture {
+    pub(super) file: Arc<dyn File>,
+    pub(super) size: u64,
+    image: Arc<dyn File>,
+    folder: Arc<dyn Folder>,
+    method: SnapshotMethod,
+    /// Pieces that may change on the device: they are in `file`, or released.
+    saved: Pieces,
+    released: Pieces,
+    /// Pieces that a thread is saving.
+    claimed: Mutex<Vec<Range<u64>>>,
+    claim_ended: Condvar,
+    failure: OnceLock<Error>,
+}
+
+impl Capture {
+    /// Creates the sparse file `name`. Blocks.
+    pub(super) fn create(
+        folder: &Arc<dyn Folder>,
+        name: &str,
+        image: &Arc<dyn File>,
+        size: u64,
+        method: SnapshotMethod,
+    ) -> io::Result<Arc<Self>> {
+        let file = folder.create(name, image.as_ref())?;
+        file.set_len(size)?;
+        Ok(Arc::new(Self {
+            file,
+            size,
+            image: Arc::clone(image),
+            folder: Arc::clone(folder),
+            method,
+            saved: Pieces::new(size),
+            released: Pieces::new(size),
+            claimed: Mutex::default(),
+            claim_ended: Condvar::new(),
+            failure: OnceLock::new(),
+        }))
+    }
+
+    /// Fails the snapshot. Changes no longer wait for it.
+    pub(super) fn fail(&self, error: Error) {
+        let _claimed = self.claimed.lock();
+        self.failure.get_or_init(|| error);
+        self.claim_ended.notify_all();
+    }
+
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn pieces(&self, extent: Extent) -> Range<u64> {
+        let end = extent.offset.saturating_add(extent.len).min(self.size);
+        extent.offset / PIECE_BYTES..end.div_ceil(PIECE_BYTES)
+    }
+
+    fn bytes(&self, pieces: &Range<u64>) -> Range<u64> {
+        pieces.start * PIECE_BYTES..self.size.min(pieces.end * PIECE_BYTES)
+    }
+
+    /// Whether a change must wait for [`Self::preserve`].
+    pub(super) fn needs(&self, extents: &[Extent]) -> bool {
+        let mut pieces = extents.iter().flat_map(|extent| self.pieces(*extent));
+        self.failure.get().is_none() && pieces.any(|piece| !self.saved.has(piece))
+    }
+
+    /// Saves the pieces that a change touches, or fails the snapshot. Blocks.
+    pub(super) fn preserve(&self, extents: &[Extent]) {
+        let save = |extent: &Extent| self.save(self.pieces(*extent), &|_| true);
+        if let Err(error) = extents.iter().try_for_each(save) {
+            self.fail(error);
+        }
+    }
+
+    /// Saves all pieces. `progress` receives the bytes done. Blocks.
+    pub(super) fn fill(&self, progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
+        self.save(0..self.size.div_ceil(PIECE_BYTES), progress)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "measures system calls")]
+    fn save(&self, mut pieces: Range<u64>, progress: &dyn Fn(u64) -> bool) -> Result<(), Error> {
+        let mut step = 1;
+        while let Some(run) = self.claim(&pieces, step) {
+            let started = Instant::now();
+            match self.save_run(&run) {
+                Ok(()) => run.clone().for_each(|piece| self.saved.add(piece)),
+                Err(error) => {
+                    self.fail(error.context("cannot save the device's data"));
+                    // Writes to the device may need the space.
+                    let _ = self.file.set_len(0);
+                }
+            }
+            self.unclaim(&run);
+            // A reflink blocks all I/O on the image, so each call must be short.
+            step = match started.elapsed() {
+                time if time > SNAPSHOT_STEP_TIME => 1,
+                time if time > SNAPSHOT_STEP_TIME / 2 => step,
+                _ => SNAPSHOT_STEP_PIECES_MAX.min(step * 2),
+            };
+            pieces.start = run.end;
+            transfer::proceed(progress(self.bytes(&run).end))?;
+            if !pieces.is_empty() && started.elapsed() > SNAPSHOT_STEP_TIME / 8 {
+                thread::yield_now();
+            }
+        }
+        self.check()
+    }
+
+    /// Claims the first unsaved pieces, at most `count`. Waits if another thread is saving the first one.
+    fn claim(&self, pieces: &Range<u64>, count: u64) -> Option<Range<u64>> {
+        let mut start = pieces.start;
+        let mut claimed = self.claimed.lock();
+        while self.failure.get().is_none() {
+            start = (start..pieces.end).find(|piece| !self.saved.has(*piece))?;
+            let is_taken = |piece: &u64| {
+                self.saved.has(*piece) || claimed.iter().any(|run| run.contains(piece))
+            };
+            let limit = pieces.end.min(start + count);
+            let end = (start..limit).find(is_taken).unwrap_or(limit);
+            if end > start {
+                claimed.push(start..end);
+                return Some(start..end);
+            }
+            self.claim_ended.wait(&mut claimed);
+        }
+        None
+    }
+
+    fn unclaim(&self, run: &Range<u64>) {
+        self.claimed.lock().retain(|other| other != run);
+        self.claim_ended.notify_all();
+    }
+
+    /// Saves claimed pieces. If they are in a hole, the rest of the hole also counts as saved: an unsaved
+    /// piece has not changed since the cut, so it was a hole then.
+    fn save_run(&self, run: &Range<u64>) -> Result<(), Error> {
+        let (image, bytes) = (self.image.as_ref(), self.bytes(run));
+        let data = transfer::next_data(image, &(bytes.start..self.size))?;
+        if data >= bytes.end {
+            let claimed = self.claimed.lock();
+            let mut hole = run.end..data / PIECE_BYTES;
+            // Another thread may still read its pieces, so only that thread may release them for changes.
+            for other in claimed.iter().filter(|other| other.start >= run.end) {
+                hole.end = hole.end.min(other.start);
+            }
+            hole.for_each(|piece| self.saved.add(piece));
+            return Ok(());
+        }
+        if self.method == SnapshotMethod::Copy && self.folder.free()? < SNAPSHOT_COPY_FREE_MIN {
+            let path = self.folder.path().display();
+            return Err(ErrorKind::NoSpace.because(format!("no space left in {path}")));
+        }
+        let rest = data - data % PIECE_BYTES..bytes.end;
+        transfer::fill(self.method, image, self.file.as_ref(), rest)?;
+        Ok(())
+    }
+
+    /// Runs `look` on the file that has the piece at `offset` as it was at the cut. Blocks.
+    pub(super) fn inspect<T>(
+        &self,
+        offset: u64,
+        mut look: impl FnMut(&dyn File) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let piece = offset / PIECE_BYTES;
+        // A change starts only after its piece is saved, so a piece that is unsaved after the read was intact.
+        let live = (!self.saved.has(piece)).then(|| look(self.image.as_ref()));
+        let live = live.filter(|_| !self.saved.has(piece));
+        let found = live.unwrap_or_else(|| look(self.file.as_ref()));
+        let failed =
+            |error: Error| io::Error::other(error.context("the temporary snapshot failed"));
+        self.check().map_err(failed)?;
+        if self.released.has(piece) {
+            return Err(io::Error::other(
+                "this part of the temporary snapshot was released",
+            ));
+        }
+        found
+    }
+
+    /// Stops preserving the pieces that lie completely inside `range`, and frees their space. Blocks.
+    pub(super) fn release(&self, range: &Range<u64>) {
+        let end = if range.end < self.size {
+            range.end / PIECE_BYTES
+        } else {
+            self.size.div_ceil(PIECE_BYTES)
+        };
+        let pieces = range.start.div_ceil(PIECE_BYTES)..end;
+        let was_saved = pieces.clone().any(|piece| self.saved.has(piece));
+        let claimed = self.claimed.lock();
+        for piece in pieces.clone() {
+            self.released.add(piece);
+            self.saved.add(piece);
+        }
+        drop(claimed);
+        if was_saved {
+            let bytes = self.bytes(&pieces);
+            // After an error, the space is freed when the snapshot ends.
+            let _ = self.file.zero(bytes.start, bytes.end - bytes.start);
+        }
+    }
+}

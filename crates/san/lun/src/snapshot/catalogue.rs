@@ -1,0 +1,121 @@
+//! The stored list of a device's snapshots.
+
+use std::{fmt, io};
+
+use jiff::Timestamp;
+use san_config::snapshot::{SnapshotLabels, SnapshotMethod, SnapshotState, check_name};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::error::{Error, ErrorKind};
+use crate::tracking::CheckpointId;
+
+/// The end of the name of a file that is still being written.
+pub(super) const PARTIAL: &str = ".partial";
+
+/// Saves the catalogue in the state store of its LUN.
+pub trait CatalogueStore: Send + Sync + fmt::Debug {
+    /// Atomic, and durable on return. Blocks.
+    ///
+    /// # Errors
+    /// The store then holds the old catalogue or the new one.
+    fn save(&self, catalogue: &Catalogue) -> io::Result<()>;
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+enum Version {
+    #[default]
+    #[serde(rename = "1")]
+    First,
+}
+
+/// The snapshots of a device, and whether its changed blocks are tracked.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Catalogue {
+    version: Version,
+    pub(super) tracking: bool,
+    /// The snapshot of an unfinished rollback. The device must not be served.
+    pub(super) rollback: Option<String>,
+    /// Oldest first.
+    pub(super) entries: Vec<Entry>,
+}
+
+impl Catalogue {
+    /// Whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn named(&mut self, name: &str) -> Result<&mut Entry, Error> {
+        let entry = self.entries.iter_mut().find(|entry| entry.name == name);
+        entry.ok_or_else(|| ErrorKind::NotFound.because("the snapshot does not exist"))
+    }
+
+    pub(super) fn replace(&mut self, new: Entry) {
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.id == new.id) {
+            *entry = new;
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: CheckpointId) {
+        self.entries.retain(|entry| entry.id != id);
+    }
+}
+
+/// See `SnapshotInfo` for the fields.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Entry {
+    #[serde(deserialize_with = "checked_name")]
+    pub(super) name: String,
+    /// The checkpoint. All members of a group have the same one.
+    pub(super) id: CheckpointId,
+    pub(super) state: SnapshotState,
+    pub(super) reason: Option<String>,
+    pub(super) created: Timestamp,
+    pub(super) size: u64,
+    pub(super) method: SnapshotMethod,
+    pub(super) group: Vec<String>,
+    pub(super) locked_until: Option<Timestamp>,
+    pub(super) extents: Option<u64>,
+    pub(super) pause_micros: Option<u64>,
+    pub(super) labels: SnapshotLabels,
+}
+
+/// The name becomes part of a path.
+fn checked_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let name = String::deserialize(deserializer)?;
+    check_name(&name).map_err(serde::de::Error::custom)?;
+    Ok(name)
+}
+
+impl Entry {
+    /// The identifier keeps a leftover file apart from a later snapshot of the same name.
+    pub(super) fn file(&self) -> String {
+        format!("{:.12}-{}.raw", self.id.to_string(), self.name)
+    }
+
+    pub(super) fn partial_file(&self) -> String {
+        self.file() + PARTIAL
+    }
+
+    pub(super) fn completed(&self) -> Self {
+        Self {
+            state: SnapshotState::Complete,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn failed(&self, reason: &str) -> Self {
+        Self {
+            state: SnapshotState::Failed,
+            reason: Some(reason.to_owned()),
+            locked_until: None,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn interrupted(&self) -> Self {
+        self.failed("the service stopped before the snapshot was complete")
+    }
+}
