@@ -26,7 +26,7 @@ use crate::workspace::{cargo, target_dir};
 /// Options of `prove`.
 #[derive(Args, Debug)]
 pub(crate) struct Prove {
-    /// Only these parts: test, seeds, clusters, failovers, faults, machines, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
+    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, machines, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
     /// Simulated runs
@@ -77,9 +77,10 @@ pub(crate) struct Prove {
 }
 
 /// The parts, in the order they are run.
-const PARTS: [&str; 16] = [
+const PARTS: [&str; 17] = [
     "test",
     "seeds",
+    "snapshots",
     "clusters",
     "failovers",
     "faults",
@@ -150,6 +151,10 @@ impl Prove {
                 Ok((summary.passed(), format!("<pre>{summary}</pre>")))
             })],
             "seeds" => seeds(root, self.seeds, self.power),
+            "snapshots" => vec![measured("snapshots and tracking under crashes", || {
+                let seeds = ("SANCTUM_SEEDS", "10000");
+                unit(root, "binary_id(lun::crashes)", "snapshots: ", seeds)
+            })],
             "clusters" => vec![measured("simulated clusters", || {
                 simulate(root, self.clusters, &["--clusters"])
             })],
