@@ -10,13 +10,19 @@ use san_config::snapshot::SnapshotMethod;
 use super::error::{Error, ErrorKind};
 use super::reader::Reader;
 use super::snapshots::Snapshots;
-use super::transfer::{self, PIECE_BYTES, Progress, next_data, split};
-use crate::tracking::{Changes, REGION_BYTES};
+use super::transfer::{self, PIECE_BYTES, Progress, next_data};
+
+const REFLINK_STEP: u64 = 8 * PIECE_BYTES;
+/// Extents that share one sync of the write-intent bitmap.
+const EXTENTS_PER_MARK: usize = 1 << 16;
+
+/// Reports the bytes done, and fails after a cancellation.
+type Report<'a> = &'a dyn Fn(u64) -> Result<(), Error>;
 
 impl Snapshots {
     /// Records the intent, restores the data, and clears the intent. Space beyond a smaller snapshot
-    /// becomes zeros. Also resumes or replaces an unfinished rollback, and cannot be canceled. No I/O may
-    /// run on the device.
+    /// becomes zeros. Also resumes or replaces an unfinished rollback. Canceling leaves the rollback
+    /// pending. No I/O may run on the device.
     ///
     /// # Errors
     /// The device is unchanged, unless [`Snapshots::pending_rollback`] names a snapshot.
@@ -36,12 +42,13 @@ impl Snapshots {
             return Err(ErrorKind::Invalid.because("the device is read-only"));
         }
         self.record_intent(name)?;
-        let report = |done| _ = progress(done, size);
-        // Reflinks can fail between files that were moved or have different attributes.
-        if self.method()? == SnapshotMethod::Copy
-            || self.reflink_changes(&snapshot, file, &report).is_err()
-        {
-            self.copy_differences(&snapshot, file, &report)?;
+        let report = |done| transfer::proceed(progress(done, size));
+        let reflinks = self.method()? == SnapshotMethod::Reflink;
+        match reflinks.then(|| self.reflink_all(&snapshot, file, &report)) {
+            Some(Ok(())) => {}
+            Some(Err(error)) if error.kind == ErrorKind::Cancelled => return Err(error),
+            // Reflinks can fail between files that were moved or have different attributes.
+            _ => self.copy_differences(&snapshot, file, &report)?,
         }
         if snapshot.size() < size {
             self.before_change(&(snapshot.size()..size))?;
@@ -73,59 +80,76 @@ impl Snapshots {
 
     /// Does what the layers do before a write.
     fn before_change(&self, range: &Range<u64>) -> Result<(), Error> {
-        let (offset, len) = (range.start, range.end - range.start);
         let tracker = self.tracker();
         self.image()?;
-        self.captures.preserve(&[Extent { offset, len }]);
+        self.captures.preserve(&[extent(range)]);
         if let Some(tracker) = tracker {
-            tracker.mark(&[Extent { offset, len }]);
+            tracker.mark(&[extent(range)]);
         }
         Ok(())
     }
 
-    fn reflink_changes(
+    /// Marks only the tracked changes, but reflinks all data. So the result is right even after writes by
+    /// another program, and costs no more than a snapshot.
+    fn reflink_all(
         &self,
         snapshot: &Reader,
         image: &dyn File,
-        report: &dyn Fn(u64),
+        report: Report<'_>,
     ) -> Result<(), Error> {
-        let changes = match self.tracker() {
-            Some(tracker) => tracker.changes(snapshot.checkpoint(), None),
-            None => Changes::everything(snapshot.size()),
-        };
-        for Extent { offset, len } in changes.extents(0) {
-            for part in split(offset..snapshot.size().min(offset + len), REGION_BYTES) {
-                self.before_change(&part)?;
-                transfer::reflink(snapshot.file(), image, &part)?;
-                report(part.end);
+        if let Some(tracker) = self.tracker() {
+            let changes = tracker.changes(snapshot.checkpoint(), None);
+            let mut extents = changes.extents(0).peekable();
+            while extents.peek().is_some() {
+                tracker.mark(&Vec::from_iter(extents.by_ref().take(EXTENTS_PER_MARK)));
             }
         }
-        Ok(())
+        for_each_part(snapshot, image, REFLINK_STEP, |part| {
+            self.image()?;
+            self.captures.preserve(&[extent(part)]);
+            transfer::reflink(snapshot.file(), image, part)?;
+            report(part.end)
+        })
     }
 
-    /// Compares contents, because tracking misses other programs' writes to a block device.
     fn copy_differences(
         &self,
         snapshot: &Reader,
         image: &dyn File,
-        report: &dyn Fn(u64),
+        report: Report<'_>,
     ) -> Result<(), Error> {
-        let mut rest = 0..snapshot.size();
-        loop {
-            let data = next_data(snapshot.file(), &rest)?.min(next_data(image, &rest)?);
-            if data == rest.end {
-                return Ok(());
+        for_each_part(snapshot, image, PIECE_BYTES, |piece| {
+            let wanted = transfer::read(snapshot.file(), piece)?;
+            if !transfer::read(image, piece).is_ok_and(|found| found == wanted) {
+                self.before_change(piece)?;
+                image.zero(piece.start, piece.end - piece.start)?;
+                transfer::write_sparse(image, &wanted, piece.start)?;
             }
-            let start = data - data % PIECE_BYTES;
-            let piece = start..rest.end.min(start + PIECE_BYTES);
-            let wanted = transfer::read(snapshot.file(), &piece)?;
-            if !transfer::read(image, &piece).is_ok_and(|found| found == wanted) {
-                self.before_change(&piece)?;
-                image.zero(start, piece.end - start)?;
-                transfer::write_sparse(image, &wanted, start)?;
-            }
-            rest.start = piece.end;
-            report(piece.end);
+            report(piece.end)
+        })
+    }
+}
+
+const fn extent(range: &Range<u64>) -> Extent {
+    let (offset, len) = (range.start, range.end - range.start);
+    Extent { offset, len }
+}
+
+/// Visits the parts of `step` bytes in which the snapshot or the image has data.
+fn for_each_part(
+    snapshot: &Reader,
+    image: &dyn File,
+    step: u64,
+    visit: impl Fn(&Range<u64>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut rest = 0..snapshot.size();
+    loop {
+        let data = next_data(snapshot.file(), &rest)?.min(next_data(image, &rest)?);
+        if data == rest.end {
+            return Ok(());
         }
+        let start = data - data % step;
+        rest.start = rest.end.min(start + step);
+        visit(&(start..rest.start))?;
     }
 }

@@ -4,6 +4,7 @@
 
 mod host;
 mod run;
+mod snapshots;
 mod storage;
 mod tracking;
 

@@ -1,12 +1,11 @@
-//! Single cases of tracking, and the stored formats.
+//! Single cases of tracking, and its stored format.
 
 use std::sync::Arc;
 
 use disk::Extent;
 use disk::folder::Folder;
 use lun::Layer;
-use lun::limits::CHECKPOINTS_MAX;
-use lun::snapshot::{Catalogue, Snapshots};
+use lun::limits::{CHECKPOINT_HOLDERS_MAX, CHECKPOINTS_MAX};
 use lun::tracking::{BLOCK_BYTES as BLOCK, CheckpointId, REGION_BYTES as REGION, Tracker};
 use parking_lot::Mutex;
 
@@ -192,22 +191,13 @@ fn version_1_is_read_and_any_damaged_byte_means_everything() {
 }
 
 #[test]
-fn catalogue_version_1_is_read_and_other_versions_and_paths_are_refused() {
-    let (text, image) = (
-        include_str!("version-1/catalogue.json"),
-        Handle::image(&Host::new(0), 0),
-    );
-    let snapshots = Snapshots::new(
-        "data",
-        image.clone(),
-        image,
-        serde_json::from_str(text).unwrap(),
-    );
-    assert_eq!(
-        snapshots.list()[0].path.to_str(),
-        Some("0123456789ab-monday.raw")
-    );
-    for (old, new) in [("\"1\"", "\"2\""), ("monday", "/../monday")] {
-        assert!(serde_json::from_str::<Catalogue>(&text.replace(old, new)).is_err());
+fn one_holder_too_many_displaces_the_oldest_hold() {
+    let tracker = open(&Host::new(0));
+    for number in 0..=CHECKPOINT_HOLDERS_MAX as u64 {
+        tracker.cut(id(number));
+        assert!(tracker.hold(&number.to_string(), id(number)));
     }
+    tracker.delete(id(0));
+    tracker.delete(id(1));
+    assert_eq!(tracker.checkpoints()[0], id(1));
 }

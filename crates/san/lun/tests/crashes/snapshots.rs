@@ -1,0 +1,130 @@
+//! Single cases of snapshots, and the stored format of the catalogue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use lun::limits::{
+    CATALOGUE_BYTES_MAX, FAILED_SNAPSHOTS_MAX, SNAPSHOT_THREADS_MAX, SNAPSHOT_WRITE_WAIT_MAX,
+};
+use lun::snapshot::{Catalogue, Error, ErrorKind, Group, Image, New, Snapshots};
+use parking_lot::Mutex;
+
+use crate::host::{self, Handle, Host, MIB};
+
+/// A device with data in its first sector.
+fn device() -> (Arc<Mutex<Host>>, Arc<Snapshots>) {
+    let host = Host::new(0);
+    host.lock().image(0).write(&[1; 512], 0);
+    let image = Handle::image(&host, 0);
+    let snapshots = Snapshots::new("data", image.clone(), image.clone(), Catalogue::default());
+    snapshots.open(
+        Catalogue::default(),
+        Image {
+            disk: image.clone(),
+            file: image,
+        },
+    );
+    (host, snapshots)
+}
+
+fn cut(snapshots: &Arc<Snapshots>, name: &str) -> Group {
+    let new = New {
+        name: name.to_owned(),
+        ..New::default()
+    };
+    let group = Group::begin(std::slice::from_ref(snapshots), &new).unwrap();
+    group.cut();
+    group
+}
+
+fn finish(group: Group) -> Result<(), Error> {
+    group.finish(Duration::ZERO, &|_, _| true).map(drop)
+}
+
+#[test]
+fn a_hung_snapshot_disk_fails_the_snapshot_and_not_the_writes() {
+    let ((host, snapshots), data, mut reactor) = (device(), Host::new(0), host::reactor());
+    let group = cut(&snapshots, "hung");
+    let disk = snapshots.layers()[0].wrap(Handle::image(&data, 0));
+    let (hung, start) = (host.lock(), reactor.now());
+    for piece in 0..=SNAPSHOT_THREADS_MAX as u64 {
+        let write = disk.execute(&reactor.io(), host::write(piece * MIB, &[2; 512]));
+        reactor.spawn(piece, Box::pin(async { assert!(write.await.is_ok()) }));
+    }
+    while reactor.tasks() > 0 {
+        reactor
+            .turn(Some(SNAPSHOT_WRITE_WAIT_MAX), &mut Vec::new())
+            .unwrap();
+    }
+    assert!(reactor.now() - start >= SNAPSHOT_WRITE_WAIT_MAX);
+    assert_eq!(
+        data.lock().image(0).cached.sectors.len(),
+        SNAPSHOT_THREADS_MAX + 1
+    );
+    drop(hung);
+    assert!(finish(group).unwrap_err().message.contains("in time"));
+}
+
+#[test]
+fn a_rollback_resumes_after_a_cancellation_and_undoes_untracked_writes() {
+    for reflinks in [false, true] {
+        let (host, snapshots) = device();
+        host.lock().reflinks = reflinks;
+        finish(cut(&snapshots, "good")).unwrap();
+        let good = host.lock().image(0).cached.clone();
+        host.lock().image(0).write(&[2; 512], 70 * MIB);
+        assert_eq!(
+            snapshots.rollback("good", &|_, _| false).unwrap_err().kind,
+            ErrorKind::Cancelled
+        );
+        assert_eq!(
+            snapshots.delete("good", Timestamp::MAX).unwrap_err().kind,
+            ErrorKind::InUse
+        );
+        snapshots.rollback("good", &|_, _| true).unwrap();
+        assert_eq!(host.lock().image(0).cached, good);
+    }
+}
+
+#[test]
+fn failed_snapshots_and_the_catalogue_are_limited() {
+    let (host, snapshots) = device();
+    for number in 0..=FAILED_SNAPSHOTS_MAX {
+        let group = cut(&snapshots, &number.to_string());
+        host.lock().full = true;
+        assert_eq!(finish(group).unwrap_err().kind, ErrorKind::NoSpace);
+        host.lock().full = false;
+    }
+    assert_eq!(snapshots.list().len(), FAILED_SNAPSHOTS_MAX);
+    let mut new = New {
+        name: "large".to_owned(),
+        ..New::default()
+    };
+    new.labels.vm_definition = Some("x".repeat(CATALOGUE_BYTES_MAX));
+    assert_eq!(
+        Group::begin(&[snapshots], &new).unwrap_err().kind,
+        ErrorKind::Invalid
+    );
+}
+
+#[test]
+fn catalogue_version_1_is_read_and_other_versions_and_paths_are_refused() {
+    let (text, image) = (
+        include_str!("version-1/catalogue.json"),
+        Handle::image(&Host::new(0), 0),
+    );
+    let snapshots = Snapshots::new(
+        "data",
+        image.clone(),
+        image,
+        serde_json::from_str(text).unwrap(),
+    );
+    assert_eq!(
+        snapshots.list()[0].path.to_str(),
+        Some("0123456789ab-monday.raw")
+    );
+    for (old, new) in [("\"1\"", "\"2\""), ("monday", "/../monday")] {
+        assert!(serde_json::from_str::<Catalogue>(&text.replace(old, new)).is_err());
+    }
+}
