@@ -1,3 +1,152 @@
 //! Backs up LUNs to restic repositories and restores them.
+//!
+//! `sanctumd` starts this program once for each job; [`backup_protocol`] describes their messages. The job runs on
+//! its own thread, so that the main thread can end it when the service is gone or the destination hangs.
 
-fn main() {}
+mod backend;
+mod backup;
+mod catalogue;
+mod layout;
+mod limits;
+mod lock;
+mod maintenance;
+mod pace;
+mod plan;
+mod privileges;
+mod repository;
+mod restore;
+mod service;
+mod store;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread;
+
+use backup_protocol::{Destination, Error, ErrorKind, Job, Operation, Outcome, PROGRAM, Request};
+
+use crate::backend::Backend;
+use crate::lock::{Access, Lock};
+use crate::repository::Context;
+use crate::service::Service;
+use crate::store::Store;
+
+type Result<T> = std::result::Result<T, Error>;
+
+fn main() -> ExitCode {
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|word| word == "--version")
+    {
+        println!("{PROGRAM} {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
+    let Some(mut service) = Service::from_stdin() else {
+        eprintln!(
+            "{PROGRAM} is started by sanctumd. To manage backups, see `sanctum backup --help`."
+        );
+        return ExitCode::from(2);
+    };
+    let job = service.receive_job();
+    let service = Arc::new(service);
+    let result = job.and_then(|job| supervise(job, &service));
+    let code = ExitCode::from(u8::from(result.is_err()));
+    service.notify(&Request::Done(result));
+    code
+}
+
+/// Runs `work` on a thread that the process does not wait for.
+fn background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
+    let (sender, receiver) = sync_channel(1);
+    thread::spawn(move || sender.send(work()).is_ok());
+    receiver
+}
+
+/// Drops privileges. A repository directory becomes the working directory first.
+fn confine(job: &Job) -> Result<()> {
+    let owner = if let Destination::Directory { path } = &job.destination {
+        let create = matches!(job.operation, Operation::Create);
+        let target = path.clone();
+        let entered = background(move || store::enter_directory(&target, create))
+            .recv_timeout(limits::FIRST_RESPONSE)
+            .map_err(|_| store::no_response(path.display(), limits::FIRST_RESPONSE))?;
+        Some(entered?)
+    } else {
+        None
+    };
+    privileges::restrict(owner.as_ref()).map_err(|error| {
+        let message = format!("the backup worker cannot drop its privileges: {error}");
+        Error::new(ErrorKind::Worker, message)
+    })
+}
+
+fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
+    confine(&job)?;
+    let store = Arc::new(Store::new(&job.destination, job.transfer_rate)?);
+    let backend = Arc::new(Backend::new(store.clone()));
+    let lock = Arc::new(Lock::new(backend.clone()));
+    let context = Context {
+        service: service.clone(),
+        backend: backend.clone(),
+        lock: lock.clone(),
+    };
+    let running = background(move || run(&context, &job));
+    let result = loop {
+        match running.recv_timeout(limits::TICK) {
+            Ok(result) => break result,
+            Err(RecvTimeoutError::Disconnected) => {
+                let message = "the backup worker crashed; see the service's log";
+                break Err(Error::new(ErrorKind::Worker, message));
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        if let Err(error) = service.check().and(store.check()).and(backend.check()) {
+            break Err(error);
+        }
+    };
+    // A job thread that still runs must not change the repository once the lock is gone.
+    backend.fail(Error::new(ErrorKind::Worker, "the job has ended"));
+    let timeout = if result.is_ok() {
+        limits::STALL
+    } else {
+        limits::UNLOCK
+    };
+    _ = background(move || lock.release()).recv_timeout(timeout);
+    result
+}
+
+fn run(context: &Context, job: &Job) -> Result<Outcome> {
+    context.service.phase("opening the repository", 0);
+    let (repository, created) = context.open(job)?;
+    let key = repository.key();
+    let lock = |access| context.lock.acquire(&key, access);
+    match &job.operation {
+        Operation::Create => {
+            let id = repository.config().id.to_hex().to_string();
+            Ok(Outcome::Opened { id, created })
+        }
+        Operation::List => {
+            let entries = catalogue::list(context, &repository)?;
+            Ok(Outcome::Listed(
+                entries.into_iter().map(|entry| entry.backup).collect(),
+            ))
+        }
+        Operation::Describe { id } => restore::describe(context, repository, id),
+        Operation::Backup(backup) => {
+            lock(Access::Append)?;
+            backup::run(context, repository, backup)
+        }
+        Operation::Restore { id, test } => {
+            lock(Access::Read)?;
+            restore::run(context, repository, id, *test)
+        }
+        Operation::Verify { read_data } => {
+            lock(Access::Read)?;
+            maintenance::verify(context, repository, *read_data)
+        }
+        Operation::Prune { forget } => {
+            lock(Access::Exclusive)?;
+            maintenance::prune(context, &repository, forget)
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The store as rustic sees it.
+//!
+//! rustic skips some errors and then saves its snapshot anyway. So the back end records a job's first failure, refuses
+//! all requests after it, and holds snapshots back until [`Backend::commit`].
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use backup_protocol::{Error, ErrorKind};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::Result;
+use crate::store::{Name, Store};
+
+/// The ID of a file or blob with this content.
+pub(crate) fn id_of(content: &[u8]) -> Id {
+    let mut id = [0; 32];
+    id.copy_from_slice(digest(&SHA256, content).as_ref());
+    Id::new(id)
+}
+
+pub(crate) fn name(kind: FileType, id: &Id) -> Name {
+    match kind {
+        FileType::Config => Name::Config,
+        _ => Name::In(kind.dirname(), *id),
+    }
+}
+
+pub(crate) struct Backend {
+    pub(crate) store: Arc<Store>,
+    failure: OnceLock<Error>,
+    /// The last snapshot or configuration that rustic wrote.
+    held: Mutex<Option<(Name, BytesList)>>,
+}
+
+impl Backend {
+    pub(crate) fn new(store: Arc<Store>) -> Self {
+        Self {
+            store,
+            failure: OnceLock::new(),
+            held: Mutex::new(None),
+        }
+    }
+
+    /// Fails the job, unless it has failed already.
+    pub(crate) fn fail(&self, error: Error) {
+        _ = self.failure.set(error);
+    }
+
+    /// Returns the job's first failure.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Stores the snapshot or configuration that was held back.
+    pub(crate) fn commit(&self, name: Name) -> Result<()> {
+        self.check()?;
+        let held = self.held.lock().take_if(|(held, _)| *held == name);
+        let (_, content) = held
+            .ok_or_else(|| Error::new(ErrorKind::Worker, format!("rustic did not write {name}")))?;
+        self.store.write(name, &content)
+    }
+
+    fn guarded<T>(&self, request: impl FnOnce() -> Result<T>) -> RusticResult<T> {
+        self.check().and_then(|()| request()).map_err(|error| {
+            self.fail(error.clone());
+            library_error(error)
+        })
+    }
+
+    /// A missing or corrupt file does not fail the job by itself: a backup can do without its parent.
+    fn read(&self, name: Name, range: Option<&Range<u64>>) -> RusticResult<Bytes> {
+        let data = self.guarded(|| self.store.read(name, range))?;
+        let data = data.ok_or_else(|| library_error(format!("{name} is missing")))?;
+        let intact = match (name, range) {
+            (_, Some(range)) => data.len() as u64 == range.end - range.start,
+            // rustic checks these itself.
+            (Name::Config | Name::In(crate::store::DATA, _), None) => true,
+            (Name::In(_, id), None) => id == id_of(&data),
+        };
+        if !intact {
+            return Err(library_error(format!("{name} is corrupt or truncated")));
+        }
+        Ok(data.into())
+    }
+}
+
+fn library_error(cause: impl Display) -> Box<RusticError> {
+    RusticError::new(rustic_core::ErrorKind::Backend, cause.to_string())
+}
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        self.store.location.clone()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        let files = self.guarded(|| match kind {
+            FileType::Config => {
+                let config = self.store.read(Name::Config, None)?;
+                Ok(Vec::from_iter(
+                    config.map(|data| (Id::default(), data.len() as u64)),
+                ))
+            }
+            _ => self.store.list(kind.dirname()),
+        })?;
+        Ok(files
+            .into_iter()
+            .map(|(id, size)| (id, size.try_into().unwrap_or(u32::MAX)))
+            .collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        self.read(name(kind, id), None)
+    }
+
+    fn read_partial(
+        &self,
+        kind: FileType,
+        id: &Id,
+        _cacheable: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
+        let start = u64::from(offset);
+        self.read(name(kind, id), Some(&(start..start + u64::from(length))))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        name(kind, id).to_string()
+    }
+}
+
+impl WriteBackend for Backend {
+    fn write_bytes(
+        &self,
+        kind: FileType,
+        id: &Id,
+        _cacheable: bool,
+        content: BytesList,
+    ) -> RusticResult<()> {
+        if matches!(kind, FileType::Snapshot | FileType::Config) {
+            *self.held.lock() = Some((name(kind, id), content));
+            return Ok(());
+        }
+        self.guarded(|| self.store.write(name(kind, id), &content))
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
+        self.guarded(|| self.store.remove(name(kind, id)))
+    }
+}

@@ -1,0 +1,207 @@
+//! restic's lock files, which rustic neither writes nor reads.
+//!
+//! A process writes its lock and then looks for others, so of two conflicting processes at least one gives up.
+//! A stale lock is removed before it is ignored. Its owner, if still alive, finds it missing and fails.
+
+use std::sync::Arc;
+use std::thread;
+
+use aes256ctr_poly1305aes::aead::Aead;
+use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes as Cipher, Key, Nonce};
+use backup_protocol::{Error, ErrorKind, PROGRAM};
+use parking_lot::Mutex;
+use rustic_core::Id;
+use rustic_core::jiff::Timestamp;
+use rustic_core::repofile::MasterKey;
+use rustix::io::Errno;
+use rustix::process::{Pid, getpid, test_kill_process};
+use serde::{Deserialize, Serialize};
+
+use crate::backend::{Backend, id_of};
+use crate::pace::pause;
+use crate::store::{LOCKS, Name};
+use crate::{Result, limits};
+
+const NONCE_BYTES: usize = 16;
+/// First byte of a file whose JSON is compressed.
+const COMPRESSED: u8 = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// A shared lock, or none if the destination is full or read-only.
+    Read,
+    /// A shared lock.
+    Append,
+    Exclusive,
+}
+
+#[derive(Serialize, Deserialize)]
+struct LockFile {
+    time: Timestamp,
+    exclusive: bool,
+    hostname: String,
+    username: String,
+    pid: i32,
+}
+
+impl LockFile {
+    fn encrypt(&self, cipher: &Cipher) -> Option<Vec<u8>> {
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let json = serde_json::to_vec(self).ok()?;
+        let sealed = cipher
+            .encrypt(Nonce::from_slice(&nonce), json.as_slice())
+            .ok()?;
+        Some([nonce.as_slice(), &sealed].concat())
+    }
+
+    fn decrypt(cipher: &Cipher, data: &[u8]) -> Option<Self> {
+        let (nonce, sealed) = data.split_at_checked(NONCE_BYTES)?;
+        match cipher
+            .decrypt(Nonce::from_slice(nonce), sealed)
+            .ok()?
+            .as_slice()
+        {
+            [COMPRESSED, json @ ..] => serde_json::from_reader(zstd::Decoder::new(json).ok()?).ok(),
+            json => serde_json::from_slice(json).ok(),
+        }
+    }
+
+    fn is_stale(&self) -> bool {
+        let ended = |pid| test_kill_process(pid) == Err(Errno::SRCH);
+        self.time < Timestamp::now() - limits::LOCK_LIFETIME
+            || (self.hostname == hostname() && Pid::from_raw(self.pid.max(0)).is_some_and(ended))
+    }
+}
+
+fn hostname() -> String {
+    rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned()
+}
+
+/// This job's lock on the repository.
+pub(crate) struct Lock {
+    backend: Arc<Backend>,
+    file: Mutex<Option<Id>>,
+}
+
+impl Lock {
+    pub(crate) fn new(backend: Arc<Backend>) -> Self {
+        Self {
+            backend,
+            file: Mutex::new(None),
+        }
+    }
+
+    /// Takes the lock, and renews it until the job ends.
+    pub(crate) fn acquire(self: &Arc<Self>, key: &MasterKey, access: Access) -> Result<()> {
+        let key = [key.encrypt.as_slice(), &key.mac.k, &key.mac.r].concat();
+        let cipher = Cipher::new(Key::from_slice(&key));
+        if let Err(error) = self.write(&cipher, access) {
+            return match access {
+                Access::Read => self.check_others(&cipher, access),
+                _ => Err(error),
+            };
+        }
+        self.check_others(&cipher, access)?;
+        let lock = self.clone();
+        thread::spawn(move || {
+            loop {
+                pause(limits::LOCK_RENEWAL);
+                let renewed = lock.confirm().and_then(|()| lock.write(&cipher, access));
+                // A reader checks all that it reads, so it can continue without a lock.
+                if let Err(error) = renewed
+                    && access != Access::Read
+                {
+                    break lock.backend.fail(error);
+                }
+            }
+        });
+        Ok(())
+    }
+
+    /// Fails if another program has removed the lock.
+    pub(crate) fn confirm(&self) -> Result<()> {
+        let file = self.file.lock();
+        let locks = self.backend.store.list(LOCKS)?;
+        if locks.iter().any(|(id, _)| Some(*id) == *file) {
+            return Ok(());
+        }
+        let message = "another program removed this job's repository lock. Check the clocks of all hosts that use the repository, and run the job again";
+        Err(Error::new(ErrorKind::Locked, message))
+    }
+
+    pub(crate) fn release(&self) -> Result<()> {
+        self.remove(self.file.lock().take())
+    }
+
+    fn remove(&self, file: Option<Id>) -> Result<()> {
+        file.map_or(Ok(()), |id| self.backend.store.remove(Name::In(LOCKS, id)))
+    }
+
+    /// Writes a new lock file, and removes the previous one.
+    fn write(&self, cipher: &Cipher, access: Access) -> Result<()> {
+        let mut file = self.file.lock();
+        self.backend.check()?;
+        let content = LockFile {
+            time: Timestamp::now(),
+            exclusive: access == Access::Exclusive,
+            hostname: hostname(),
+            username: PROGRAM.to_owned(),
+            pid: getpid().as_raw_pid(),
+        };
+        let data = content
+            .encrypt(cipher)
+            .ok_or_else(|| Error::new(ErrorKind::Worker, "cannot encrypt the lock file"))?;
+        let id = id_of(&data);
+        self.backend
+            .store
+            .write(Name::In(LOCKS, id), &data.into())?;
+        self.remove(file.replace(id))
+    }
+
+    fn check_others(&self, cipher: &Cipher, access: Access) -> Result<()> {
+        let store = &self.backend.store;
+        let mut seen = Vec::from_iter(*self.file.lock());
+        // A lock that is renewed during the first pass can be missed there, but not in the second.
+        for _ in 0..2 {
+            for (id, _) in store.list(LOCKS)? {
+                if seen.contains(&id) {
+                    continue;
+                }
+                // The owner of a partial file has yet to look for other locks, and will then see this job's.
+                let data = store.read(Name::In(LOCKS, id), None)?;
+                if let Some(other) = data.and_then(|data| LockFile::decrypt(cipher, &data)) {
+                    self.check_other(id, &other, access)?;
+                    seen.push(id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_other(&self, id: Id, other: &LockFile, access: Access) -> Result<()> {
+        let conflicts = other.exclusive || access == Access::Exclusive;
+        if other.is_stale() {
+            let removed = self.remove(Some(id));
+            return if conflicts && access != Access::Read {
+                removed
+            } else {
+                Ok(())
+            };
+        }
+        if !conflicts {
+            return Ok(());
+        }
+        let message = format!(
+            "the repository is locked by process {} of {:?} on {:?}, last at {:.0}. Try again when that process has finished; an abandoned lock expires after {} minutes",
+            other.pid,
+            other.username,
+            other.hostname,
+            other.time,
+            limits::LOCK_LIFETIME.as_secs() / 60
+        );
+        Err(Error::new(ErrorKind::Locked, message))
+    }
+}
