@@ -30,6 +30,8 @@ enum Subject {
     Branch(Options),
     /// The SAN: compared with tgt and the targets of --also, with `iscsi-perf` and our own load generator (root)
     San(San),
+    /// Snapshots, changed-block tracking, and backups beside `restic backup` (root)
+    Snapshots(Options),
 }
 
 /// How.
@@ -142,6 +144,11 @@ const SUMMARY: Needs = Needs {
     ..SAN
 };
 
+const SNAPSHOTS: Needs = Needs {
+    name: "snapshots",
+    ..SAN
+};
+
 impl Bench {
     /// Installs, builds, measures; `false` when a promise does not hold.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
@@ -149,6 +156,7 @@ impl Bench {
             None => measure(root, &SUMMARY, &self.summary.options, &self.summary.words())?,
             Some(Subject::Summary(san)) => measure(root, &SUMMARY, &san.options, &san.words())?,
             Some(Subject::Branch(options)) => measure(root, &BRANCH, options, &[])?,
+            Some(Subject::Snapshots(options)) => measure(root, &SNAPSHOTS, options, &[])?,
             Some(Subject::San(san)) => measure(root, &SAN, &san.options, &san.words())?,
         };
         Ok(held)
