@@ -145,6 +145,9 @@ pub struct Beside {
     /// A format or SANITIZE that is to go on, or has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasing: Option<scsi::erasing::Saved>,
+    /// The snapshot catalogue, in the format of `lun::snapshot`. Absent without snapshots and tracking.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<serde_json::Value>,
 }
 
 impl Beside {
@@ -165,6 +168,7 @@ impl Beside {
             contents: None,
             key_check: None,
             erasing: None,
+            snapshots: None,
         })
     }
 

@@ -25,6 +25,7 @@ use crate::Provisioning;
 use crate::beside::{document_at, document_of_image, journal_of, temporary_of};
 use crate::error::DeviceError;
 use crate::file_id::FileId;
+use crate::folder::LocalFolder;
 use crate::image::{id_of, lock};
 use crate::limits::{DIRECT_ALIGNMENT_MAX, PREALLOCATE_CHUNK, ZERO_CHUNK};
 use crate::open::check_device_size;
@@ -145,6 +146,7 @@ pub fn remove_image(path: &Path, image: FileId) -> Result<(), DeviceError> {
     for file in [temporary_of(&document), temporary_of(&journal), journal] {
         place.remove(&file)?;
     }
+    LocalFolder::beside(&document).remove_unused().ok();
     place.remove(&document)
 }
 

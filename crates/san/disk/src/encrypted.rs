@@ -59,6 +59,12 @@ impl Encrypted {
     }
 }
 
+/// A function that decrypts stored bytes in place, given their offset. Offset and length are multiples of 512.
+pub fn decrypter(key: &Key) -> impl Fn(u64, &mut [u8]) + Send + Sync + use<> {
+    let cipher = Xts::new(key);
+    move |offset, bytes| cipher.decrypt(offset / UNIT as u64, bytes)
+}
+
 /// Checks the configured key, or its absence, against the key check in the device's state. A blank
 /// device without a key check adopts the key. Returns `true` if the state changed: it must be saved
 /// before anything is written. Blocks.

@@ -2,10 +2,16 @@
 //!
 //! The crash simulation of `lun` implements these traits in memory.
 
+pub(crate) mod ioctl;
+mod local;
+pub(crate) mod local_file;
+
 use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
+
+pub use local::LocalFolder;
 
 /// An open file or block device.
 pub trait File: Any + Send + Sync + fmt::Debug {

@@ -104,10 +104,10 @@ mod tests;
 mod wanted;
 
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
-pub use create::writer::{ImageWriter, write_image};
+pub use create::writer::{ImageWriter, clone_image, write_image};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};
-pub use encrypted::{Encrypted, Key, NoKey, verify_key};
+pub use encrypted::{Encrypted, Key, NoKey, decrypter, verify_key};
 pub use error::DeviceError;
 pub use fault::Fault;
 pub use file_id::FileId;

@@ -2,6 +2,7 @@
 //! journal of atomic writes. Other back ends have none of these.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use san_config::CacheMode;
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,11 @@ impl Stamp {
 pub trait FileMaintenance {
     /// The open image or ISO file; `None` for a block device.
     fn file(&self) -> Option<FileId>;
+
+    /// Blocking access to the stored bytes, below encryption. The handle keeps the device open.
+    fn stored_data(&self) -> Option<Arc<dyn crate::folder::File>> {
+        None
+    }
 
     /// The stamp that an image had when it was locked, before opening changed it. `None` for other devices.
     fn stamp_at_open(&self) -> Option<Stamp> {

@@ -184,6 +184,7 @@ fn document(seed: u64) -> Beside {
         paths: Vec::new(),
         writers: None,
         contents: None,
+        snapshots: None,
         key_check: Some(scsi::epoch::Hex([7; 16])),
         erasing: serde_json::from_value(serde_json::json!({ "method": "block" })).unwrap(),
     }

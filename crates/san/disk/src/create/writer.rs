@@ -7,12 +7,13 @@ use std::path::Path;
 
 use rustix::fs::Advice;
 
-use super::{begin_image, failed, fullness, remove_image};
+use super::{Pending, begin_image, failed, fullness, remove_image};
 use crate::beside::{Beside, BesideStore};
 use crate::encrypted::Key;
 use crate::encrypted::xts::{UNIT, Xts};
 use crate::error::DeviceError;
 use crate::file_id::FileId;
+use crate::folder::{self, local_file::LocalFile};
 use crate::{Backing, Provisioning};
 
 /// Runs of zeros of this size stay unallocated.
@@ -103,6 +104,37 @@ pub fn write_image(
         return Err(DeviceError::Cancelled { path: path.into() });
     }
     drop(writer);
+    finish(pending, size, key)
+}
+
+/// Creates an image with a new identity, into which `copy` copies or reflinks the stored bytes of `source`. `key` is
+/// the key of those bytes. Blocks.
+///
+/// # Errors
+/// As [`create_image`](super::create_image), and the error of `copy`. Nothing is left behind.
+pub fn clone_image<E: From<DeviceError>>(
+    path: &Path,
+    size: u64,
+    source: &dyn folder::File,
+    key: Option<&Key>,
+    copy: impl FnOnce(&dyn folder::File) -> Result<(), E>,
+) -> Result<FileId, E> {
+    let pending = begin_image(path, size)?;
+    let file = rustix::io::fcntl_dupfd_cloexec(&pending.file, 0)
+        .map_err(failed(path, "opening the file"))?;
+    let file = LocalFile(file.into());
+    let resize =
+        |len| rustix::fs::ftruncate(&file.0, len).map_err(failed(path, "setting the size"));
+    resize(0)?;
+    file.match_attributes(source);
+    resize(size)?;
+    copy(&file)?;
+    drop(file);
+    Ok(finish(pending, size, key)?)
+}
+
+fn finish(pending: Pending<'_>, size: u64, key: Option<&Key>) -> Result<FileId, DeviceError> {
+    let path = pending.path;
     rustix::fs::fsync(&pending.file)
         .map_err(|errno| fullness(path, "syncing the file", size, errno))?;
     let image = pending.finish()?;

@@ -56,6 +56,7 @@ mod mode;
 mod reads;
 mod reserve;
 mod space;
+mod stored;
 mod sync;
 mod transfer;
 mod turn;
@@ -73,6 +74,7 @@ pub(crate) use generation::{Generation, Plan, reopen};
 pub(crate) use journal::Layout;
 pub(crate) use mode::{now, prepare_write_back};
 pub(crate) use reserve::Reserve;
+pub(crate) use stored::StoredData;
 pub(crate) use sync::Witnesses;
 pub(crate) use zero::Method;
 
@@ -443,6 +445,10 @@ impl Disk for FileDisk {
 impl FileMaintenance for FileDisk {
     fn file(&self) -> Option<FileId> {
         self.core.traits.id
+    }
+
+    fn stored_data(&self) -> Option<Arc<dyn crate::folder::File>> {
+        Some(Arc::new(StoredData(Arc::clone(&self.core))))
     }
 
     fn stamp_at_open(&self) -> Option<Stamp> {
