@@ -12,9 +12,10 @@ use scsi::{Attention, Medium, Unit};
 use crate::error::chain;
 use crate::exposure::Exposure;
 use crate::settings;
+use crate::snapshot::Snapshots;
 use crate::stack::{Encryption, Stack};
 use crate::store::{self, Durable};
-use crate::unit::LogicalUnit;
+use crate::unit::{LogicalUnit, open_snapshots};
 use crate::writers;
 
 /// The key that the settings name for a device, or why it is not available.
@@ -79,9 +80,17 @@ pub fn assemble(
     if let Some(disk) = disk {
         flush_if_write_through(disk, &durable.state);
     }
+    let catalogue = store::catalogue::decode(&durable)?;
     let trouble = stack.as_ref().err().cloned();
     let depth = settings::depth(device);
-    let unit = LogicalUnit::new(device.name.clone(), stack.ok(), unit, depth, durable);
+    let unit = LogicalUnit::new(
+        device.name.clone(),
+        stack.ok(),
+        unit,
+        depth,
+        durable,
+        catalogue,
+    );
     unit.set_trouble(trouble);
     Ok(unit)
 }
@@ -97,6 +106,8 @@ pub struct Reopened {
     unchanged: bool,
     /// It is a RAM disk whose data was lost with another process.
     is_empty: bool,
+    /// A rollback was interrupted.
+    is_half_restored: bool,
 }
 
 impl Reopened {
@@ -109,6 +120,7 @@ impl Reopened {
         device: &Device,
         data_dir: &Path,
         known: &Durable,
+        snapshots: &Arc<Snapshots>,
         (disk, key): (Arc<dyn Disk>, DeviceKey),
     ) -> Result<Self, String> {
         let store = store::for_device(device, data_dir).map_err(|error| chain(&error))?;
@@ -148,7 +160,8 @@ impl Reopened {
         flush_if_write_through(stack.top().as_ref(), &durable.state);
         Ok(Self {
             is_empty: is_empty(device, &durable.state)?,
-            stack,
+            stack: open_snapshots(snapshots, store::catalogue::decode(&durable)?, stack),
+            is_half_restored: snapshots.pending_rollback().is_some(),
             durable,
             unchanged,
         })
@@ -172,6 +185,9 @@ impl Reopened {
         }
         if self.is_empty {
             applied.unit.medium = Medium::Absent;
+        }
+        if self.is_half_restored {
+            applied.unit.medium = Medium::Stuck;
         }
         applied
     }

@@ -102,4 +102,11 @@ pub async fn close(unit: Arc<LogicalUnit>) {
     drop(durable);
     // Whoever erases it may have one more operation under way, and nobody can have the device before that has ended.
     drop(unit.errand.lock().await);
+    close_snapshots(&unit).await;
+}
+
+/// Records a clean stop of changed-block tracking, and releases the snapshot engine's handles of the device.
+pub async fn close_snapshots(unit: &LogicalUnit) {
+    let snapshots = Arc::clone(&unit.snapshots);
+    let _ = tokio::task::spawn_blocking(move || snapshots.close()).await;
 }

@@ -76,6 +76,11 @@ impl Stack {
         &self.top
     }
 
+    /// The disk below all layers.
+    pub(crate) fn back_end(&self) -> &Arc<dyn Disk> {
+        &self.back_end
+    }
+
     /// The image or ISO file at the bottom.
     pub(crate) fn file(&self) -> Option<FileId> {
         self.back_end.maintenance()?.file()

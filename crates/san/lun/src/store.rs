@@ -4,6 +4,7 @@
 //! replaced only by compare-and-save. [`LocalState`] describes one host's cache and memory. In
 //! memory, a unit holds both in one [`Beside`].
 
+pub(crate) mod catalogue;
 mod sidecar;
 
 use std::fmt;
@@ -39,6 +40,8 @@ pub struct SharedState {
     pub key_check: Option<scsi::epoch::Hex<16>>,
     /// Progress of a SANITIZE or FORMAT UNIT.
     pub erasing: Option<scsi::erasing::Saved>,
+    /// The snapshot catalogue.
+    pub snapshots: Option<serde_json::Value>,
 }
 
 /// State of a LUN that concerns only this host.
@@ -157,6 +160,7 @@ fn split(state: Beside) -> (SharedState, LocalState) {
         contents,
         key_check,
         erasing,
+        snapshots,
     } = state;
     let shared = SharedState {
         serial,
@@ -167,6 +171,7 @@ fn split(state: Beside) -> (SharedState, LocalState) {
         paths,
         key_check,
         erasing,
+        snapshots,
     };
     (shared, LocalState { writers, contents })
 }
@@ -181,6 +186,7 @@ fn join(shared: SharedState, local: LocalState) -> Beside {
         paths,
         key_check,
         erasing,
+        snapshots,
     } = shared;
     let LocalState { writers, contents } = local;
     Beside {
@@ -194,5 +200,6 @@ fn join(shared: SharedState, local: LocalState) -> Beside {
         contents,
         key_check,
         erasing,
+        snapshots,
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use disk::folder::LocalFolder;
 use disk::{Beside, Disk, FileId};
 use parking_lot::Mutex;
 use scsi::{Medium, Nexus, Unit};
@@ -16,8 +17,10 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use crate::counters::Counters;
 use crate::gate::Gate;
 use crate::limits;
+use crate::snapshot::{Catalogue, Image, Snapshots};
 use crate::stack::Stack;
 use crate::store::Durable;
+use crate::store::catalogue::InState;
 use crate::writers::{self, Doubt};
 
 /// A place among the requests to the control plane; free again when this is dropped.
@@ -58,6 +61,8 @@ pub struct LogicalUnit {
     pub counters: Arc<Counters>,
     /// Space beneath it has run short, and that was told.
     pub is_short: AtomicBool,
+    /// Snapshots and changed-block tracking.
+    pub snapshots: Arc<Snapshots>,
 }
 
 impl LogicalUnit {
@@ -68,7 +73,17 @@ impl LogicalUnit {
         mut unit: Unit,
         depth: usize,
         durable: Durable,
+        catalogue: Catalogue,
     ) -> Self {
+        let doubt = stack.is_some().then(|| Doubt::new(durable.state.clone()));
+        let folder = Arc::new(LocalFolder::beside(&durable.path));
+        let durable = Arc::new(tokio::sync::Mutex::new(durable));
+        let store = Arc::new(InState(Arc::clone(&durable)));
+        let snapshots = Snapshots::new(&name, folder, store, catalogue.clone());
+        let stack = stack.map(|stack| open_snapshots(&snapshots, catalogue, stack));
+        if snapshots.pending_rollback().is_some() {
+            unit.medium = Medium::Stuck;
+        }
         let counters = Arc::<Counters>::default();
         if let Some(stack) = &stack {
             counters.measure(stack.top().as_ref());
@@ -77,12 +92,13 @@ impl LogicalUnit {
         Self {
             name,
             file: Mutex::new(stack.as_ref().and_then(Stack::file)),
-            doubt: Mutex::new(stack.is_some().then(|| Doubt::new(durable.state.clone()))),
+            doubt: Mutex::new(doubt),
             stack: ArcSwapOption::new(stack.map(Arc::new)),
             published: ArcSwap::from_pointee(unit),
             gate: Gate::new(depth),
             places: Arc::new(Semaphore::new(limits::UNIT_REQUESTS_MAX)),
-            durable: Arc::new(tokio::sync::Mutex::new(durable)),
+            durable,
+            snapshots,
             eraser: Arc::default(),
             errand: tokio::sync::Mutex::default(),
             trouble: Mutex::new(None),
@@ -225,4 +241,21 @@ impl LogicalUnit {
     pub fn is_stuck(&self) -> bool {
         self.stuck.load(Ordering::SeqCst)
     }
+}
+
+/// Recovers the snapshots and the tracking of an opened device, and adds their layers. Blocks.
+pub(crate) fn open_snapshots(
+    snapshots: &Arc<Snapshots>,
+    catalogue: Catalogue,
+    stack: Stack,
+) -> Stack {
+    let disk = Arc::clone(stack.back_end());
+    let Some(file) = disk
+        .maintenance()
+        .and_then(disk::FileMaintenance::stored_data)
+    else {
+        return stack;
+    };
+    snapshots.open(catalogue, Image { disk, file });
+    snapshots.layers().into_iter().fold(stack, Stack::with)
 }

@@ -1,0 +1,48 @@
+//! Keeps the snapshot catalogue in a unit's state store.
+
+use std::io;
+use std::sync::Arc;
+
+use disk::{BesideError, DeviceError};
+use tokio::sync::Mutex;
+
+use super::{Durable, StoreError};
+use crate::error::chain;
+use crate::snapshot::{Catalogue, CatalogueStore};
+
+/// Saves under the unit's change lock.
+#[derive(Debug)]
+pub(crate) struct InState(pub(crate) Arc<Mutex<Durable>>);
+
+impl CatalogueStore for InState {
+    fn save(&self, catalogue: &Catalogue) -> io::Result<()> {
+        let value = (!catalogue.is_empty())
+            .then(|| serde_json::to_value(catalogue))
+            .transpose()?;
+        let mut durable = self.0.blocking_lock();
+        let mut state = durable.state.clone();
+        state.snapshots = value;
+        durable.save(state).map_err(|error| {
+            let kind = match &error {
+                StoreError::Device(DeviceError::Beside(BesideError::Save { source, .. })) => {
+                    source.kind()
+                }
+                _ => io::ErrorKind::Other,
+            };
+            io::Error::new(kind, chain(&error))
+        })
+    }
+}
+
+/// Decodes the catalogue of a loaded state.
+pub(crate) fn decode(durable: &Durable) -> Result<Catalogue, String> {
+    let Some(value) = durable.state.snapshots.clone() else {
+        return Ok(Catalogue::default());
+    };
+    serde_json::from_value(value).map_err(|error| {
+        format!(
+            "cannot read the snapshot catalogue in {} ({error}); use the release that wrote it",
+            durable.path.display()
+        )
+    })
+}
