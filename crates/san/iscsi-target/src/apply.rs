@@ -154,6 +154,7 @@ impl Service {
         for (old, device, unit) in kept(&before, &config) {
             allowed(old, device, unit)?;
         }
+        self.check_snapshots_allow(&before, &config)?;
         fits_memory(&before.config, &config)?;
         let mut ready = Ready::default();
         self.open_new(&before, &config, &secrets, &mut ready)

@@ -31,6 +31,7 @@ use crate::message::{ControlRequest, Farewell, Reply, ShardHandle, ShardMessage,
 use crate::notice::Notice;
 use crate::registry::{Registry, SessionShared};
 use crate::secrets::Renewal;
+use crate::snapshot::Claims;
 
 /// What shards and the control plane share.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub(crate) struct Shared {
     admissions: Arc<Semaphore>,
     /// Bounds on connections that are not sessions.
     pub(crate) door: Arc<Door>,
+    /// Running snapshot operations.
+    pub(crate) claims: Claims,
 }
 
 impl Shared {
@@ -64,6 +67,7 @@ impl Shared {
             clock,
             drain_time,
             door: Arc::new(Door::new(getrlimit(Resource::Nofile).current)),
+            claims: Claims::default(),
             admissions: Arc::new(Semaphore::new(limits::ADMISSIONS_MAX)),
         }
     }
@@ -280,6 +284,9 @@ impl Control {
             }
             _ => scsi::change::apply(&unit.published(), nexus, change)?,
         };
+        if let Change::Erase(order) = change {
+            self.check_erase(unit, &order.method)?;
+        }
         self.note(unit, nexus, &applied);
         let mut done = self.luns.commit(unit, durable, applied, Some(reply)).await;
         if matches!((&done, change), (Err(Failure::Overdue), Change::Erase(_))) {

@@ -349,6 +349,16 @@ impl Eraser {
 
     /// The old key goes, and the device gets the new one.
     async fn exchange_key(&mut self) -> Result<(), Stop> {
+        if let Some((tracker, disk)) = self.unit.snapshots.tracker().zip(self.unit.disk()) {
+            // A new key changes every block without a write.
+            let all = [disk::Extent {
+                offset: 0,
+                len: disk.geometry().bytes(),
+            }];
+            blocking(move || tracker.mark(&all))
+                .await
+                .map_err(|_| Stop::Later)?;
+        }
         let known = self.locked().await?.state.key_check;
         let (name, mut key) = self.key()?;
         if Some(key.check()) == known {

@@ -97,6 +97,7 @@
 
 pub mod limits;
 pub mod provision;
+pub mod snapshot;
 
 mod apply;
 mod control;

@@ -122,6 +122,14 @@ pub const OPEN_RETRY: Duration = Duration::from_secs(2);
 pub const OPERATORS_PATIENCE: Duration = Duration::from_secs(1);
 /// Interval at which the free space for thin images is checked.
 pub const SPACE_LOOK: Duration = Duration::from_secs(10);
+/// Timeout for draining running I/O when a snapshot is taken. After it, the snapshot fails and I/O continues.
+pub const SNAPSHOT_DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
+/// Timeout for the disk checks before a snapshot listing, and for canceling snapshot operations at shutdown.
+pub const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Devices in one consistency group.
+pub const SNAPSHOT_GROUP_MAX: usize = 64;
+/// Size of the reserve file of a device with snapshots. It is released to delete snapshots on a full file system.
+pub const SNAPSHOT_RESERVE_BYTES: u64 = 16 << 20;
 /// TCP listen backlog per portal.
 pub const LISTEN_BACKLOG: i32 = 1024;
 /// Events of the iSCSI service that are queued for the event log. Further events are counted and dropped.

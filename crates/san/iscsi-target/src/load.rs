@@ -149,6 +149,7 @@ impl Service {
             broken => {
                 if broken.is_some() {
                     drop(broken);
+                    self.check_no_snapshot_work(unit, "reopen the device")?;
                     self.let_go(unit).await?;
                     was_open = true;
                 }
@@ -160,6 +161,10 @@ impl Service {
                 Err(error) => Err(self.not_loaded(unit, error, was_open)),
                 Ok(()) => Ok(()),
             };
+        }
+        self.settle_snapshot_groups().await;
+        if self.is_rolling_back(unit) {
+            return told.and(self.load_with_rollback(unit).await);
         }
         if asked {
             self.accept_contents(unit, device).await?;
@@ -316,6 +321,12 @@ impl Service {
         device: &Device,
         opened: Option<Arc<dyn Disk>>,
     ) -> Result<(), ServiceError> {
+        let closed = timeout(
+            self.shared().drain_time,
+            lun::persist::close_snapshots(unit),
+        )
+        .await;
+        closed.map_err(|_| not_switched(&device.name))?;
         let disk = match opened {
             Some(disk) => disk,
             None => {
@@ -329,8 +340,9 @@ impl Service {
         let (backed, data_dir) = (device.clone(), self.inner.options.data_dir.clone());
         let key = devices::key_of(device, &self.shared().exports.load().secrets);
         let (claim, counters) = (Arc::clone(&disk), Arc::clone(&unit.counters));
+        let snapshots = Arc::clone(&unit.snapshots);
         let taking = blocking(move || {
-            let taken = Reopened::load(&backed, &data_dir, &durable, (disk, key));
+            let taken = Reopened::load(&backed, &data_dir, &durable, &snapshots, (disk, key));
             counters.measure(claim.as_ref());
             drop(claim);
             (durable, taken)
@@ -384,6 +396,7 @@ impl Service {
         device: &Device,
         disk: Arc<dyn Disk>,
     ) -> Result<(), ServiceError> {
+        self.check_not_copying(unit, "read the disk's size again")?;
         let taken = self.open_alone(device, move |_| disk.grow(None)).await;
         let geometry = match taken.map_err(|reason| reason.of(device))? {
             Ok(geometry) => geometry,
@@ -443,6 +456,12 @@ impl Service {
                     reason: reason.to_owned(),
                     fault: Fault::Other,
                 });
+            }
+            if service.is_rolling_back(&unit) {
+                return Err(crate::snapshot::in_use(
+                    &unit,
+                    "cannot eject the medium during a rollback",
+                ));
             }
             service.change_medium(&unit, Medium::Ejected).await?;
             // The next change need not wait for this disk.

@@ -117,6 +117,16 @@ impl Service {
         // A device that does not answer must not keep a right alive that was taken away.
         let (followed, refreshed) = tokio::join!(self.follow_all(&after), self.refresh_all(&after));
         let retired = self.retire_all(&before, &after).await;
+        if ready
+            .units
+            .values()
+            .any(|unit| crate::snapshot::has_any(unit))
+        {
+            self.settle_snapshot_groups().await;
+        }
+        for unit in ready.units.values() {
+            self.resume_rollback(unit);
+        }
         followed.or(refreshed).or(retired).map_or(Ok(()), Err)
     }
 

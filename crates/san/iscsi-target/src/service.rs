@@ -26,6 +26,7 @@ use crate::opening::Opens;
 use crate::provision::{Fault, FileId};
 use crate::secrets::{Renewal, Secrets};
 use crate::shard;
+use crate::space::SpaceWatch;
 
 /// How to run.
 #[derive(Clone, Debug)]
@@ -305,6 +306,7 @@ pub(crate) struct Inner {
     pub(crate) operators: Arc<tokio::sync::Mutex<Listeners>>,
     pub(crate) opens: Opens,
     pub(crate) isns: Registrar,
+    pub(crate) space: SpaceWatch,
     /// What was taken out and had commands that did not end; a stop names what still has.
     pub(crate) retired: Mutex<Vec<Weak<LogicalUnit>>>,
     started: Instant,
@@ -364,6 +366,7 @@ impl Service {
                 operators: Arc::default(),
                 opens: Opens::default(),
                 isns: Registrar::default(),
+                space: SpaceWatch::default(),
                 retired: Mutex::default(),
                 started: clock(),
                 kind,

@@ -1,4 +1,4 @@
-//! Space beneath thin images: asked for now and then, and told when it runs short.
+//! Space beneath thin images and snapshots: asked for now and then, and told when it runs short.
 //!
 //! A file system that does not answer keeps one thread, and none of the devices on others waiting.
 
@@ -10,60 +10,77 @@ use lun::{BarrierRequest, LogicalUnit};
 use parking_lot::Mutex;
 use scsi::change::Selector;
 use scsi::{Attention, Figures};
+use tokio::task::JoinHandle;
 
 use crate::apply::blocking;
 use crate::limits;
 use crate::notice::Notice;
 use crate::service::{Inner, Service};
+use crate::snapshot;
 
 /// A file system, as a device number.
 type FileSystem = (u32, u32);
 
-/// File systems that are being asked.
-type Asked = Arc<Mutex<HashSet<FileSystem>>>;
+/// State of the periodic check.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceWatch {
+    /// File systems that are being checked.
+    asked: Mutex<HashSet<FileSystem>>,
+    /// The last result for each device that has snapshots.
+    pub(crate) snapshots: Mutex<HashMap<String, snapshot::Measured>>,
+}
 
 impl Service {
     /// Ends with the service.
     pub(crate) async fn watch_space(inner: Weak<Inner>) {
-        let asked = Asked::default();
         while let Some(inner) = inner.upgrade() {
-            Self { inner }.look_at_space(&asked);
+            Self { inner }.look_at_space();
             tokio::time::sleep(limits::SPACE_LOOK).await;
         }
     }
 
-    fn look_at_space(&self, asked: &Asked) {
-        let exports = self.shared().exports.load();
+    /// Starts one task for each file system that has thin images or snapshots.
+    pub(crate) fn look_at_space(&self) -> Vec<JoinHandle<()>> {
+        let (exports, watch) = (self.shared().exports.load(), &self.inner.space);
+        let has_snapshots = |name: &String| {
+            exports
+                .units
+                .get(name)
+                .is_some_and(|unit| snapshot::has_any(unit))
+        };
+        watch.snapshots.lock().retain(|name, _| has_snapshots(name));
         let mut lying: HashMap<FileSystem, Vec<Arc<LogicalUnit>>> = HashMap::new();
-        let thin = |unit: &&Arc<LogicalUnit>| unit.counters.space().is_some();
-        for unit in exports.units.values().filter(thin) {
-            if let Some(file) = unit.file() {
-                let units = lying.entry(file.file_system()).or_default();
-                units.push(Arc::clone(unit));
+        for unit in exports.units.values() {
+            if unit.counters.space().is_some() || snapshot::has_any(unit) {
+                // Block devices have no file; their snapshots are all in the data directory.
+                let place = unit.file().map_or((0, 0), |file| file.file_system());
+                lying.entry(place).or_default().push(Arc::clone(unit));
             }
         }
-        for (place, units) in lying {
-            if !asked.lock().insert(place) {
-                continue;
+        lying.retain(|place, _| watch.asked.lock().insert(*place));
+        let start = |(place, units)| {
+            tokio::spawn(Self::check_space(Arc::downgrade(&self.inner), place, units))
+        };
+        lying.into_iter().map(start).collect()
+    }
+
+    async fn check_space(inner: Weak<Inner>, place: FileSystem, units: Vec<Arc<LogicalUnit>>) {
+        let measure = |unit: Arc<LogicalUnit>| {
+            if let Some(disk) = unit.disk() {
+                unit.counters.measure(disk.as_ref());
             }
-            let (inner, asked) = (Arc::downgrade(&self.inner), Arc::clone(asked));
-            tokio::spawn(async move {
-                let measured = blocking(move || {
-                    for unit in &units {
-                        if let Some(disk) = unit.disk() {
-                            unit.counters.measure(disk.as_ref());
-                        }
-                    }
-                    units
-                });
-                let measured = measured.await.unwrap_or_default();
-                asked.lock().remove(&place);
-                let Some(inner) = inner.upgrade() else { return };
-                let service = Self { inner };
-                for unit in &measured {
-                    service.judge_space(unit).await;
-                }
-            });
+            (snapshot::inspect(&unit), unit)
+        };
+        let measured = blocking(move || units.into_iter().map(measure).collect::<Vec<_>>());
+        let measured = measured.await.unwrap_or_default();
+        let Some(inner) = inner.upgrade() else { return };
+        inner.space.asked.lock().remove(&place);
+        let service = Self { inner };
+        for (space, unit) in measured {
+            service.judge_space(&unit).await;
+            if let Some(space) = space {
+                service.record_snapshot_space(&unit, space).await;
+            }
         }
     }
 
@@ -81,9 +98,14 @@ impl Service {
         if unit.is_short.swap(true, Ordering::Relaxed) {
             return;
         }
+        self.warn_of_space(unit, space.available).await;
+    }
+
+    /// Records the low-space event and raises the threshold unit attention.
+    pub(crate) async fn warn_of_space(&self, unit: &Arc<LogicalUnit>, available: u64) {
         self.shared().tell(Notice::SpaceShort {
             device: unit.name.clone(),
-            available: space.available,
+            available,
         });
         let work = BarrierRequest {
             attentions: vec![(Selector::All, Attention::ThinThreshold)],

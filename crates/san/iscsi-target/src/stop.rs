@@ -89,6 +89,7 @@ impl Service {
             let running = self.inner.control.shards.iter();
             left.shards = running.filter(|shard| !shard.has_ended()).count();
         }
+        let _ = timeout(limits::SNAPSHOT_WAIT_MAX, self.shared().claims.idle()).await;
         let exports = self.shared().exports.load_full();
         let is_stuck =
             |unit: &LogicalUnit| left.shards > 0 && (unit.gate.running() > 0 || unit.zombies() > 0);
@@ -167,7 +168,12 @@ impl Service {
 
     /// Flushes a device that nobody uses any more, and notes beside it that nothing is in doubt.
     pub(crate) async fn make_stable(&self, unit: &Arc<LogicalUnit>) -> Result<(), Unstable> {
-        let stable = timeout(self.inner.options.flush_time, flush(unit)).await;
+        let flush_and_close = async {
+            flush(unit).await?;
+            lun::persist::close_snapshots(unit).await;
+            Ok(())
+        };
+        let stable = timeout(self.inner.options.flush_time, flush_and_close).await;
         let stable = stable.unwrap_or(Err(Unstable::Overdue));
         if let Err(why) = &stable {
             tracing::error!(device = %unit.name, ?why, "the final flush failed");

@@ -1,0 +1,95 @@
+//! Records which snapshot operations run on each device, so that conflicting changes can be refused.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// A snapshot operation.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Operation {
+    Create,
+    Rollback,
+    StopTracking,
+    Clone,
+    /// A short operation, such as a deletion.
+    Update,
+}
+
+impl Operation {
+    /// At most one exclusive operation runs on a device.
+    const fn is_exclusive(self) -> bool {
+        matches!(self, Self::Create | Self::Rollback | Self::StopTracking)
+    }
+
+    pub(super) const fn describe(self) -> &'static str {
+        match self {
+            Self::Create => "a snapshot is being created",
+            Self::Rollback => "a rollback is running",
+            Self::StopTracking => "changed-block tracking is being turned off",
+            Self::Clone => "a snapshot is being cloned",
+            Self::Update => "a snapshot command is running",
+        }
+    }
+}
+
+/// The running operations of all devices.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Claims(Arc<Mutex<Vec<(String, Operation)>>>, Arc<Notify>);
+
+/// An entry in [`Claims`], removed on drop.
+#[derive(Debug)]
+pub(super) struct Claim {
+    claims: Claims,
+    entry: (String, Operation),
+}
+
+impl Claims {
+    /// Registers an operation, or returns the operation that conflicts with it.
+    pub(super) fn take(&self, device: &str, operation: Operation) -> Result<Claim, Operation> {
+        let mut all = self.0.lock();
+        let exclusive = all
+            .iter()
+            .find(|(name, other)| name == device && other.is_exclusive());
+        if let Some((_, other)) = exclusive.filter(|_| operation.is_exclusive()) {
+            return Err(*other);
+        }
+        let entry = (device.to_owned(), operation);
+        all.push(entry.clone());
+        Ok(Claim {
+            claims: self.clone(),
+            entry,
+        })
+    }
+
+    /// An operation that runs on the device; the exclusive one if there is one.
+    pub(super) fn running(&self, device: &str) -> Option<Operation> {
+        let all = self.0.lock();
+        let own = all.iter().filter(|(name, _)| name == device);
+        own.map(|(_, operation)| *operation)
+            .max_by_key(|operation| operation.is_exclusive())
+    }
+
+    /// Waits until no operation runs.
+    pub(crate) async fn idle(&self) {
+        while !self.0.lock().is_empty() {
+            self.1.notified().await;
+        }
+    }
+
+    /// The exclusive operation that runs on the device.
+    pub(super) fn exclusive(&self, device: &str) -> Option<Operation> {
+        self.running(device)
+            .filter(|operation| operation.is_exclusive())
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut all = self.claims.0.lock();
+        if let Some(index) = all.iter().position(|entry| *entry == self.entry) {
+            all.swap_remove(index);
+        }
+        self.claims.1.notify_one();
+    }
+}

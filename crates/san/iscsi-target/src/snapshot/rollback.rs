@@ -1,0 +1,261 @@
+//! Rolls a device back to a snapshot.
+//!
+//! The LUN is NOT READY from before the safety snapshot until the intent in the catalogue is cleared. So the safety
+//! snapshot has every write, and no initiator reads a half-restored image.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use lun::{LogicalUnit, Overdue};
+use san_config::snapshot::{SnapshotInfo, SnapshotState};
+use scsi::Medium;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::claims::Operation;
+use super::error::{ErrorKind, Result, refuse};
+use super::{NewSnapshot, Progress, on_thread};
+use crate::apply::to_the_end;
+use crate::limits::SNAPSHOT_WAIT_MAX;
+use crate::notice::Notice;
+use crate::provision::Fault;
+use crate::service::{Service, ServiceError, failed, not_switched};
+
+const SAFETY_PREFIX: &str = "before-rollback-";
+
+impl Service {
+    /// Rolls a device back, and returns the safety snapshot of its previous data. Only the safety snapshot can be
+    /// canceled. A rollback that replaces an unfinished one takes no new safety snapshot.
+    ///
+    /// # Errors
+    /// [`ErrorKind::InUse`] with sessions or a running cluster role. If restoring fails, the LUN stays NOT READY.
+    pub async fn rollback_snapshot(
+        &self,
+        device: &str,
+        name: &str,
+        progress: Progress,
+    ) -> Result<SnapshotInfo> {
+        let (service, device, name) = (self.clone(), device.to_owned(), name.to_owned());
+        to_the_end(async move {
+            let (unit, _claim) = service.claim(&device, Operation::Rollback).await?;
+            let _in_use = service.open_snapshot(&device, &name).await?;
+            service.check_usable(&unit).await?;
+            service.check_rollback(&unit)?;
+            let medium = service.go_not_ready(&unit, &name).await?;
+            let restored = async {
+                let safety = service
+                    .safety_snapshot(&unit, &name, Arc::clone(&progress))
+                    .await?;
+                service.restore(&unit, name.clone(), progress).await?;
+                Ok(safety)
+            };
+            let restored = restored.await;
+            service.end_rollback(&unit, medium, restored).await
+        })
+        .await
+    }
+
+    /// Whether a rollback is running or unfinished.
+    pub(crate) fn is_rolling_back(&self, unit: &LogicalUnit) -> bool {
+        self.shared().claims.exclusive(&unit.name) == Some(Operation::Rollback)
+            || unit.snapshots.pending_rollback().is_some()
+    }
+
+    /// Resumes an unfinished rollback in the background. The caller holds the operators' lock.
+    pub(crate) fn resume_rollback(
+        &self,
+        unit: &Arc<LogicalUnit>,
+    ) -> Option<JoinHandle<Result<()>>> {
+        unit.disk()?;
+        let claim = self
+            .shared()
+            .claims
+            .take(&unit.name, Operation::Rollback)
+            .ok()?;
+        let name = unit.snapshots.pending_rollback()?;
+        unit.set_trouble(Some(running(&name)));
+        let (service, unit) = (self.clone(), Arc::clone(unit));
+        Some(tokio::spawn(async move {
+            let _claim = claim;
+            let restored = service.restore(&unit, name, Arc::new(|_, _| true)).await;
+            service
+                .end_rollback(&unit, Medium::Present, restored)
+                .await?;
+            service.shared().tell(Notice::DeviceReady {
+                device: unit.name.clone(),
+            });
+            Ok(())
+        }))
+    }
+
+    /// Loading a device resumes its rollback. Succeeds only if the device is then ready.
+    pub(crate) async fn load_with_rollback(
+        &self,
+        unit: &Arc<LogicalUnit>,
+    ) -> std::result::Result<(), ServiceError> {
+        if let Some(resumed) = self.resume_rollback(unit)
+            && let Ok(Ok(Ok(()))) = timeout(SNAPSHOT_WAIT_MAX, resumed).await
+        {
+            return Ok(());
+        }
+        let reason = unit
+            .trouble()
+            .unwrap_or_else(|| Operation::Rollback.describe().to_owned());
+        Err(ServiceError::Device {
+            device: unit.name.clone(),
+            reason,
+            fault: Fault::Other,
+        })
+    }
+
+    fn check_rollback(&self, unit: &Arc<LogicalUnit>) -> Result<()> {
+        let (exports, published) = (self.shared().exports.load(), unit.published());
+        let cannot = |kind, reason: &str| {
+            refuse(
+                kind,
+                format!("cannot roll back device {}: {reason}", unit.name),
+            )
+        };
+        if unit.disk().is_some_and(|disk| disk.features().read_only) {
+            return cannot(ErrorKind::Invalid, "it is read-only");
+        }
+        // A role keeps its registration while its paths are down, and removes it when it stops. Where guests keep the
+        // reservations, they outlast a stopped VM.
+        if published
+            .gate
+            .as_ref()
+            .is_some_and(|gate| gate.machines.is_empty())
+            && let Some(holders) = lun::status::holders(&published)
+        {
+            let reason = format!(
+                "a cluster role or VM holds it ({holders}). Stop the role; if its node is down, clear the device's \
+                 reservations"
+            );
+            return cannot(ErrorKind::InUse, &reason);
+        }
+        for session in self.shared().registry.all() {
+            let luns = exports.luns_of_session(&session).unwrap_or_default();
+            if luns.iter().any(|lun| Arc::ptr_eq(&lun.unit, unit)) {
+                let reason = format!(
+                    "{} is logged in; log out all of the device's initiators",
+                    session.nexus.initiator
+                );
+                return cannot(ErrorKind::InUse, &reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the medium state to restore afterwards.
+    async fn go_not_ready(&self, unit: &Arc<LogicalUnit>, name: &str) -> Result<Medium> {
+        let before = unit.published().medium;
+        self.set_medium(unit, Medium::Stuck).await?;
+        unit.set_trouble(Some(running(name)));
+        Ok(if before == Medium::Stuck {
+            Medium::Present
+        } else {
+            before
+        })
+    }
+
+    async fn safety_snapshot(
+        &self,
+        unit: &Arc<LogicalUnit>,
+        name: &str,
+        progress: Progress,
+    ) -> Result<SnapshotInfo> {
+        // An initiator may have logged in before the LUN became NOT READY.
+        self.check_rollback(unit)?;
+        let all = unit.snapshots.list();
+        if unit.snapshots.pending_rollback().is_some() {
+            let is_safety = |old: &SnapshotInfo| {
+                old.name.starts_with(SAFETY_PREFIX) && old.state == SnapshotState::Complete
+            };
+            return all
+                .into_iter()
+                .rfind(is_safety)
+                .map_or_else(|| self.snapshot(&unit.name, name), Ok);
+        }
+        let stem = format!(
+            "{SAFETY_PREFIX}{}",
+            Timestamp::now().strftime("%Y%m%dT%H%M%SZ")
+        );
+        let (mut safety, mut number) = (stem.clone(), 1);
+        while all.iter().any(|old| old.name == safety) {
+            number += 1;
+            safety = format!("{stem}-{number}");
+        }
+        let new = NewSnapshot {
+            name: safety.clone(),
+            ..NewSnapshot::default()
+        };
+        self.take_snapshot(std::slice::from_ref(unit), new, progress, None)
+            .await?;
+        self.snapshot(&unit.name, &safety)
+    }
+
+    /// Only a shutdown interrupts this step.
+    async fn restore(
+        &self,
+        unit: &Arc<LogicalUnit>,
+        name: String,
+        progress: Progress,
+    ) -> Result<()> {
+        let progress = self.until_shutdown(Arc::new(move |done, total| {
+            progress(done, total);
+            true
+        }));
+        let unit = Arc::clone(unit);
+        on_thread(move || {
+            unit.snapshots.recheck();
+            Ok(unit.snapshots.rollback(&name, &*progress)?)
+        })
+        .await
+    }
+
+    /// Makes the LUN ready again, unless it is half restored.
+    async fn end_rollback<T>(
+        &self,
+        unit: &Arc<LogicalUnit>,
+        medium: Medium,
+        result: Result<T>,
+    ) -> Result<T> {
+        if let (Some(name), Err(error)) = (unit.snapshots.pending_rollback(), &result) {
+            let reason = format!(
+                "the rollback to snapshot {name} is unfinished: {error}. Fix the cause and run `sanctum device load`, \
+                 or roll back to another snapshot"
+            );
+            unit.set_trouble(Some(reason.clone()));
+            self.tell_failed(&unit.name, &reason);
+            return refuse(
+                ErrorKind::Failed,
+                format!("device {} is not ready: {reason}", unit.name),
+            );
+        }
+        self.set_medium(unit, medium).await?;
+        unit.set_trouble(None);
+        result
+    }
+
+    /// Also revokes copy-offload tokens, and waits for commands that the previous state admitted.
+    async fn set_medium(&self, unit: &Arc<LogicalUnit>, medium: Medium) -> Result<()> {
+        let durable = self
+            .inner
+            .control
+            .luns
+            .locked(unit)
+            .await
+            .map_err(|Overdue| not_switched(&unit.name))?;
+        if unit.is_stuck() {
+            return Err(not_switched(&unit.name).into());
+        }
+        let mut applied = scsi::change::medium(&unit.published(), medium);
+        applied.drain = true;
+        let published = self.carry_out(unit, durable, applied).await;
+        Ok(published.map_err(|failure| failed(&unit.name, failure))?)
+    }
+}
+
+fn running(name: &str) -> String {
+    format!("a rollback to snapshot {name} is running; the device is ready when it has finished")
+}
