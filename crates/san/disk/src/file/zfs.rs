@@ -24,7 +24,7 @@ pub(crate) fn holds(file: impl AsFd) -> bool {
 }
 
 /// Whether the file was changed so recently that looking for its holes would sync the pool.
-pub(super) fn is_uncommitted(file: impl AsFd) -> bool {
+pub(crate) fn is_uncommitted(file: impl AsFd) -> bool {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime).tv_sec;
     rustix::fs::fstat(file).is_ok_and(|stat| now.abs_diff(stat.st_mtime) < COMMIT_TIME.as_secs())
 }

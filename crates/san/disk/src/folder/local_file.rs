@@ -11,7 +11,8 @@ use rustix::io::Errno;
 use super::{File, ioctl};
 use crate::file::{StoredData, zfs};
 
-/// A multiple of the block size of every file system with reflinks.
+/// Writeback starts after each run of this size, so that a long copy does not pile up dirty pages.
+const WRITEBACK_BYTES: u64 = 4 << 20;
 const BLOCK: usize = 64 << 10;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
@@ -60,15 +61,13 @@ impl File for LocalFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)?;
-        if bytes.len() >= BLOCK {
-            // Starts the writeback, so that a long copy does not pile up dirty pages.
-            rustix::fs::fadvise(
-                &self.0,
-                offset,
-                std::num::NonZero::new(bytes.len() as u64),
-                Advice::DontNeed,
-            )
-            .ok();
+        let end = offset + bytes.len() as u64;
+        if end.is_multiple_of(WRITEBACK_BYTES) {
+            let (start, len) = (
+                end.saturating_sub(WRITEBACK_BYTES),
+                std::num::NonZero::new(WRITEBACK_BYTES),
+            );
+            rustix::fs::fadvise(&self.0, start, len, Advice::DontNeed).ok();
         }
         Ok(())
     }
@@ -78,18 +77,10 @@ impl File for LocalFile {
     }
 
     fn clone_range(&self, source: &dyn File, offset: u64, len: u64) -> io::Result<()> {
-        // The kernel clones a partial block only if it ends both files, so the tail is copied.
-        let mut tail = vec![0; usize::try_from(len % BLOCK as u64).map_err(io::Error::other)?];
-        let whole = len - tail.len() as u64;
-        let from = descriptor(source)?;
-        if whole > 0 {
-            ioctl::clone_range(self.0.as_fd(), from, offset, whole)?;
+        match len {
+            0 => Ok(()),
+            _ => ioctl::clone_range(self.0.as_fd(), descriptor(source)?, offset, len),
         }
-        if !tail.is_empty() {
-            source.read_at(&mut tail, offset + whole)?;
-            self.write_at(&tail, offset + whole)?;
-        }
-        Ok(())
     }
 
     fn seek_data(&self, offset: u64) -> io::Result<Option<u64>> {

@@ -9,6 +9,8 @@ use tokio::sync::Notify;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Operation {
     Create,
+    /// The start of a temporary snapshot.
+    Backup,
     Rollback,
     StopTracking,
     Clone,
@@ -17,14 +19,22 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// At most one exclusive operation runs on a device.
-    const fn is_exclusive(self) -> bool {
-        matches!(self, Self::Create | Self::Rollback | Self::StopTracking)
+    /// Whether the operation works on the device's data or layers, and not only on existing snapshots.
+    const fn uses_device(self) -> bool {
+        !matches!(self, Self::Clone | Self::Update)
+    }
+
+    const fn conflicts_with(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Backup, Self::Backup | Self::Create) | (Self::Create, Self::Backup) => false,
+            _ => self.uses_device() && other.uses_device(),
+        }
     }
 
     pub(super) const fn describe(self) -> &'static str {
         match self {
             Self::Create => "a snapshot is being created",
+            Self::Backup => "a backup is running",
             Self::Rollback => "a rollback is running",
             Self::StopTracking => "changed-block tracking is being turned off",
             Self::Clone => "a snapshot is being cloned",
@@ -48,10 +58,8 @@ impl Claims {
     /// Registers an operation, or returns the operation that conflicts with it.
     pub(super) fn take(&self, device: &str, operation: Operation) -> Result<Claim, Operation> {
         let mut all = self.0.lock();
-        let exclusive = all
-            .iter()
-            .find(|(name, other)| name == device && other.is_exclusive());
-        if let Some((_, other)) = exclusive.filter(|_| operation.is_exclusive()) {
+        let mut own = all.iter().filter(|(name, _)| name == device);
+        if let Some((_, other)) = own.find(|(_, other)| operation.conflicts_with(*other)) {
             return Err(*other);
         }
         let entry = (device.to_owned(), operation);
@@ -62,12 +70,12 @@ impl Claims {
         })
     }
 
-    /// An operation that runs on the device; the exclusive one if there is one.
+    /// An operation that runs on the device; preferably one that uses its data.
     pub(super) fn running(&self, device: &str) -> Option<Operation> {
         let all = self.0.lock();
         let own = all.iter().filter(|(name, _)| name == device);
         own.map(|(_, operation)| *operation)
-            .max_by_key(|operation| operation.is_exclusive())
+            .max_by_key(|operation| operation.uses_device())
     }
 
     /// Waits until no operation runs.
@@ -77,10 +85,10 @@ impl Claims {
         }
     }
 
-    /// The exclusive operation that runs on the device.
-    pub(super) fn exclusive(&self, device: &str) -> Option<Operation> {
+    /// An operation that works on the data or layers of the device.
+    pub(super) fn on_device(&self, device: &str) -> Option<Operation> {
         self.running(device)
-            .filter(|operation| operation.is_exclusive())
+            .filter(|operation| operation.uses_device())
     }
 }
 

@@ -14,7 +14,7 @@ use san_config::snapshot::{
 use tokio::sync::oneshot;
 
 use super::claims::{Claim, Operation};
-use super::error::{ErrorKind, Result, busy, refuse};
+use super::error::{ErrorKind, Result, refuse};
 use super::{Opened, Progress, on_thread, space};
 use crate::apply::{blocking, to_the_end};
 use crate::limits::{SNAPSHOT_DRAIN_TIME_MAX, SNAPSHOT_GROUP_MAX, SNAPSHOT_WAIT_MAX};
@@ -57,7 +57,7 @@ impl Service {
     /// # Errors
     /// The reason why the snapshot would be refused.
     pub async fn check_snapshot(&self, new: &NewSnapshot) -> Result<()> {
-        let (units, _claims) = self.claim_group(&new.devices).await?;
+        let (units, _claims) = self.claim_group(&new.devices, Operation::Create).await?;
         self.check_new(&units, &new.name).await
     }
 
@@ -74,7 +74,7 @@ impl Service {
     ) -> Result<Vec<SnapshotInfo>> {
         let service = self.clone();
         to_the_end(async move {
-            let (units, _claims) = service.claim_group(&new.devices).await?;
+            let (units, _claims) = service.claim_group(&new.devices, Operation::Create).await?;
             service.take_snapshot(&units, new, progress, cut).await
         })
         .await
@@ -88,7 +88,7 @@ impl Service {
     pub async fn temporary_snapshots(&self, devices: &[String]) -> Result<Vec<Opened>> {
         let (service, devices) = (self.clone(), devices.to_vec());
         to_the_end(async move {
-            let (units, _claims) = service.claim_group(&devices).await?;
+            let (units, _claims) = service.claim_group(&devices, Operation::Backup).await?;
             let (keys, members) = (service.clone(), units.clone());
             let begin = move |unit: &Arc<LogicalUnit>| {
                 Ok((keys.decrypter(unit)?, Temporary::begin(&unit.snapshots)?))
@@ -185,7 +185,11 @@ impl Service {
         Ok(start.elapsed())
     }
 
-    async fn claim_group(&self, devices: &[String]) -> Result<(Units, Vec<Claim>)> {
+    async fn claim_group(
+        &self,
+        devices: &[String],
+        operation: Operation,
+    ) -> Result<(Units, Vec<Claim>)> {
         if !(1..=SNAPSHOT_GROUP_MAX).contains(&devices.len()) {
             return refuse(
                 ErrorKind::Invalid,
@@ -200,7 +204,7 @@ impl Service {
                     format!("device {device} is listed twice"),
                 );
             }
-            let (unit, claim) = self.claim(device, Operation::Create).await?;
+            let (unit, claim) = self.claim(device, operation).await?;
             if unit.snapshots.pending_rollback().is_some() {
                 let message = format!(
                     "device {device} has an unfinished rollback; load the device to resume it"
@@ -213,7 +217,7 @@ impl Service {
         Ok(claimed.into_iter().unzip())
     }
 
-    /// Checks that the data of a claimed unit is intact, and that no erase or backup works on it.
+    /// Checks that the data of a claimed unit is intact, and that no erase works on it.
     pub(super) async fn check_usable(&self, unit: &LogicalUnit) -> Result<()> {
         let device = &unit.name;
         // An erase that has not seen the claim is published under this lock.
@@ -224,9 +228,6 @@ impl Service {
             .locked(unit)
             .await
             .map_err(|Overdue| not_switched(device))?;
-        if unit.snapshots.is_filling() {
-            return busy(device, "a backup is running");
-        }
         let reason = match unit.disk().and_then(|disk| disk.broken()) {
             Some(error) => format!("{error}; check the underlying disk, then load the device"),
             None if unit.is_stuck() => "I/O on the underlying disk is not completing".to_owned(),

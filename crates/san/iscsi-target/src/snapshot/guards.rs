@@ -49,7 +49,7 @@ impl Service {
         unit: &LogicalUnit,
         action: &str,
     ) -> Result<(), ServiceError> {
-        if self.shared().claims.exclusive(&unit.name).is_some() || unit.snapshots.is_filling() {
+        if self.shared().claims.on_device(&unit.name).is_some() || unit.snapshots.is_filling() {
             return self.check_no_snapshot_work(unit, action);
         }
         Ok(())
@@ -76,7 +76,7 @@ impl Control {
     /// The caller holds the unit's change lock.
     pub(crate) fn check_erase(&self, unit: &LogicalUnit, method: &Method) -> Result<(), Response> {
         if *method == Method::Format {
-            return match self.shared.claims.exclusive(&unit.name) {
+            return match self.shared.claims.on_device(&unit.name) {
                 Some(_) => Err(Response::fault(scsi::Fault::Busy, true)),
                 None => Ok(()),
             };
@@ -98,7 +98,11 @@ fn work_on(shared: &Shared, unit: &LogicalUnit) -> Option<&'static str> {
     let is_read = || unit.snapshots.list().iter().any(|snapshot| snapshot.in_use);
     let claimed = shared.claims.running(&unit.name).map(Operation::describe);
     claimed
-        .or_else(|| unit.snapshots.is_filling().then_some("a backup is running"))
+        .or_else(|| {
+            unit.snapshots
+                .is_filling()
+                .then_some(Operation::Backup.describe())
+        })
         .or_else(|| is_read().then_some("a backup or NBD export is reading a snapshot"))
 }
 

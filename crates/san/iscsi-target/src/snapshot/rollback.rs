@@ -57,7 +57,7 @@ impl Service {
 
     /// Whether a rollback is running or unfinished.
     pub(crate) fn is_rolling_back(&self, unit: &LogicalUnit) -> bool {
-        self.shared().claims.exclusive(&unit.name) == Some(Operation::Rollback)
+        self.shared().claims.on_device(&unit.name) == Some(Operation::Rollback)
             || unit.snapshots.pending_rollback().is_some()
     }
 
@@ -118,6 +118,9 @@ impl Service {
         };
         if unit.disk().is_some_and(|disk| disk.features().read_only) {
             return cannot(ErrorKind::Invalid, "it is read-only");
+        }
+        if unit.snapshots.is_filling() {
+            return cannot(ErrorKind::InUse, Operation::Backup.describe());
         }
         // A role keeps its registration while its paths are down, and removes it when it stops. Where guests keep the
         // reservations, they outlast a stopped VM.
@@ -206,11 +209,7 @@ impl Service {
             true
         }));
         let unit = Arc::clone(unit);
-        on_thread(move || {
-            unit.snapshots.recheck();
-            Ok(unit.snapshots.rollback(&name, &*progress)?)
-        })
-        .await
+        on_thread(move || Ok(unit.snapshots.rollback(&name, &*progress)?)).await
     }
 
     /// Makes the LUN ready again, unless it is half restored.

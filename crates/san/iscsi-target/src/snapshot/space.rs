@@ -71,7 +71,7 @@ pub(crate) fn inspect(unit: &LogicalUnit) -> Option<SnapshotSpace> {
         return None;
     }
     unit.snapshots.recheck();
-    let space = measure(&unit.snapshots.directory()).ok()?;
+    let space = measure(unit.snapshots.directory()).ok()?;
     if !space.is_below(FREE_PERCENT_MIN) && space.free > SNAPSHOT_RESERVE_BYTES {
         fill_reserve(unit);
         // The last snapshot may have been deleted meanwhile.
