@@ -1,0 +1,137 @@
+//! Selects backups from a repository's listing.
+
+use std::collections::{HashMap, HashSet};
+
+use api::backup::{BackupInfo, PruneBackups};
+use api::{Code, Problem};
+use backup_protocol::{Backup, Outcome};
+use jiff::Timestamp;
+use san_config::schedule::Retention;
+
+use crate::limits::ID_DIGITS_MIN;
+use crate::worker::unexpected;
+
+pub(crate) const SCHEDULE_LABEL: &str = "schedule";
+pub(crate) const GROUP_LABEL: &str = "group";
+
+pub(crate) fn info(repository: &str, backup: Backup) -> BackupInfo {
+    let mut source = backup.source;
+    BackupInfo {
+        id: backup.id,
+        repository: repository.to_owned(),
+        host: source.host,
+        device: source.device,
+        naa: source.identity,
+        created: Timestamp::from_millisecond(source.time_ms).unwrap_or_default(),
+        size: source.size,
+        stored_bytes: backup.stored_bytes,
+        schedule: source.labels.remove(SCHEDULE_LABEL),
+        group: source.labels.remove(GROUP_LABEL),
+    }
+}
+
+pub(crate) fn listed(repository: &str, outcome: Outcome) -> Result<Vec<BackupInfo>, Problem> {
+    let Outcome::Listed(backups) = outcome else {
+        return Err(unexpected());
+    };
+    let mut backups = Vec::from_iter(backups.into_iter().map(|backup| info(repository, backup)));
+    backups.sort_by_key(|backup| backup.created);
+    Ok(backups)
+}
+
+/// The backups of each device, oldest first. A device that was created again under its old name is another device.
+pub(crate) fn by_device(backups: &[BackupInfo]) -> Vec<Vec<&BackupInfo>> {
+    let mut devices = HashMap::<_, Vec<_>>::new();
+    for backup in backups {
+        devices
+            .entry((&backup.host, &backup.device, &backup.naa))
+            .or_default()
+            .push(backup);
+    }
+    devices.into_values().collect()
+}
+
+fn not_found(what: String) -> Problem {
+    Problem::new(Code::NotFound, what).next("see `sanctum backup list`")
+}
+
+fn by_id<'a>(backups: &'a [BackupInfo], id: &str) -> Result<Option<&'a BackupInfo>, Problem> {
+    let prefix = id.to_ascii_lowercase();
+    let mut matching = (backups.iter())
+        .filter(|backup| id.len() >= ID_DIGITS_MIN && backup.id.starts_with(&prefix));
+    match (matching.next(), matching.next()) {
+        (found, None) => Ok(found),
+        _ => Err(Problem::new(
+            Code::InvalidRequest,
+            format!("several backup IDs start with {id}"),
+        )
+        .next("give the full ID from `sanctum backup list --json`")),
+    }
+}
+
+/// The backup with this ID, or the newest backup of the device with this name. The devices of `host` come first.
+pub(crate) fn find<'a>(
+    backups: &'a [BackupInfo],
+    wanted: &str,
+    host: &str,
+) -> Result<&'a BackupInfo, Problem> {
+    let named = || {
+        backups
+            .iter()
+            .rev()
+            .filter(|backup| backup.device == wanted)
+    };
+    if let Some(backup) =
+        by_id(backups, wanted)?.or_else(|| named().find(|backup| backup.host == host))
+    {
+        return Ok(backup);
+    }
+    match named().next() {
+        None => Err(not_found(format!(
+            "no backup has the ID or device name {wanted}"
+        ))),
+        Some(newest) if named().all(|backup| backup.host == newest.host) => Ok(newest),
+        Some(_) => Err(Problem::new(
+            Code::InvalidRequest,
+            format!("several hosts have backups of a device {wanted}"),
+        )
+        .next("give a backup ID from `sanctum backup list`")),
+    }
+}
+
+/// The backups that the policy does not keep, oldest first. The newest backup of each device is always kept.
+pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
+    let mut expired = Vec::new();
+    for device in by_device(backups) {
+        let times = Vec::from_iter(device.iter().map(|backup| backup.created));
+        let indexes = tasks::retention::expired(keep, &times);
+        expired.extend(indexes.into_iter().map(|index| device[index].clone()));
+    }
+    expired.sort_by_key(|backup| backup.created);
+    expired
+}
+
+/// The backups that a prune request deletes.
+pub fn to_prune(
+    mut backups: Vec<BackupInfo>,
+    request: &PruneBackups,
+) -> Result<Vec<BackupInfo>, Problem> {
+    if let Some(device) = &request.device {
+        backups.retain(|backup| backup.device == *device);
+        if backups.is_empty() {
+            return Err(not_found(format!("device {device} has no backups")));
+        }
+    }
+    let mut ids = HashSet::new();
+    for id in &request.backups {
+        let backup =
+            by_id(&backups, id)?.ok_or_else(|| not_found(format!("no backup has the ID {id}")))?;
+        ids.insert(backup.id.clone());
+    }
+    // The policy must not count on a backup that this request deletes.
+    let (mut deleted, others): (Vec<_>, Vec<_>) = backups
+        .into_iter()
+        .partition(|backup| ids.contains(&backup.id));
+    deleted.extend(expired(&others, &request.keep));
+    Ok(deleted)
+}

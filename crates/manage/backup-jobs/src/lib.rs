@@ -1,0 +1,22 @@
+//! Runs backup, restore, verify and prune jobs in the backup worker, `sanctum-backup`.
+//!
+//! [`Jobs::begin`] waits in a repository's queue and returns a [`Job`], which has the repository to itself. Each
+//! operation of a job starts one worker process. Listings do not wait in the queue.
+//!
+//! The repository is the only record of its backups: the worker finds the parent backup there, and with it the base
+//! checkpoint. This host stores only the last results, for the health checks.
+
+#![forbid(unsafe_code)]
+
+mod backup;
+pub mod catalog;
+mod details;
+mod limits;
+mod maintenance;
+mod queue;
+mod restore;
+mod results;
+mod worker;
+
+pub use queue::{Job, Jobs, repository};
+pub use restore::Restore;

@@ -1,0 +1,250 @@
+//! One queue of jobs for each repository.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use api::backup::{BackupInfo, NewRepository, Repository, RepositoryView};
+use api::{Code, Problem};
+use backup_protocol::{Operation, Outcome, Secret};
+use changes::{Admin, AuditEntry, By};
+use parking_lot::Mutex;
+use tasks::Running;
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
+
+use crate::results::Results;
+use crate::worker::{Worker, canceled, unexpected};
+use crate::{catalog, limits};
+
+/// The backup jobs of this host. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Jobs {
+    /// By repository name.
+    queues: Arc<Mutex<HashMap<String, Queue>>>,
+    queries: Arc<Semaphore>,
+    results: Arc<Results>,
+}
+
+#[derive(Clone, Debug)]
+struct Queue {
+    places: Arc<Semaphore>,
+    turn: Arc<tokio::sync::Mutex<()>>,
+    key: Arc<Mutex<Option<Secret>>>,
+}
+
+/// A task that has exclusive use of a repository until it is dropped.
+#[derive(Debug)]
+pub struct Job {
+    pub(crate) admin: Admin,
+    pub(crate) task: Arc<Running>,
+    pub(crate) worker: Worker,
+    pub(crate) results: Arc<Results>,
+    by: By,
+    _turn: (OwnedMutexGuard<()>, OwnedSemaphorePermit),
+}
+
+/// The active settings of a repository.
+pub fn repository(admin: &Admin, name: &str) -> Result<Repository, Problem> {
+    let current = admin.current()?;
+    let found = current
+        .document
+        .repositories
+        .iter()
+        .find(|repository| repository.name == name);
+    found.cloned().ok_or_else(|| {
+        Problem::new(
+            Code::NotFound,
+            format!("backup repository {name} does not exist"),
+        )
+        .next("check the name with `sanctum backup repository list`")
+    })
+}
+
+impl Jobs {
+    /// Loads the last results from the data directory. Blocks.
+    pub fn open(data_dir: &Path) -> Self {
+        Self {
+            queues: Arc::default(),
+            queries: Arc::new(Semaphore::new(limits::QUERIES_MAX)),
+            results: Arc::new(Results::load(data_dir)),
+        }
+    }
+
+    /// The repositories and their last results, from memory.
+    pub fn views(&self, admin: &Admin) -> Vec<RepositoryView> {
+        self.results.views(admin)
+    }
+
+    /// Whether a job of the repository is running or waiting.
+    pub fn is_busy(&self, name: &str) -> bool {
+        let queues = self.queues.lock();
+        queues
+            .get(name)
+            .is_some_and(|queue| queue.places.available_permits() < limits::JOBS_MAX)
+    }
+
+    /// Opens the repository, or initializes it if the destination is empty. Returns whether it was initialized.
+    pub async fn create(&self, admin: &Admin, new: &NewRepository) -> Result<bool, Problem> {
+        let user_secret = new.user_secret.as_ref().map_or("", api::Secret::expose);
+        let worker = Worker {
+            repository: new.settings.clone(),
+            password: Secret(new.password.expose().to_owned()),
+            user_secret: Secret(user_secret.to_owned()),
+            key: self.queue(admin, &new.settings.name).key,
+            task: None,
+        };
+        match self.query(&worker, Operation::Create).await? {
+            Outcome::Opened { created, .. } => Ok(created),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Drops the key and the last results of a repository that was removed or initialized again.
+    pub async fn forget(&self, admin: &Admin, name: &str) {
+        self.drop_unused_queues(admin);
+        self.results.forget(admin, name).await;
+    }
+
+    /// The backups in a repository, oldest first.
+    pub async fn list(&self, admin: &Admin, name: &str) -> Result<Vec<BackupInfo>, Problem> {
+        let worker = self.worker(admin, name)?;
+        let listed = self.query(&worker, Operation::List).await;
+        let listed = listed.map_err(|mut problem| {
+            problem.what = format!(
+                "cannot list the backups in repository {name}: {}",
+                problem.what
+            );
+            problem
+        });
+        catalog::listed(name, listed?)
+    }
+
+    /// Waits until the earlier jobs of the repository have ended, or the task is canceled.
+    pub async fn begin(
+        &self,
+        admin: &Admin,
+        by: &By,
+        name: &str,
+        task: &Arc<Running>,
+    ) -> Result<Job, Problem> {
+        let queue = self.queue(admin, name);
+        let place = queue.places.try_acquire_owned().map_err(|_| {
+            let what = format!(
+                "the repository already has {} running or waiting jobs",
+                limits::JOBS_MAX
+            );
+            Problem::new(Code::Busy, what).next("try again when one has finished")
+        })?;
+        task.step("waiting for another job of the repository");
+        let turn = tokio::select! {
+            biased;
+            () = task.cancelled() => return Err(canceled()),
+            turn = queue.turn.lock_owned() => turn,
+        };
+        task.step("starting");
+        let mut worker = self.worker(admin, name)?;
+        worker.task = Some(Arc::clone(task));
+        Ok(Job {
+            admin: admin.clone(),
+            task: Arc::clone(task),
+            worker,
+            results: Arc::clone(&self.results),
+            by: by.clone(),
+            _turn: (turn, place),
+        })
+    }
+
+    async fn query(&self, worker: &Worker, operation: Operation) -> Result<Outcome, Problem> {
+        let query = async {
+            let _place = self.queries.acquire().await;
+            worker.run(operation).await
+        };
+        tokio::time::timeout(limits::QUERY_TIME_MAX, query)
+            .await
+            .map_err(|_| {
+                let (location, seconds) = (
+                    &worker.repository.location,
+                    limits::QUERY_TIME_MAX.as_secs(),
+                );
+                Problem::new(
+                    Code::TimedOut,
+                    format!("no result from {location} within {seconds} s"),
+                )
+                .next("check that the destination is reachable")
+            })?
+    }
+
+    fn worker(&self, admin: &Admin, name: &str) -> Result<Worker, Problem> {
+        let repository = repository(admin, name)?;
+        // The settings check guarantees that the secrets exist.
+        let secret = |name: Option<String>| {
+            Secret(
+                name.and_then(|name| admin.secret_of(&name))
+                    .unwrap_or_default(),
+            )
+        };
+        Ok(Worker {
+            password: secret(Some(repository.password_secret())),
+            user_secret: secret(repository.login_secret()),
+            key: self.queue(admin, name).key,
+            task: None,
+            repository,
+        })
+    }
+
+    fn queue(&self, admin: &Admin, name: &str) -> Queue {
+        self.drop_unused_queues(admin);
+        let new = || Queue {
+            places: Arc::new(Semaphore::new(limits::JOBS_MAX)),
+            turn: Arc::default(),
+            key: Arc::default(),
+        };
+        self.queues
+            .lock()
+            .entry(name.to_owned())
+            .or_insert_with(new)
+            .clone()
+    }
+
+    fn drop_unused_queues(&self, admin: &Admin) {
+        let mut queues = self.queues.lock();
+        queues.retain(|name, queue| {
+            Arc::strong_count(&queue.key) > 1 || repository(admin, name).is_ok()
+        });
+    }
+}
+
+impl Job {
+    /// The backups in the repository, oldest first.
+    pub async fn list(&self) -> Result<Vec<BackupInfo>, Problem> {
+        catalog::listed(self.name(), self.worker.run(Operation::List).await?)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.worker.repository.name
+    }
+
+    /// Records a result as an event and in the task's report.
+    pub(crate) fn announce(
+        &self,
+        code: &'static str,
+        subject: &str,
+        what: String,
+        backups: &[BackupInfo],
+    ) {
+        self.task.report(|report| {
+            report.summary.push(what.clone());
+            report.backups.extend_from_slice(backups);
+        });
+        let subject = subject.to_owned();
+        self.admin.audit(
+            &self.by,
+            &AuditEntry {
+                code,
+                subject,
+                what,
+            },
+            None,
+        );
+    }
+}

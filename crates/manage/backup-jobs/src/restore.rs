@@ -1,0 +1,215 @@
+//! Restores a backup into a new image file.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use api::backup::{BackupInfo, RestoreBackup};
+use api::{Code, Problem};
+use backup_protocol::{Handler, Operation, Outcome};
+use changes::errors;
+use disk::{FileId, ImageWriter, Key};
+use san_config::{Backing, Device, Provisioning};
+use secrecy::{ExposeSecret, SecretString};
+
+use crate::catalog;
+use crate::details::Details;
+use crate::queue::Job;
+use crate::worker::unexpected;
+
+/// A planned restore. The caller checks `device`, calls [`Job::restore`], and then adds `device` to the settings.
+#[derive(Debug)]
+pub struct Restore {
+    /// The backup to restore.
+    pub backup: BackupInfo,
+    /// The new device, without the name of its key.
+    pub device: Device,
+    /// The new encryption key.
+    pub key: Option<SecretString>,
+    path: PathBuf,
+    notes: Vec<String>,
+    vm_definition: Option<String>,
+}
+
+impl Job {
+    /// Finds the backup, and derives the new device from its manifest.
+    pub async fn plan_restore(&self, request: RestoreBackup) -> Result<Restore, Problem> {
+        let backups = self.list().await?;
+        let current = self.admin.current()?;
+        let backup =
+            catalog::find(&backups, &request.backup, &current.document.service.name)?.clone();
+        let details = self.details(&backup).await?;
+        let original = current.document.iscsi.device(&backup.device);
+        let suffix = if original.is_some() { "-restored" } else { "" };
+        let name = request
+            .name
+            .unwrap_or_else(|| format!("{}{suffix}", backup.device));
+        // The caller's check of the device refuses a name that is not a plain file name.
+        let file = format!("{name}.img");
+        let path = match (request.path, original.map(|device| &device.backing)) {
+            (Some(path), _) => path,
+            (None, Some(Backing::Image { path, .. })) => path.with_file_name(file),
+            (None, _) => {
+                self.admin
+                    .look(|admin| Ok(admin.data_dir().images()?.join(file)))
+                    .await?
+            }
+        };
+        let mut device = new_device(name, &path, backup.size, &details);
+        if request.keep_identity {
+            device.serial = Some(details.serial.clone());
+            device.naa = Some(
+                backup
+                    .naa
+                    .parse()
+                    .map_err(|reason: String| Problem::new(Code::Refused, reason))?,
+            );
+        }
+        let encrypt = request.encrypt.unwrap_or(details.encrypted);
+        let mut notes = group_notes(&backups, &backup, &details.group);
+        if encrypt {
+            notes.push("the new device is encrypted with a new key".to_owned());
+        } else if details.encrypted {
+            notes.push("the original device was encrypted; the new device is not".to_owned());
+        }
+        if original.is_some() {
+            notes.push(format!(
+                "it has the same disk signature and file system UUIDs as {}; do not connect both to one host",
+                backup.device
+            ));
+        }
+        Ok(Restore {
+            backup,
+            device,
+            key: encrypt.then(changes::new_key).transpose()?,
+            path,
+            notes,
+            vm_definition: details.snapshot.vm_definition,
+        })
+    }
+
+    async fn details(&self, backup: &BackupInfo) -> Result<Details, Problem> {
+        let id = backup.id.clone();
+        let Outcome::Described(details) = self.worker.run(Operation::Describe { id }).await? else {
+            return Err(unexpected());
+        };
+        serde_json::from_value(details).map_err(|error| {
+            Problem::new(
+                Code::Refused,
+                format!("invalid device properties in the backup's manifest: {error}"),
+            )
+            .next("use the release that made the backup, or restore it with restic")
+        })
+    }
+
+    /// Writes the image. The file exists only if this succeeds.
+    pub async fn restore(&self, restore: &Restore) -> Result<FileId, Problem> {
+        let (path, size, id) = (
+            restore.path.clone(),
+            restore.backup.size,
+            restore.backup.id.clone(),
+        );
+        let key = restore
+            .key
+            .as_ref()
+            .map(|key| Key::from_text(key.expose_secret().as_bytes()));
+        let key = key.transpose().map_err(|error| tasks::internal(&error))?;
+        let restored = self.worker.start(move |session| {
+            let mut result = Ok(());
+            let file = disk::write_image(&path, size, key.as_ref(), |writer| {
+                let mut image = Image { writer, covered: 0 };
+                result = match session.serve(Operation::Restore { id, test: false }, &mut image) {
+                    Ok(Outcome::Restored { .. }) if image.covered == size => Ok(()),
+                    Ok(_) => Err(unexpected()),
+                    Err(problem) => Err(problem),
+                };
+                result.is_ok()
+            });
+            result?;
+            file.map_err(|error| {
+                errors::provision(&error.into())
+                    .next("give another device name, or another image file with --path")
+            })
+        });
+        restored.await
+    }
+
+    /// Reports a restore whose device is in the settings.
+    pub fn report_restore(&self, restore: Restore) {
+        let Restore { backup, device, .. } = restore;
+        let what = format!(
+            "restored backup {} of {} from {:.0} as device {} ({})",
+            backup.short_id(),
+            backup.device,
+            backup.created,
+            device.name,
+            restore.path.display()
+        );
+        self.announce("backup-restored", &device.name, what, &[backup]);
+        self.task.report(|report| {
+            report.summary.extend(restore.notes);
+            report.device = Some(device.name);
+            report.vm_definition = restore.vm_definition;
+        });
+    }
+}
+
+fn new_device(name: String, path: &Path, size: u64, details: &Details) -> Device {
+    let backing = Backing::Image {
+        path: path.into(),
+        size,
+        provisioning: Provisioning::Thin,
+        block_size: details.block_size,
+        read_only: false,
+    };
+    Device {
+        physical_blocks: details.physical_blocks,
+        spc3: details.spc3,
+        reservations_by: details.reservations_by,
+        // An initiator can have written data that looks like the header of another image format.
+        force_raw: true,
+        ..Device::new(name, backing)
+    }
+}
+
+/// Names the backups that are consistent with `backup`.
+fn group_notes(backups: &[BackupInfo], backup: &BackupInfo, members: &[String]) -> Vec<String> {
+    let note = |member: &String| match backups
+        .iter()
+        .find(|other| other.group == backup.group && other.device == *member)
+    {
+        Some(other) => format!(
+            "its consistency group also has backup {} of {member}",
+            other.short_id()
+        ),
+        None => format!(
+            "its consistency group is incomplete: {member} has no backup from the same time"
+        ),
+    };
+    members
+        .iter()
+        .filter(|member| **member != backup.device)
+        .map(note)
+        .collect()
+}
+
+/// Receives the worker's data, and counts the bytes that were written or are zero.
+struct Image<'a> {
+    writer: &'a mut ImageWriter,
+    covered: u64,
+}
+
+impl Handler for Image<'_> {
+    fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.writer.write_at(offset, data)?;
+        self.covered = self.covered.saturating_add(data.len() as u64);
+        Ok(())
+    }
+
+    fn zero(&mut self, bytes: Range<u64>) -> io::Result<()> {
+        self.covered = self
+            .covered
+            .saturating_add(bytes.end.saturating_sub(bytes.start));
+        Ok(())
+    }
+}

@@ -1,0 +1,211 @@
+//! Starts, serves and stops one worker process.
+
+use std::io;
+use std::net::Shutdown;
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use api::backup::{Location, Repository};
+use api::{Code, Problem};
+use backup_protocol::{
+    Destination, EXIT_TIMEOUT, ErrorKind, Handler, Operation, Outcome, PROGRAM, Plan, Progress,
+    Secret,
+};
+use parking_lot::Mutex;
+use tasks::Running;
+use tokio::process::{Child, Command};
+
+/// Everything that a worker needs to open a repository.
+#[derive(Clone, Debug)]
+pub(crate) struct Worker {
+    pub(crate) repository: Repository,
+    pub(crate) password: Secret,
+    pub(crate) user_secret: Secret,
+    /// The derived key from an earlier worker. It is never stored.
+    pub(crate) key: Arc<Mutex<Option<Secret>>>,
+    /// Receives the progress, and can cancel the worker.
+    pub(crate) task: Option<Arc<Running>>,
+}
+
+/// The connection to a started worker.
+pub(crate) struct Session {
+    worker: Worker,
+    socket: Arc<UnixStream>,
+}
+
+impl Worker {
+    /// Runs an operation that needs no device.
+    pub(crate) async fn run(&self, operation: Operation) -> Result<Outcome, Problem> {
+        struct NoDevice;
+        impl Handler for NoDevice {}
+        self.start(move |session| session.serve(operation, &mut NoDevice))
+            .await
+    }
+
+    /// Starts the process and runs `serve` on a blocking thread. Dropping the future kills the process.
+    pub(crate) async fn start<T: Send + 'static>(
+        &self,
+        serve: impl FnOnce(&Session) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let (mut child, socket) = tasks::blocking(spawn).await?.map_err(|error| {
+            Problem::new(Code::Internal, format!("cannot start {PROGRAM}: {error}")).next(format!(
+                "install {PROGRAM} in the same directory as sanctumd"
+            ))
+        })?;
+        let socket = Arc::new(socket);
+        let session = Session {
+            worker: self.clone(),
+            socket: Arc::clone(&socket),
+        };
+        let mut served = Box::pin(tasks::blocking(move || serve(&session)));
+        let finished = match &self.task {
+            None => Some((&mut served).await),
+            Some(task) => tokio::select! {
+                biased;
+                () = task.cancelled() => None,
+                result = &mut served => Some(result),
+            },
+        };
+        socket.shutdown(Shutdown::Both).ok();
+        let exit = tokio::time::timeout(EXIT_TIMEOUT, child.wait()).await;
+        drop(child);
+        match (finished, exit) {
+            // The operation can have succeeded just before it was canceled.
+            (None, _) => served.await?.map_err(|_| canceled()),
+            (Some(Ok(Err(problem))), Ok(Ok(status))) if status.code().is_none() => {
+                Err(problem.detail(format!("{PROGRAM} ended with {status}")))
+            }
+            (Some(result), _) => result?,
+        }
+    }
+
+    fn destination(&self) -> Destination {
+        let Repository {
+            user, region, ca, ..
+        } = self.repository.clone();
+        let secret = self.user_secret.clone();
+        match self.repository.destination() {
+            Location::Directory(path) => Destination::Directory { path: path.into() },
+            Location::Rest(url) => Destination::Rest {
+                url: url.into(),
+                login: user.zip(Some(secret)),
+                ca,
+            },
+            Location::S3(url) => Destination::S3 {
+                url: url.into(),
+                region: region.unwrap_or_else(|| "us-east-1".to_owned()),
+                access_key: user.unwrap_or_default(),
+                secret_key: secret,
+                ca,
+            },
+        }
+    }
+}
+
+fn spawn() -> io::Result<(Child, UnixStream)> {
+    let (ours, theirs) = UnixStream::pair()?;
+    let child = Command::new(std::env::current_exe()?.with_file_name(PROGRAM))
+        .env_clear()
+        .env("TZ", "UTC0")
+        .current_dir("/")
+        .stdin(OwnedFd::from(theirs))
+        .stdout(Stdio::null())
+        // Ctrl-C on the service's terminal must not end the worker before it removes its repository lock.
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()?;
+    Ok((child, ours))
+}
+
+impl Session {
+    /// Sends the operation, and passes the worker's requests for data to `device`. Blocks.
+    pub(crate) fn serve(
+        &self,
+        operation: Operation,
+        device: &mut dyn Handler,
+    ) -> Result<Outcome, Problem> {
+        let worker = &self.worker;
+        let job = backup_protocol::Job {
+            destination: worker.destination(),
+            password: worker.password.clone(),
+            key: worker.key.lock().clone(),
+            device_rate: NonZeroU64::new(worker.repository.device_rate),
+            transfer_rate: NonZeroU64::new(worker.repository.transfer_rate),
+            operation,
+        };
+        backup_protocol::serve(&*self.socket, &job, &mut Relay { worker, device }).map_err(
+            |error| {
+                let code = match error.kind {
+                    ErrorKind::WrongPassword
+                    | ErrorKind::Damaged
+                    | ErrorKind::Unreachable
+                    | ErrorKind::Denied => Code::Refused,
+                    ErrorKind::Full => Code::NoSpace,
+                    ErrorKind::Locked => Code::InUse,
+                    ErrorKind::NotFound => Code::NotFound,
+                    ErrorKind::Invalid => Code::InvalidRequest,
+                    ErrorKind::Device | ErrorKind::Worker => Code::Internal,
+                };
+                Problem::new(code, error.message)
+            },
+        )
+    }
+}
+
+/// Handles progress and the key, and forwards the other requests.
+struct Relay<'a> {
+    worker: &'a Worker,
+    device: &'a mut dyn Handler,
+}
+
+impl Handler for Relay<'_> {
+    fn progress(&mut self, progress: Progress) {
+        if let Some(task) = &self.worker.task {
+            task.step(&progress.phase);
+            task.progress(progress.done, progress.total);
+        }
+    }
+
+    fn key(&mut self, key: Secret) {
+        *self.worker.key.lock() = Some(key);
+    }
+
+    fn plan(&mut self, checkpoint: Option<&str>) -> io::Result<Plan> {
+        self.device.plan(checkpoint)
+    }
+
+    fn release(&mut self, bytes: Range<u64>) {
+        self.device.release(bytes);
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.device.read(offset, buffer)
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.device.write(offset, data)
+    }
+
+    fn zero(&mut self, bytes: Range<u64>) -> io::Result<()> {
+        self.device.zero(bytes)
+    }
+}
+
+pub(crate) fn canceled() -> Problem {
+    Problem::new(Code::Cancelled, "the job was canceled")
+}
+
+/// The error for a result that does not belong to the operation.
+pub(crate) fn unexpected() -> Problem {
+    Problem::new(
+        Code::Internal,
+        format!("{PROGRAM} returned an unexpected result"),
+    )
+    .next(format!(
+        "install the same release of sanctumd and {PROGRAM}, and restart the service"
+    ))
+}
