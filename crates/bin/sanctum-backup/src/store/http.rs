@@ -102,9 +102,11 @@ pub(super) fn download(request: RequestBuilder, range: Option<Range<u64>>) -> Re
     };
     let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
     let response = exchange(request.header(header::RANGE, bytes))?;
+    // rclone's S3 server sends a range with status 200.
+    let whole = !response.headers().contains_key(header::CONTENT_RANGE);
     match response.status() {
         StatusCode::RANGE_NOT_SATISFIABLE => Ok(Box::new(std::io::empty())),
-        StatusCode::OK if range.start > 0 => {
+        StatusCode::OK if whole && range.start > 0 => {
             Err(invalid("the server does not support range requests"))
         }
         _ => Ok(Box::new(
