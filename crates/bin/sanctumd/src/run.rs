@@ -396,6 +396,7 @@ fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let sampling = monitoring::history::follow(usage, Admin::clone(app), cluster);
     monitors.spawn_on(sampling, runtime);
     monitors.spawn_on(server::follow_health(app.clone()), runtime);
+    monitors.spawn_on(server::follow_schedules(app.clone()), runtime);
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
     let alerts = alerts::follow(

@@ -20,6 +20,7 @@ mod keys;
 mod policy;
 mod reconcile;
 mod scheduling;
+mod snapshot_locks;
 pub mod testing;
 mod transaction;
 mod validate;
@@ -71,6 +72,7 @@ impl std::fmt::Debug for Admin {
 struct Inner {
     parts: Parts,
     tasks: Tasks,
+    clock: snapshot_locks::ClockWatch,
     changed: watch::Sender<()>,
     /// Held along a change.
     changing: Arc<tokio::sync::Mutex<()>>,
@@ -195,6 +197,7 @@ impl Admin {
         Self(Arc::new(Box::new(Inner {
             parts,
             tasks: Tasks::default(),
+            clock: snapshot_locks::ClockWatch::new(),
             changing: Arc::default(),
             waiting: Semaphore::new(limits::CHANGES_WAITING_MAX),
             looking: Arc::new(Semaphore::new(limits::LOOKING_MAX)),

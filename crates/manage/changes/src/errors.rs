@@ -5,6 +5,7 @@ use std::path::Path;
 
 use api::{Code, Problem};
 use iscsi_target::provision::{Fault, ProvisionError};
+use iscsi_target::snapshot::{ErrorKind, SnapshotError};
 use iscsi_target::{Refusal, ServiceError};
 use settings::{
     ActivateError, CommitError, Document, ExportError, GenerationError, ImportError, LoadError,
@@ -172,6 +173,22 @@ pub fn settings_refused(lines: &[String]) -> Problem {
     .next("correct the listed settings and try again");
     problem.details.extend_from_slice(lines);
     problem
+}
+
+/// The API error for a failed snapshot operation.
+pub fn snapshot(error: &SnapshotError) -> Problem {
+    let code = match error.kind {
+        ErrorKind::NotFound => Code::NotFound,
+        ErrorKind::Exists => Code::AlreadyExists,
+        ErrorKind::Invalid => Code::InvalidRequest,
+        ErrorKind::Unsupported | ErrorKind::Locked => Code::Refused,
+        ErrorKind::InUse => Code::InUse,
+        ErrorKind::Busy => Code::Busy,
+        ErrorKind::LowSpace => Code::NoSpace,
+        ErrorKind::Cancelled => Code::Cancelled,
+        ErrorKind::Failed => Code::Internal,
+    };
+    Problem::new(code, error.to_string())
 }
 
 /// A change of what a policy has fixed.

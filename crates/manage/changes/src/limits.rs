@@ -60,3 +60,6 @@ const _: () = assert!(PATH_TIME_MAX.as_secs() < LOOK_TIME_MAX.as_secs());
 const _: () = assert!(REQUESTS_EACH < LOOKING_MAX && CHANGES_MAX < CHANGES_WAITING_MAX);
 
 const _: () = assert!(CHANGES_WAITING_MAX + LOOKING_MAX < OTHERS_CONNECTIONS_MAX);
+
+/// A larger step of the system clock, in seconds, suspends the expiry of snapshots, backups and locks.
+pub const CLOCK_JUMP_SECONDS: i64 = 3600;

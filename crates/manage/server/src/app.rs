@@ -34,6 +34,7 @@ struct Inner {
     certificate: Arc<Certificate>,
     creation: crate::creation::Tracker,
     repeats: Once,
+    schedules: crate::schedules::State,
     usage: Arc<monitoring::history::Store>,
     validator: Validator,
 }
@@ -50,6 +51,7 @@ impl App {
             certificate: Arc::default(),
             creation: crate::creation::Tracker::default(),
             repeats: Once::default(),
+            schedules: crate::schedules::State::new(),
             usage: Arc::default(),
         })))
     }
@@ -93,6 +95,11 @@ impl App {
     /// Stored answers to requests with an idempotency key.
     pub(crate) fn repeats(&self) -> &Once {
         &self.0.repeats
+    }
+
+    /// Last runs of the schedules.
+    pub(crate) fn schedules(&self) -> &crate::schedules::State {
+        &self.0.schedules
     }
 
     pub(crate) fn validator(&self) -> &Validator {

@@ -24,9 +24,11 @@ mod openapi;
 mod policy;
 mod portals;
 mod recovery;
+mod schedules;
 mod sessions;
 mod settings;
 mod sign_in;
+mod snapshots;
 mod status;
 mod targets;
 mod tasks;
@@ -72,9 +74,11 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(openapi::routes())
         .merge(policy::routes())
         .merge(portals::routes())
+        .merge(schedules::routes())
         .merge(sessions::routes())
         .merge(settings::routes())
         .merge(sign_in::routes())
+        .merge(snapshots::routes())
         .merge(status::routes())
         .merge(targets::routes())
         .merge(tasks::routes())

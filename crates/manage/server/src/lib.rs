@@ -25,6 +25,8 @@ mod reauth;
 mod response;
 mod router;
 mod routes;
+mod schedules;
+mod snapshots;
 mod unix;
 mod validator;
 
@@ -32,4 +34,5 @@ pub use app::App;
 pub use health_monitor::follow_health;
 pub use https::Listeners;
 pub use response::{Failed, cluster_problem};
+pub use schedules::follow_schedules;
 pub use unix::serve;

@@ -108,3 +108,16 @@ pub(crate) const LOG_TIME: std::time::Duration = std::time::Duration::from_secs(
 
 /// How long an answer waits for the cluster to record who made a change.
 pub(crate) const AUDIT_TIME: Duration = Duration::from_secs(2);
+
+/// How often schedules and free space are checked.
+pub(crate) const SCHEDULE_TICK: Duration = Duration::from_secs(60);
+
+/// Scheduled snapshots that run at once. Scheduled backups have the same limit.
+pub(crate) const SCHEDULE_RUNS_MAX: usize = 2;
+
+/// Limits of each call of a snapshot script.
+pub(crate) const SNAPSHOT_SCRIPT: process::Limits = process::Limits {
+    time: Duration::from_secs(60),
+    output_bytes: 4096,
+    kill_time: Duration::from_secs(2),
+};

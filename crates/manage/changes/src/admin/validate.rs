@@ -6,7 +6,7 @@ use std::path::Path;
 use auth::peer::group_id;
 use iscsi_target::provision;
 use san_config::info::DeviceInfo;
-use san_config::{Backing, Device, pattern};
+use san_config::{Backing, Device, backup, pattern};
 use settings::{CheckError, Document, Ring};
 
 use super::{Admin, NewSecrets};
@@ -37,6 +37,7 @@ impl Admin {
         check_group(document, now)?;
         check_name(document, now)?;
         self.check_ring(document, now)?;
+        now.map_or(Ok(()), |now| self.check_locks(document, now))?;
         let known = now.map_or(&[][..], |now| &now.iscsi.devices);
         // First, because the size of a file in another format is often invalid too.
         new_images(document, known).try_for_each(|(n, path)| {
@@ -135,8 +136,16 @@ pub fn check(document: &Document, has_secret: &dyn Fn(&str) -> bool) -> Result<(
             return Err(CheckError::new(format!("alert[{index}].{key}"), reason));
         }
     }
+    for (index, repository) in document.repositories.iter().enumerate() {
+        if !repository.secrets().all(|name| has_secret(&name)) {
+            let reason = "its password or credentials are not stored on this host; add the repository with \
+                          `sanctum backup repository create`";
+            return Err(CheckError::new(format!("repository[{index}]"), reason));
+        }
+    }
+    let reserved = [settings::ALERT_SECRET_PREFIX, backup::SECRET_PREFIX];
     let has_secret =
-        &|name: &str| !name.starts_with(settings::ALERT_SECRET_PREFIX) && has_secret(name);
+        &|name: &str| !reserved.iter().any(|prefix| name.starts_with(prefix)) && has_secret(name);
     let has_password = &|name: &str| name != settings::KEYTAB_SECRET && has_secret(name);
     check_keytab_name(&document.branch)?;
     san_config::check(&document.iscsi, has_password)
@@ -230,7 +239,7 @@ fn check_raw(path: &Path) -> Result<(), String> {
 
 fn may_back(dir: &DataDir, path: &Path) -> Result<(), String> {
     match dir.may_back(path) {
-        true => Ok(()),
+        true => super::snapshot_locks::check_not_metadata(path),
         false => Err(format!(
             "{} is inside the data directory, where only files in images/ can back a device",
             path.display()
@@ -241,7 +250,7 @@ fn may_back(dir: &DataDir, path: &Path) -> Result<(), String> {
 /// What lies here is published to nobody, and cleared by nobody.
 fn apart(dir: &DataDir, path: &Path) -> Result<(), String> {
     match dir.is_apart_from(path) {
-        true => Ok(()),
+        true => super::snapshot_locks::check_not_metadata(path),
         false => Err(format!(
             "{} overlaps the service's data directory; choose another directory",
             path.display()
@@ -283,7 +292,7 @@ fn new_images<'a>(
     })
 }
 
-/// Directories of a branch cache that no document in force has, with their places.
+/// Directories of a branch cache or a backup repository that no document in force has, with their places.
 fn new_folders<'a>(
     document: &'a Document,
     now: Option<&'a Document>,
@@ -308,7 +317,12 @@ fn folders(document: &Document) -> impl Iterator<Item = (String, &Path)> {
     let caches = caches
         .into_iter()
         .filter_map(|(place, path)| Some((place.to_owned(), path.as_deref()?)));
-    published.chain(caches)
+    let repositories = document.repositories.iter().enumerate();
+    let repositories = repositories.filter_map(|(n, repository)| match repository.destination() {
+        backup::Location::Directory(path) => Some((format!("repository[{n}].location"), path)),
+        _ => None,
+    });
+    published.chain(caches).chain(repositories)
 }
 
 /// Targets know this host's disks by its initiator name: it does not change while there are any.

@@ -1,5 +1,6 @@
 //! `/devices`
 
+pub(super) mod clone;
 mod deletion;
 
 use std::collections::HashMap;
@@ -366,6 +367,7 @@ async fn remove(
         let (looking, device) = (admin.clone(), name.clone());
         let edit = move |document: &mut Document| {
             let key = find(document, &device)?.encryption.clone();
+            crate::snapshots::check_device_removal(&looking, &device, delete_file)?;
             let path = take(looking.paths(), document, &device, delete_file)?;
             let removal = path.map(|path| recognised(&looking, &device, &path));
             Ok((removal.transpose()?, key.filter(|_| delete_file)))

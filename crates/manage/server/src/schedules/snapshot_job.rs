@@ -1,0 +1,199 @@
+//! Takes and expires the snapshots of a schedule.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use api::schedule::{Retention, Schedule};
+use api::{Code, Problem};
+use changes::{Admin, By};
+use events::Draft;
+use iscsi_target::snapshot::NewSnapshot;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use san_config::snapshot::{FREE_PERCENT_MIN, SnapshotInfo, SnapshotLabels, SnapshotState};
+use tasks::{Running, retention};
+
+use crate::snapshots::{self, Creation};
+
+pub(super) async fn run(
+    admin: &Admin,
+    by: &By,
+    schedule: &Schedule,
+    running: &Arc<Running>,
+) -> Result<(), Problem> {
+    let created = create(admin, by, schedule, running).await;
+    // Also after a failure: the policy counts only good snapshots, and expiry may free the space that was missing.
+    let expired = expire(admin, by, &schedule.name, running).await;
+    created.and(expired)
+}
+
+async fn create(
+    admin: &Admin,
+    by: &By,
+    schedule: &Schedule,
+    running: &Arc<Running>,
+) -> Result<(), Problem> {
+    let now = Timestamp::now();
+    let lock = SignedDuration::from_hours(24 * i64::from(schedule.lock_days));
+    let new = NewSnapshot {
+        devices: schedule.devices.clone(),
+        name: free_name(admin, schedule, now),
+        labels: SnapshotLabels {
+            schedule: Some(schedule.name.clone()),
+            ..SnapshotLabels::default()
+        },
+        locked_until: now.checked_add(lock).ok().filter(|_| lock.is_positive()),
+    };
+    let creation = Creation::check(admin, new, schedule.script.as_deref()).await?;
+    creation.run(admin, by, running).await
+}
+
+/// The schedule's name with the local time, and with a number for further snapshots in the same second.
+fn free_name(admin: &Admin, schedule: &Schedule, now: Timestamp) -> String {
+    let local = TimeZone::system().to_datetime(now);
+    let name = format!("{}-{}", schedule.name, local.strftime("%Y%m%d-%H%M%S"));
+    let numbers =
+        admin
+            .snapshots()
+            .into_iter()
+            .filter_map(|other| match other.name.strip_prefix(&name)? {
+                "" => Some(1),
+                rest => rest.strip_prefix('.')?.parse::<u16>().ok(),
+            });
+    match numbers.max() {
+        Some(highest) => format!("{name}.{}", u32::from(highest) + 1),
+        None => name,
+    }
+}
+
+/// Applies the schedule's current policy, which may have changed during the run.
+async fn expire(admin: &Admin, by: &By, name: &str, running: &Running) -> Result<(), Problem> {
+    let current = admin.current()?;
+    let mut schedules = current.document.schedules.iter();
+    let Some(schedule) = schedules.find(|schedule| schedule.name == name && !schedule.paused)
+    else {
+        return Ok(());
+    };
+    if snapshots::is_expiry_suspended(admin).await {
+        return Ok(());
+    }
+    let by = By {
+        why: Some(format!("retention policy of schedule {name}")),
+        ..by.clone()
+    };
+    let mut result = Ok(());
+    for snapshot in expired(admin, schedule, &schedule.keep).await {
+        if !running.step("deleting expired snapshots") {
+            break;
+        }
+        match snapshots::delete(admin, &by, snapshot).await {
+            // Another operation came first. The next run tries again.
+            Err(problem) if matches!(problem.code, Code::NotFound | Code::InUse | Code::Busy) => {}
+            deleted => result = result.and(deleted),
+        }
+    }
+    result
+}
+
+/// The schedule's snapshots that `policy` does not keep and that can be deleted, oldest first.
+pub(super) async fn expired(
+    admin: &Admin,
+    schedule: &Schedule,
+    policy: &Retention,
+) -> Vec<SnapshotInfo> {
+    // A lost snapshot must not take the place of a good one.
+    snapshots::refresh(admin).await;
+    let (mut own, now) = (admin.snapshots(), Timestamp::now());
+    // Nor must a snapshot that a wrong clock dated in the future.
+    own.retain(|snapshot| {
+        snapshot.labels.schedule.as_ref() == Some(&schedule.name) && snapshot.created <= now
+    });
+    // Members of a group share their name. If one member stays, all stay.
+    let mut kept = HashSet::new();
+    for device in &schedule.devices {
+        let of_device = own.iter().filter(|snapshot| snapshot.device == *device);
+        kept.extend(
+            of_device
+                .clone()
+                .next_back()
+                .map(|newest| newest.name.clone()),
+        );
+        let good =
+            Vec::from_iter(of_device.filter(|snapshot| snapshot.state == SnapshotState::Complete));
+        let expired = retention::expired(
+            policy,
+            &Vec::from_iter(good.iter().map(|snapshot| snapshot.created)),
+        );
+        let indices = (0..good.len()).filter(|index| !expired.contains(index));
+        kept.extend(indices.map(|index| good[index].name.clone()));
+    }
+    let protected = own
+        .iter()
+        .filter(|snapshot| snapshot.in_use || snapshot.locked_until > Some(now));
+    kept.extend(protected.map(|snapshot| snapshot.name.clone()));
+    own.retain(|snapshot| {
+        matches!(
+            snapshot.state,
+            SnapshotState::Complete | SnapshotState::Failed
+        ) && schedule.devices.contains(&snapshot.device)
+            && !kept.contains(&snapshot.name)
+    });
+    own.sort_by_key(|snapshot| snapshot.created);
+    own
+}
+
+/// Deletes the oldest snapshot of each schedule that is low on space and allows it.
+///
+/// One for each call: file systems report freed space with a delay, so a loop would delete too many.
+pub(super) async fn free_space(admin: &Admin) {
+    let (Some(current), Some(service)) = (admin.store().current(), admin.san().running()) else {
+        return;
+    };
+    let is_low = |device: &str| {
+        service
+            .snapshot_space(device)
+            .is_some_and(|space| space.is_below(FREE_PERCENT_MIN))
+    };
+    for schedule in &current.document.schedules {
+        if !schedule.delete_when_full
+            || schedule.paused
+            || snapshots::is_expiry_suspended(admin).await
+        {
+            continue;
+        }
+        let only_newest = Retention {
+            last: 1,
+            ..Retention::default()
+        };
+        let mut group = expired(admin, schedule, &only_newest).await;
+        let Some(oldest) = group
+            .iter()
+            .find(|snapshot| is_low(&snapshot.device))
+            .cloned()
+        else {
+            continue;
+        };
+        group.retain(|snapshot| snapshot.name == oldest.name);
+        let why = format!("less than {FREE_PERCENT_MIN} % of the file system is free");
+        let what = format!(
+            "Schedule {} deletes snapshot {} early",
+            schedule.name, oldest.name
+        );
+        admin
+            .events()
+            .record(Draft::warning("snapshot-expired-early", &oldest.device, &what).cause(&why));
+        let by = super::by_service(why);
+        for snapshot in group {
+            if let Err(problem) = snapshots::delete(admin, &by, snapshot).await {
+                let what = format!("Schedule {} cannot free space", schedule.name);
+                snapshots::record_failure(
+                    admin,
+                    "schedule-failed",
+                    &schedule.name,
+                    &what,
+                    &problem,
+                );
+            }
+        }
+    }
+}

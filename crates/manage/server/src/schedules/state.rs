@@ -1,0 +1,142 @@
+//! The last run of each schedule, in memory and in `schedules.json`. Losing the file only loses missed runs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Once;
+use std::{fs, io};
+
+use api::Problem;
+use changes::Admin;
+use changes::limits::CLOCK_JUMP_SECONDS;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+const FILE_NAME: &str = "schedules.json";
+const VERSION: u32 = 1;
+
+type Records = BTreeMap<String, Record>;
+
+#[derive(Deserialize, Serialize)]
+struct Stored {
+    version: u32,
+    schedules: Records,
+}
+
+#[derive(Clone, Deserialize, PartialEq, Serialize)]
+pub(super) struct Record {
+    pub(super) created: Timestamp,
+    /// End of the last run, or the creation time.
+    pub(super) last_run: Timestamp,
+    pub(super) last_success: Option<Timestamp>,
+    pub(super) problem: Option<Problem>,
+    /// The task of the run in progress.
+    #[serde(skip)]
+    pub(super) task: Option<u64>,
+    /// Earliest time of the next attempt after a temporary failure.
+    #[serde(skip)]
+    pub(super) retry: Option<Timestamp>,
+}
+
+impl Record {
+    pub(super) fn new() -> Self {
+        let now = Timestamp::now();
+        Self {
+            created: now,
+            last_run: now,
+            last_success: None,
+            problem: None,
+            task: None,
+            retry: None,
+        }
+    }
+}
+
+/// The state of all schedules.
+pub(crate) struct State {
+    pub(super) records: Mutex<Records>,
+    pub(super) run_ended: Notify,
+    loaded: Once,
+    /// What this process last wrote. Locked during a write.
+    saved: tokio::sync::Mutex<Records>,
+}
+
+impl State {
+    pub(crate) fn new() -> Self {
+        Self {
+            records: Mutex::default(),
+            run_ended: Notify::new(),
+            loaded: Once::new(),
+            saved: Records::new().into(),
+        }
+    }
+
+    /// Loads the file once, gives each schedule a record, and checks the clock. Waits for the disk.
+    pub(super) fn refresh(&self, admin: &Admin) -> Result<(), Problem> {
+        self.loaded
+            .call_once(|| match load(&admin.data_dir().path().join(FILE_NAME)) {
+                Ok(records) => *self.records.lock() = records,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read {FILE_NAME}; missed runs are not repeated")
+                }
+            });
+        admin.check_clock();
+        let mut records = self.records.lock();
+        let (schedules, now) = (&admin.current()?.document.schedules, Timestamp::now());
+        records.retain(|name, record| {
+            record.task.is_some() || schedules.iter().any(|schedule| schedule.name == *name)
+        });
+        let mut jump = None;
+        for schedule in schedules {
+            let record = records
+                .entry(schedule.name.clone())
+                .or_insert_with(Record::new);
+            let elapsed = now.as_second() - record.last_run.as_second();
+            // The clock went back. The schedule must not wait for it to catch up.
+            if elapsed < -CLOCK_JUMP_SECONDS {
+                (record.last_run, record.retry, jump) = (now, None, Some(elapsed));
+            }
+        }
+        drop(records);
+        if let Some(seconds) = jump {
+            admin.suspend_expiry(seconds);
+        }
+        Ok(())
+    }
+
+    /// Writes the records if they changed. After a failure the next call tries again.
+    pub(super) async fn save(&self, admin: &Admin) {
+        let mut saved = self.saved.lock().await;
+        let schedules = self.records.lock().clone();
+        if schedules == *saved {
+            return;
+        }
+        let path = admin.data_dir().path().join(FILE_NAME);
+        let write = move || -> io::Result<Records> {
+            let stored = Stored {
+                version: VERSION,
+                schedules,
+            };
+            atomic_file::write(&path, &serde_json::to_vec_pretty(&stored)?)
+                .map_err(io::Error::other)?;
+            Ok(stored.schedules)
+        };
+        match tasks::blocking(write)
+            .await
+            .unwrap_or_else(|problem| Err(io::Error::other(problem)))
+        {
+            Ok(written) => *saved = written,
+            Err(error) => tracing::warn!(%error, "cannot write {FILE_NAME}"),
+        }
+    }
+}
+
+fn load(path: &Path) -> io::Result<Records> {
+    let stored: Stored = serde_json::from_slice(&fs::read(path)?)?;
+    match stored.version {
+        VERSION => Ok(stored.schedules),
+        other => Err(io::Error::other(format!("unknown version {other}"))),
+    }
+}
