@@ -28,6 +28,7 @@ pub struct App(Arc<dyn Deref<Target = Inner> + Send + Sync>);
 
 struct Inner {
     admin: Admin,
+    backups: backup_jobs::Jobs,
     cluster: ClusterHost,
     health: Arc<health::Monitor>,
     history: Arc<History>,
@@ -44,6 +45,7 @@ impl App {
     pub fn new(admin: Admin, cluster: ClusterHost, history: Arc<History>) -> Self {
         Self(Arc::new(Box::new(Inner {
             validator: Validator::new(admin.clone(), cluster.clone()),
+            backups: backup_jobs::Jobs::open(admin.data_dir().path()),
             admin,
             cluster,
             health: Arc::default(),
@@ -95,6 +97,11 @@ impl App {
     /// Stored answers to requests with an idempotency key.
     pub(crate) fn repeats(&self) -> &Once {
         &self.0.repeats
+    }
+
+    /// Queues and results of the backup jobs.
+    pub(crate) fn backups(&self) -> &backup_jobs::Jobs {
+        &self.0.backups
     }
 
     /// Last runs of the schedules.

@@ -2,6 +2,7 @@
 
 mod access;
 mod alerts;
+mod backups;
 mod branch;
 mod chap;
 mod cluster;
@@ -59,6 +60,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(branch)
         .merge(access::routes())
         .merge(alerts::routes())
+        .merge(backups::routes())
         .merge(chap::routes())
         .merge(devices::routes())
         .merge(discovery::routes())

@@ -7,6 +7,7 @@
 
 mod accounts;
 mod app;
+mod backups;
 mod certificate;
 mod cluster_view;
 mod console;

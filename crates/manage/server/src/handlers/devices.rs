@@ -2,6 +2,7 @@
 
 pub(super) mod clone;
 mod deletion;
+pub(super) mod restore;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
