@@ -93,8 +93,10 @@ mod local;
 pub mod loopdev;
 pub mod nbd;
 mod pieces;
+mod read_only;
 pub mod ublk;
 mod volume;
 
 pub use self::local::LocalTask;
+pub use self::read_only::{Image, ReadOnly};
 pub use self::volume::{Extent, Shape, Volume, VolumeError};

@@ -49,6 +49,12 @@ pub const NBD_NAME_BYTES_MAX: usize = 4096;
 /// Extents in one block status reply: 8 bytes each.
 pub const NBD_EXTENTS_MAX: usize = 1024;
 
+/// Dirty bitmaps of one export.
+pub const NBD_BITMAPS_MAX: usize = 16;
+
+/// Concurrent reads of one exported snapshot. Each occupies a thread.
+pub const IMAGE_READS_MAX: usize = 4;
+
 /// How long a client may take to reach the transmission phase.
 pub const NBD_HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 

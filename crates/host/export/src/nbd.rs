@@ -39,6 +39,7 @@
 //!   [`crate::limits::NBD_SHUTDOWN_TIME_MAX`]; after it they are given up, which the volume allows.
 
 mod connection;
+pub(crate) mod contexts;
 pub mod engine;
 mod input;
 mod registry;

@@ -1,6 +1,7 @@
 //! What is exported.
 
 use std::future::Future;
+use std::ops::Range;
 
 use ring::{Buffer, SharedBuffer};
 
@@ -127,4 +128,15 @@ pub trait Volume: Send + Sync + 'static {
         len: u64,
         max: usize,
     ) -> impl Future<Output = Result<Vec<Extent>, VolumeError>> + Send;
+
+    /// Names of the dirty bitmaps, which NBD offers as `qemu:dirty-bitmap:NAME`. The list never changes.
+    fn dirty_bitmaps(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The first `max` dirty ranges that overlap `range`, in ascending order. `bitmap` is an index into
+    /// [`Volume::dirty_bitmaps`]. Must not block.
+    fn dirty(&self, _bitmap: usize, range: Range<u64>, _max: usize) -> Vec<Range<u64>> {
+        vec![range]
+    }
 }

@@ -57,7 +57,7 @@ pub(super) async fn run<V: Volume>(
     volume.spawn_local(LocalTask::new(move |io| async move {
         let replies = Replies::new(io.clone(), Arc::clone(&stream));
         let reader = Reader {
-            engine: Engine::new(&shared.name),
+            engine: Engine::new(&shared.name).with_bitmaps(shared.volume.dirty_bitmaps()),
             input: Input::new(io.clone(), stream),
             requests: Arc::new(Semaphore::new(shared.limits.connection_requests)),
             bytes: Arc::new(Semaphore::new(shared.limits.connection_bytes)),
@@ -222,8 +222,17 @@ impl<V: Volume> Reader<'_, V> {
             return Err(End::Closed);
         }
         let structured = self.engine.structured();
+        let selection = self.engine.selection();
         self.replies.start(async move {
-            work::perform(&*shared.volume, structured, request, data, places).await
+            work::perform(
+                &*shared.volume,
+                structured,
+                selection,
+                request,
+                data,
+                places,
+            )
+            .await
         });
         Ok(())
     }

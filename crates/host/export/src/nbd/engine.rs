@@ -16,10 +16,11 @@
     )
 )]
 
+use super::contexts::{self, Selection};
 use super::wire::{self, Errno, Fields, Header, flag, info, option, reply, transmission};
+use crate::Shape;
 use crate::limits;
 use crate::pieces;
-use crate::{Extent, Shape};
 
 /// What a client wants done.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -137,7 +138,8 @@ pub struct Engine {
     phase: Phase,
     no_zeroes: bool,
     structured: bool,
-    allocation: bool,
+    bitmaps: Vec<String>,
+    selection: Selection,
     options: u32,
     stopping: bool,
     output: Vec<u8>,
@@ -157,11 +159,21 @@ impl Engine {
             phase: Phase::Flags,
             no_zeroes: false,
             structured: false,
-            allocation: false,
+            bitmaps: Vec::new(),
+            selection: Selection::default(),
             options: 0,
             stopping: false,
             output,
         }
+    }
+
+    /// Offers dirty bitmaps with these names.
+    pub(super) fn with_bitmaps(self, bitmaps: Vec<String>) -> Self {
+        Self { bitmaps, ..self }
+    }
+
+    pub(super) fn selection(&self) -> Selection {
+        self.selection
     }
 
     /// What is to be sent, in the handshake.
@@ -362,7 +374,7 @@ impl Engine {
         let set = code == option::SET_META_CONTEXT;
         if set {
             // Whatever comes of it, an earlier choice is gone.
-            self.allocation = false;
+            self.selection = Selection::default();
         }
         let Some((name, queries)) = parse_queries(data).filter(|_| self.structured) else {
             return self.tell(code, reply::ERR_INVALID, b"");
@@ -370,16 +382,16 @@ impl Engine {
         if !self.knows(name) {
             return self.tell(code, reply::ERR_UNKNOWN, b"");
         }
-        let exact = queries.contains(&wire::BASE_ALLOCATION.as_bytes());
-        let listed = !set && (queries.is_empty() || queries.contains(&b"base:".as_slice()));
-        if exact || listed {
+        for (id, name) in contexts::matching(&self.bitmaps, &queries, !set) {
+            if set {
+                self.selection.insert(id);
+            }
             // A list has no numbers of contexts.
-            let id = if set { wire::BASE_ALLOCATION_ID } else { 0 };
+            let id = if set { id } else { 0 };
             let mut context = Vec::from(id.to_be_bytes());
-            context.extend(wire::BASE_ALLOCATION.as_bytes());
+            context.extend(name.as_bytes());
             self.tell(code, reply::META_CONTEXT, &context);
         }
-        self.allocation |= set && exact;
         self.tell(code, reply::ACK, b"");
     }
 
@@ -475,7 +487,7 @@ impl Engine {
         if command == Command::Trim && !shape.discard {
             return Err((Errno::NotSup, "the disk does not support trim (discard)"));
         }
-        if command == Command::BlockStatus && !(self.structured && self.allocation) {
+        if command == Command::BlockStatus && self.selection.is_empty() {
             return Err((Errno::Inval, "no metadata context was negotiated"));
         }
         Ok(Some(request))
@@ -552,41 +564,6 @@ pub fn data_head(structured: bool, request: &Request) -> Vec<u8> {
         wire::simple(&mut out, request.cookie, None);
     }
     out
-}
-
-/// The reply to a block status request. Extents are cut where the wire's 32 bits end; `None` when
-/// there is not one.
-pub fn status(request: &Request, extents: &[Extent]) -> Option<Vec<u8>> {
-    let one = request.has(flag::REQ_ONE);
-    let most = if one { 1 } else { limits::NBD_EXTENTS_MAX };
-    let mut list = Vec::new();
-    let mut left = u64::from(request.len);
-    for extent in extents.iter().filter(|extent| extent.len > 0).take(most) {
-        // Never past what was asked for: so every length fits, and a whole number of blocks stays
-        // one.
-        let len = extent.len.min(left);
-        let hole = if extent.allocated {
-            0
-        } else {
-            wire::STATE_HOLE
-        };
-        let zero = if extent.zero { wire::STATE_ZERO } else { 0 };
-        list.extend(u32::try_from(len).ok()?.to_be_bytes());
-        list.extend((hole | zero).to_be_bytes());
-        left = left.saturating_sub(len);
-        if left == 0 {
-            break;
-        }
-    }
-    if list.is_empty() {
-        return None;
-    }
-    let len = u32::try_from(list.len()).ok()?.saturating_add(4);
-    let mut out = Vec::new();
-    wire::last_chunk(&mut out, wire::chunk::BLOCK_STATUS, request.cookie, len);
-    out.extend(wire::BASE_ALLOCATION_ID.to_be_bytes());
-    out.extend(list);
-    Some(out)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::Extent;
 use crate::nbd::wire::{GREETING_BYTES, REQUEST_BYTES};
 
 pub(super) fn shape() -> Shape {
@@ -191,6 +192,8 @@ fn block_status_is_never_longer_than_asked_nor_empty() {
         flags: 0,
     };
     let list = [extent(4096, true), extent(0, true), extent(1 << 40, false)];
+    let list = list.map(|extent| contexts::allocation(&extent));
+    let status = |request: &Request, list: &[(u64, u32)]| contexts::status(request, 1, list, true);
     let bytes = status(&request, &list).expect("extents");
     let mut fields = Fields(&bytes[24..]);
     let mut words = Vec::new();

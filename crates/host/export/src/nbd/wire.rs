@@ -134,7 +134,9 @@ pub mod chunk {
     pub const ERROR: u16 = 0x8001;
 }
 
-/// The one metadata context there is.
+/// Prefix of the metadata contexts for changed blocks. State 1 is dirty, and 0 is clean.
+pub const DIRTY_BITMAP: &str = "qemu:dirty-bitmap:";
+/// The metadata context for allocation.
 pub const BASE_ALLOCATION: &str = "base:allocation";
 /// Its number on the wire.
 pub const BASE_ALLOCATION_ID: u32 = 1;
@@ -293,8 +295,13 @@ pub fn simple(out: &mut Vec<u8>, cookie: u64, error: Option<Errno>) {
 
 /// The head of the last chunk of a reply; `len` bytes follow.
 pub fn last_chunk(out: &mut Vec<u8>, kind: u16, cookie: u64, len: u32) {
+    chunk_head(out, chunk::DONE, kind, cookie, len);
+}
+
+/// The head of a chunk; `len` bytes follow.
+pub fn chunk_head(out: &mut Vec<u8>, flags: u16, kind: u16, cookie: u64, len: u32) {
     out.extend(CHUNK_MAGIC.to_be_bytes());
-    out.extend(chunk::DONE.to_be_bytes());
+    out.extend(flags.to_be_bytes());
     out.extend(kind.to_be_bytes());
     out.extend(cookie.to_be_bytes());
     out.extend(len.to_be_bytes());

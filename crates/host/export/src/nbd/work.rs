@@ -3,9 +3,9 @@
 use ring::Buffer;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::contexts::{self, Selection};
 use super::engine::{self, Command, Request};
 use super::wire::{Errno, flag};
-use crate::limits;
 use crate::pieces;
 use crate::{Volume, VolumeError};
 
@@ -28,11 +28,12 @@ pub(super) struct Reply {
 pub(super) async fn perform<V: Volume>(
     volume: &V,
     structured: bool,
+    selection: Selection,
     request: Request,
     data: Vec<Buffer>,
     places: Places,
 ) -> Reply {
-    let (head, data) = match attempt(volume, structured, &request, data).await {
+    let (head, data) = match attempt(volume, structured, selection, &request, data).await {
         Ok(done) => done,
         Err(error) => {
             let errno = Errno::from(error);
@@ -47,6 +48,7 @@ pub(super) async fn perform<V: Volume>(
 async fn attempt<V: Volume>(
     volume: &V,
     structured: bool,
+    selection: Selection,
     request: &Request,
     data: Vec<Buffer>,
 ) -> Result<(Vec<u8>, Vec<Buffer>), VolumeError> {
@@ -72,12 +74,33 @@ async fn attempt<V: Volume>(
                 .await?;
         }
         Command::BlockStatus => {
-            let one = request.has(flag::REQ_ONE);
-            let most = if one { 1 } else { limits::NBD_EXTENTS_MAX };
-            let extents = volume.extents(offset, u64::from(len), most).await?;
-            let head = engine::status(request, &extents).ok_or(VolumeError::Failed)?;
+            let head = block_status(volume, selection, request).await?;
             return Ok((head, Vec::new()));
         }
     }
     Ok((engine::success(request.cookie), Vec::new()))
+}
+
+/// One chunk for each selected context.
+async fn block_status<V: Volume>(
+    volume: &V,
+    selection: Selection,
+    request: &Request,
+) -> Result<Vec<u8>, VolumeError> {
+    let (offset, len) = (request.offset, u64::from(request.len));
+    let (max, last) = (contexts::extents_max(request), selection.ids().last());
+    let mut reply = Vec::new();
+    for id in selection.ids() {
+        let states: Vec<_> = if let Some(bitmap) = contexts::bitmap_index(id) {
+            let dirty = volume.dirty(bitmap, offset..offset + len, max);
+            let runs = contexts::runs(&(offset..offset + len), &dirty, max).into_iter();
+            runs.map(|(len, dirty)| (len, u32::from(dirty))).collect()
+        } else {
+            let extents = volume.extents(offset, len, max).await?;
+            extents.iter().map(contexts::allocation).collect()
+        };
+        let chunk = contexts::status(request, id, &states, Some(id) == last);
+        reply.extend(chunk.ok_or(VolumeError::Failed)?);
+    }
+    Ok(reply)
 }
