@@ -17,6 +17,7 @@ use node::node::Node;
 
 use crate::certificate::Certificate;
 use crate::response::cluster_problem;
+use crate::snapshot_exports::Exports;
 use crate::validator::Validator;
 
 /// The running service as handlers see it. Cheap to clone. Dereferences to [`Admin`], and a handler that needs
@@ -34,6 +35,7 @@ struct Inner {
     history: Arc<History>,
     certificate: Arc<Certificate>,
     creation: crate::creation::Tracker,
+    exports: Exports,
     repeats: Once,
     schedules: crate::schedules::State,
     usage: Arc<monitoring::history::Store>,
@@ -52,6 +54,7 @@ impl App {
             history,
             certificate: Arc::default(),
             creation: crate::creation::Tracker::default(),
+            exports: Exports::default(),
             repeats: Once::default(),
             schedules: crate::schedules::State::new(),
             usage: Arc::default(),
@@ -92,6 +95,11 @@ impl App {
     /// Progress and report of creating a cluster.
     pub(crate) fn creation(&self) -> &crate::creation::Tracker {
         &self.0.creation
+    }
+
+    /// NBD exports of snapshots.
+    pub(crate) fn exports(&self) -> &Exports {
+        &self.0.exports
     }
 
     /// Stored answers to requests with an idempotency key.

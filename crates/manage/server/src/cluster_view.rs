@@ -319,7 +319,7 @@ fn nowhere(
     ("offline", Some(why))
 }
 
-fn text(state: &State, role: &Role) -> RoleText {
+pub(crate) fn text(state: &State, role: &Role) -> RoleText {
     let names =
         |ids: &mut dyn Iterator<Item = &NodeId>| ids.map(|id| state.node_name(*id)).collect();
     RoleText {

@@ -29,6 +29,7 @@ mod schedules;
 mod sessions;
 mod settings;
 mod sign_in;
+mod snapshot_exports;
 mod snapshots;
 mod status;
 mod targets;
@@ -81,6 +82,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(settings::routes())
         .merge(sign_in::routes())
         .merge(snapshots::routes())
+        .merge(snapshot_exports::routes())
         .merge(status::routes())
         .merge(targets::routes())
         .merge(tasks::routes())

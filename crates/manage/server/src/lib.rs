@@ -27,9 +27,11 @@ mod response;
 mod router;
 mod routes;
 mod schedules;
+mod snapshot_exports;
 mod snapshots;
 mod unix;
 mod validator;
+mod vm_snapshot;
 
 pub use app::App;
 pub use health_monitor::follow_health;

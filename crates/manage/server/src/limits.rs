@@ -121,3 +121,15 @@ pub(crate) const SNAPSHOT_SCRIPT: process::Limits = process::Limits {
     output_bytes: 4096,
     kill_time: Duration::from_secs(2),
 };
+
+/// NBD exports of snapshots at once.
+pub(crate) const SNAPSHOT_EXPORTS_MAX: usize = 16;
+
+/// Bytes that all clients of one snapshot export can have in flight.
+pub(crate) const SNAPSHOT_EXPORT_BYTES_MAX: usize = 64 << 20;
+
+/// Changed extents in one response.
+pub(crate) const CHANGED_EXTENTS_MAX: usize = 4096;
+
+/// How often a SAN reports the progress of a VM snapshot to the node.
+pub(crate) const VM_SNAPSHOT_POLL: Duration = Duration::from_millis(500);

@@ -4,6 +4,7 @@ mod activity;
 pub(crate) mod disk_grant;
 mod history;
 mod vm_console;
+mod vm_snapshot;
 
 use std::net::SocketAddr;
 
@@ -66,6 +67,8 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/clusters/{cluster}/health", post(host_health))
         .route("/clusters/{cluster}/guest", post(guest))
         .route("/clusters/{cluster}/vm-history", post(history::of_vm))
+        .route("/clusters/{cluster}/vm-freeze", post(vm_snapshot::freeze))
+        .route("/clusters/{cluster}/vm-snapshot", post(vm_snapshot::step))
         .route("/clusters/{cluster}/log", post(log))
         .route("/clusters/{cluster}/status", post(status))
         .route("/clusters/{cluster}/validation", post(test_member))

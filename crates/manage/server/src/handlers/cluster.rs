@@ -2,6 +2,7 @@
 
 mod dns;
 mod vm_console;
+mod vm_snapshots;
 mod vms;
 pub(super) mod workflows;
 
@@ -57,6 +58,7 @@ pub(super) fn routes() -> Routes {
         .on(op::cluster_log(), log)
         .on(op::upgrade_cluster(), upgrade)
         .merge(vm_console::routes())
+        .merge(vm_snapshots::routes())
         .merge(vms::routes())
         .merge(workflows::routes())
 }
