@@ -1,11 +1,13 @@
-//! Connects the health checks to the service's view of its cluster.
+//! Connects the health checks to the service's view of its cluster, snapshots and backups.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use changes::Admin;
+use health::{DeviceSnapshots, Protection};
 
 use crate::app::App;
-use crate::cluster_view;
+use crate::{backups, cluster_view, schedules};
 
 /// Evaluates the health checks until the future is dropped.
 pub async fn follow_health(app: App) {
@@ -13,11 +15,32 @@ pub async fn follow_health(app: App) {
     let sources = health::Sources {
         admin: Admin::clone(&app),
         host: app.cluster().clone(),
-        protection: Box::new(health::Protection::default),
+        protection: Box::new({
+            let app = app.clone();
+            move || protection(&app)
+        }),
         view: Box::new(move |member| match app.cluster().node() {
             Some(node) => cluster_view::of_node(&app, &node),
             None => cluster_view::of_witness(&app, member),
         }),
     };
     health::follow(monitor, sources).await;
+}
+
+fn protection(app: &App) -> Protection {
+    let mut devices = BTreeMap::<String, DeviceSnapshots>::new();
+    if let Some(service) = app.san().running() {
+        for snapshot in service.all_snapshots() {
+            let device = devices.entry(snapshot.device.clone()).or_default();
+            device.snapshots.push(snapshot);
+        }
+        for (name, device) in &mut devices {
+            device.space = service.snapshot_space(name);
+        }
+    }
+    Protection {
+        devices,
+        repositories: backups::views(app),
+        schedules: schedules::views(app),
+    }
 }
