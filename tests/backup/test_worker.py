@@ -1,0 +1,253 @@
+"""The backup worker: what it stores, and that stock restic agrees."""
+
+import json
+import os
+import random
+import shutil
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from backup import servers
+from backup.worker import FIXTURE, PIECE, Failed, Lun, Repository
+from harness import wait
+
+RESTORE_WITH_DD = """set -e
+for f in pieces/*/*; do dd if=$f of=image bs=4M seek=${f##*/} oflag=seek_bytes conv=notrunc,sparse status=none; done
+dd if=/dev/null of=image bs=1 seek=$(cat size) status=none
+"""
+
+
+@pytest.fixture
+def repository(tmp_path):
+    return Repository.empty(tmp_path / "repository")
+
+
+def small(seed=1):
+    lun = Lun(64 << 10)
+    lun.change(0, seed, lun.size)
+    return lun
+
+
+def test_format_1_is_restored(tmp_path):
+    repository = Repository(shutil.copytree(FIXTURE, tmp_path / "repository"))
+    (backup,) = repository.run("List")
+    assert backup["source"]["labels"] == {"schedule": "daily"}
+    assert repository.run({"Describe": {"id": backup["id"]}}) == {"block_size": 512}
+    assert repository.restore(backup) == Lun.sample().data()
+    assert repository.run({"Restore": {"id": backup["id"], "test": True}}) == {"bytes": PIECE + 512}
+
+
+@pytest.mark.parametrize("origin", [servers.debian, servers.recent])
+def test_stock_restic_checks_and_restores_an_incremental_backup(repository, tmp_path, origin):
+    lun = Lun.sample()
+    first = repository.backup(lun)
+    lun.change(1, seed=1)
+    lun.change(3, seed=None)
+    assert repository.backup(lun)["incremental"]
+    assert lun.reads == [1]
+    repository.prune(first["backup"])
+    assert "no errors were found" in repository.restic("check", "--read-data", program=origin("restic"))
+    repository.restic("restore", "latest", "--tag", "device=disk", "--target", tmp_path, program=origin("restic"))
+    subprocess.run(["sh", "-c", RESTORE_WITH_DD], cwd=tmp_path, check=True)
+    assert (tmp_path / "image").read_bytes() == b"".join(map(lun.piece, range(4)))
+    assert (repository.path / "config").read_bytes() == (FIXTURE / "config").read_bytes()
+
+
+def random_history(repository, seed, steps):
+    chance, lun, models = random.Random(seed), Lun(255 * PIECE + 512), []
+    for _ in range(steps):
+        lun.change(chance.choice([0, 2, lun.size // PIECE]), chance.choice([None, 1, 2, 3, 4]))
+        # The clock can stand still or go back.
+        repository.time_ms -= chance.choice([0, 1000, 2000])
+        report = repository.backup(lun)
+        assert report["mismatch"] is None
+        models.append((report["backup"], lun.data()))
+        lun.size += chance.choice([0, 512, PIECE])
+        if chance.random() < 0.3:
+            repository.prune(models.pop(chance.randrange(len(models)))[0])
+    assert repository.verify() == len(models)
+    for backup, model in models:
+        assert repository.restore(backup) == model
+
+
+def test_every_backup_of_a_random_history_equals_its_model(repository):
+    random_history(repository, seed=1, steps=4)
+
+
+@pytest.mark.parametrize("seed", range(2, 5))
+def test_long_random_histories(repository, seed):
+    random_history(repository, seed, steps=15)
+
+
+def test_a_change_is_stored_although_the_clock_stands_still(repository):
+    lun = small()
+    repository.backup(lun)
+    lun.change(0, seed=2)
+    repository.time_ms -= 1000
+    assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
+
+
+def test_the_rotating_sample_finds_an_untracked_change(repository):
+    lun = Lun(2 * PIECE + 512, {1: bytes(PIECE), 2: b"a" * 512})
+    repository.backup(lun)
+    lun.pieces[2] = b"b" * 512
+    assert (repository.backup(lun)["mismatch"], lun.reads) == (None, [1])
+    report = repository.backup(lun)
+    assert (report["mismatch"], report["incremental"], lun.reads) == (2 * PIECE, False, [2, 1, 2])
+    assert repository.restore(report["backup"]) == lun.data()
+
+
+def test_a_read_error_fails_the_job_and_keeps_the_base(repository):
+    lun = Lun(PIECE + 512)
+    base = repository.backup(lun)["backup"]
+    lun.change(1, seed=1)
+
+    def fail(_):
+        raise OSError("medium error")
+
+    lun.before_read = fail
+    with pytest.raises(Failed, match=f"Device: cannot read the device at byte {PIECE}: medium error"):
+        repository.backup(lun)
+    assert [file.name for file in repository.files("snapshots")] == [base["id"]]
+    lun.before_read = lambda _: None
+    report = repository.backup(lun)
+    assert report["incremental"]
+    assert repository.restore(report["backup"]) == lun.data()
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_an_interrupted_backup_is_not_listed_and_blocks_nothing(repository, killed):
+    def interrupt(_):
+        if killed:
+            repository.process.kill()
+        repository.socket.shutdown(socket.SHUT_RDWR)
+        repository.process.wait(30)
+
+    lun = small()
+    lun.before_read = interrupt
+    with pytest.raises(ConnectionError):
+        repository.backup(lun)
+    assert len(repository.files("locks")) == killed
+    assert repository.run("List") == []
+    repository.prune()
+    assert repository.files("locks") == repository.files("data") == []
+
+
+def test_nothing_prunes_during_a_backup(repository):
+    def prune(_):
+        with pytest.raises(Failed, match="already locked"):
+            repository.restic("prune")
+        with pytest.raises(Failed, match=f"Locked: .* process {repository.process.pid} "):
+            Repository(repository.path).prune()
+
+    lun = small()
+    lun.before_read = prune
+    assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
+
+
+def test_a_backup_that_lost_its_lock_fails(repository):
+    lun = small()
+    lun.before_read = lambda _: repository.files("locks")[0].unlink()
+    with pytest.raises(Failed, match="Locked: another program removed"):
+        repository.backup(lun)
+    assert repository.run("List") == []
+
+
+def test_prune_respects_the_locks_and_snapshots_of_restic(repository):
+    ours = repository.backup(small())["backup"]
+    with repository.start_restic("backup", "--stdin", "--tag", "sanctum") as restic:
+        wait.until("restic's lock", lambda: list(repository.path.glob("locks/" + "?" * 64)), 60)
+        with pytest.raises(Failed, match=f"Locked: .* process {restic.pid} "):
+            repository.prune(ours)
+        restic.communicate("other data")
+    assert repository.run("List") == [ours]
+    (other,) = {file.name for file in repository.files("snapshots")} - {ours["id"]}
+    with pytest.raises(Failed, match="NotFound: .* no Sanctum backup"):
+        repository.prune(ours, {"id": other})
+    assert repository.prune(ours) > 64 << 10
+    assert repository.run("List") == []
+    assert repository.restic("dump", "--no-lock", other, "stdin") == "other data"
+
+
+def test_a_derived_key_does_not_hide_a_wrong_password(repository):
+    assert not repository.run("Create")["created"]
+    repository.job["password"] = "wrong"
+    with pytest.raises(Failed, match="WrongPassword: wrong password"):
+        repository.run("List")
+
+
+@pytest.mark.parametrize("folder", ["config", "keys", "index", "data", "snapshots"])
+def test_damage_is_reported(repository, folder):
+    backup = repository.backup(small())["backup"]
+    file = repository.path / folder if folder == "config" else repository.files(folder)[-1]
+    data = bytearray(file.read_bytes())
+    data[len(data) // 2] ^= 1
+    for content in (data, data[:20], None):
+        if content:
+            file.write_bytes(content)
+        elif folder != "snapshots":
+            file.unlink()
+        for job in (repository.verify, lambda: repository.restore(backup)):
+            with pytest.raises(Failed, match=r"^Damaged: the repository \S+ is damaged: \w.*$"):
+                job()
+
+
+def test_a_backup_does_not_build_on_lost_data(repository):
+    lun = small()
+    first = repository.backup(lun)["backup"]
+    repository.files("data")[-1].unlink()
+    with pytest.raises(Failed, match="Damaged: .* is missing"):
+        repository.backup(lun)
+    assert repository.run("List") == [first]
+    repository.restic("rebuild-index")
+    assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
+
+
+def test_long_a_backup_that_restic_repaired_is_not_restored_with_zeros(repository):
+    lun = small()
+    repository.backup(lun)
+    lost = repository.files("data")[-1]
+    repository.backup(lun)
+    repository.prune(repository.run("List")[0])
+    lost.unlink()
+    repository.restic("repair", "index", program=servers.recent("restic"))
+    repository.restic("repair", "snapshots", "--forget", program=servers.recent("restic"))
+    with pytest.raises(Failed, match="Damaged: .* lacks the data at byte 0"):
+        repository.restore(repository.run("List")[0])
+    assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize(("owner", "capabilities"), [(0, 0), (1234, 2)])
+def test_a_worker_of_root_is_confined_to_the_repository(repository, tmp_path, owner, capabilities):
+    def inspect(_):
+        for thread in Path(f"/proc/{repository.process.pid}/task").iterdir():
+            try:
+                status = dict(line.split(":", 1) for line in (thread / "status").read_text().splitlines())
+            except OSError:
+                continue
+            assert status["Uid"].split() == ["65534"] * 3 + [str(owner)]
+            assert int(status["CapPrm"], 16) == capabilities
+        assert Path(f"/proc/{repository.process.pid}/root").samefile(repository.path)
+
+    subprocess.run(["chmod", "-R", "go=", tmp_path], check=True)
+    os.chown(repository.path, owner, owner)
+    lun = small()
+    lun.before_read = inspect
+    repository.backup(lun)
+    assert {file.stat().st_uid for file in repository.files("data")} == {owner}
+
+
+@pytest.mark.parametrize("version", ["1", "2"])
+def test_long_a_repository_that_restic_created(tmp_path, version):
+    repository = Repository(tmp_path / "repository")
+    repository.restic("init", "--repository-version", version)
+    assert not repository.run("Create")["created"]
+    backup = repository.backup(small())["backup"]
+    repository.restic("prune")
+    repository.restic("check", "--read-data")
+    assert json.loads(repository.restic("dump", "latest", "/manifest.json"))["version"] == 1
+    assert repository.restore(backup) == small().data()
