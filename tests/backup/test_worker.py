@@ -1,5 +1,6 @@
 """The backup worker: what it stores, and that stock restic agrees."""
 
+import contextlib
 import json
 import os
 import random
@@ -148,10 +149,34 @@ def test_nothing_prunes_during_a_backup(repository):
     assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
 
 
-def test_a_backup_that_lost_its_lock_fails(repository):
+@contextlib.contextmanager
+def fake_clock(repository, clock):
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None) or pytest.skip("needs libfaketime")
+    repository.environment |= {"LD_PRELOAD": str(library), "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    try:
+        yield
+    finally:
+        # A confined worker cannot remove libfaketime's shared memory.
+        for file in Path("/dev/shm").glob(f"*faketime_*_{repository.process.pid}"):
+            file.unlink()
+
+
+def test_long_a_lock_is_renewed(repository):
+    def outlast(_):
+        first = set(repository.path.glob("locks/*"))
+        wait.until("a new lock", lambda: first.isdisjoint(repository.path.glob("locks/*")), 30)
+
     lun = small()
-    lun.before_read = lambda _: repository.files("locks")[0].unlink()
-    with pytest.raises(Failed, match="Locked: another program removed"):
+    lun.before_read = outlast
+    with fake_clock(repository, "+0 x200"):
+        repository.backup(lun)
+    assert repository.files("locks") == []
+
+
+def test_a_backup_whose_lock_expired_fails(repository):
+    lun, later = small(), Repository(repository.path)
+    lun.before_read = lambda _: later.prune()
+    with fake_clock(later, "+31m"), pytest.raises(Failed, match="Locked: another program removed"):
         repository.backup(lun)
     assert repository.run("List") == []
 

@@ -41,7 +41,9 @@ def life_cycle(repository):
 
 
 def test_rest_server_with_tls(tmp_path):
-    request = "req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    request = (
+        "req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    )
     subprocess.run(["openssl", *request.split(), "-addext", "basicConstraints=CA:FALSE"], cwd=tmp_path, check=True)
     path, ca = Repository.empty(tmp_path / "repository").path, (tmp_path / "cert").read_text()
     with rest_server(path, "--cert", f"{tmp_path}/cert", "--key", f"{tmp_path}/key") as url:
@@ -139,6 +141,22 @@ def test_a_full_or_read_only_destination(tmp_path):
             repository.backup(new)
     finally:
         subprocess.run(["umount", tmp_path], check=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_long_a_finished_backup_survives_a_power_failure(tmp_path):
+    def shell(script):
+        subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
+
+    shell("truncate -s 320M disk; mkfs.xfs -q disk; mkdir mount; mount -o loop disk mount")
+    try:
+        repository, lun = Repository(tmp_path / "mount/new/repository"), filled(64 << 10)
+        repository.run("Create")
+        backup = repository.backup(lun)["backup"]
+        shell("xfs_io -x -c shutdown mount; umount mount; mount -o loop disk mount")
+        assert repository.restore(backup) == lun.data()
+    finally:
+        shell("umount mount")
 
 
 @pytest.mark.parametrize("limit", ["device_rate", "transfer_rate"])

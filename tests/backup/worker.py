@@ -94,6 +94,7 @@ class Repository:
     def __init__(self, path: Path, **job: Any) -> None:
         self.path = path
         self.job = {"destination": {"Directory": {"path": str(path)}}, "password": PASSWORD, **job}
+        self.environment = {"TZ": "UTC0"}
         self.time_ms = 1_790_000_000_000
 
     @classmethod
@@ -106,7 +107,8 @@ class Repository:
         self.socket, theirs = socket.socketpair()
         self.socket.settimeout(180)
         with theirs:
-            self.process = subprocess.Popen([programs.directory() / "sanctum-backup"], stdin=theirs, env={})
+            program = programs.directory() / "sanctum-backup"
+            self.process = subprocess.Popen([program], stdin=theirs.fileno(), env=self.environment)
         with self.process, self.socket, self.socket.makefile("rb") as stream:
             self.socket.sendall(_frame(1) + _frame({**self.job, "operation": operation}))
             while length := int.from_bytes(stream.read(4)):

@@ -3,6 +3,8 @@
 //! `sanctumd` starts this program once for each job; [`backup_protocol`] describes their messages. The job runs on
 //! its own thread, so that the main thread can end it when the service is gone or the destination hangs.
 
+#![forbid(unsafe_code)]
+
 mod backend;
 mod backup;
 mod catalogue;

@@ -161,6 +161,13 @@ pub(crate) fn summary(error: &impl Display) -> String {
     let start = report.split("`rustic_core`").take(1);
     let messages = start.chain(report.split("Message:\n").skip(1));
     let lines = messages.filter_map(|message| message.lines().next());
+    // Leave out debug output, and advice for rustic's own command line.
+    let lines = lines.filter_map(|line| {
+        line.split(" at BlobLocation")
+            .next()?
+            .split("! To repair")
+            .next()
+    });
     let lines: Vec<_> = lines
         .map(|line| line.trim_end_matches([' ', '.', ':']))
         .collect();

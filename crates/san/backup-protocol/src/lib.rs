@@ -6,6 +6,8 @@
 //! To cancel a job, shut the socket down. The worker then removes its repository lock and exits within
 //! [`EXIT_TIMEOUT`]. The same happens when the service dies.
 
+#![forbid(unsafe_code)]
+
 mod job;
 mod outcome;
 mod wire;
