@@ -38,7 +38,8 @@ pub struct Place {
 
 impl Place {
     /// That of a node, or of a witness or SAN, as the cluster's database has it.
-    pub(crate) fn of(host: &str, addresses: &[SocketAddr]) -> Option<Self> {
+    #[must_use]
+    pub fn of(host: &str, addresses: &[SocketAddr]) -> Option<Self> {
         Some(Self {
             host: host.parse().ok()?,
             addresses: addresses.to_vec(),
