@@ -140,6 +140,7 @@ mod tests {
                 "initiator",
                 "branch",
                 "alert",
+                "repository",
                 "schedule",
                 "sealed_secrets"
             ]
