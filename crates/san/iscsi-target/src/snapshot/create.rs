@@ -157,7 +157,11 @@ impl Service {
         let created = on_thread(move || Ok(group.finish(pause, &*progress)?)).await;
         for unit in units {
             let inspected = Arc::clone(unit);
-            if let Ok(Some(space)) = blocking(move || space::inspect(&inspected)).await {
+            let inspect = move || {
+                space::remove_unneeded_reserve(&inspected);
+                space::inspect(&inspected)
+            };
+            if let Ok(Some(space)) = blocking(inspect).await {
                 self.record_snapshot_space(unit, space).await;
             }
         }

@@ -3,12 +3,13 @@
 //! Deleting a snapshot first saves the catalogue, which needs space. A preallocated reserve file provides it on a full
 //! file system. The reserve is released in parts, because initiators' writes compete for the freed space.
 
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lun::LogicalUnit;
-use rustix::fs::{Mode, OFlags};
-use san_config::Provisioning;
+use rustix::fs::{FallocateFlags, Mode, OFlags};
 use san_config::snapshot::{FREE_PERCENT_MIN, FREE_PERCENT_WARNING, SnapshotSpace};
 use user_text::size::show;
 
@@ -17,6 +18,7 @@ use crate::limits::{SNAPSHOT_RESERVE_BYTES, SNAPSHOT_WAIT_MAX};
 use crate::service::Service;
 
 const RESERVE_PARTS: u64 = 8;
+const PART_BYTES: u64 = SNAPSHOT_RESERVE_BYTES / RESERVE_PARTS;
 /// Free space, in percent, from which a later shortage raises the warning again.
 const FREE_PERCENT_RECOVERED: u64 = FREE_PERCENT_WARNING + 2;
 
@@ -73,7 +75,9 @@ pub(crate) fn inspect(unit: &LogicalUnit) -> Option<SnapshotSpace> {
     unit.snapshots.recheck();
     let space = measure(unit.snapshots.directory()).ok()?;
     if !space.is_below(FREE_PERCENT_MIN) && space.free > SNAPSHOT_RESERVE_BYTES {
-        fill_reserve(unit);
+        if let Err(error) = fill_reserve(unit) {
+            tracing::debug!(device = %unit.name, %error, "cannot allocate the snapshot reserve file");
+        }
         // The last snapshot may have been deleted meanwhile.
         remove_unneeded_reserve(unit);
     }
@@ -151,33 +155,28 @@ fn reserve_path(unit: &LogicalUnit) -> PathBuf {
     unit.snapshots.directory().join("reserve")
 }
 
-fn fill_reserve(unit: &LogicalUnit) {
-    let path = reserve_path(unit);
-    if path
-        .symlink_metadata()
-        .is_ok_and(|file| file.len() == SNAPSHOT_RESERVE_BYTES)
-    {
-        return;
-    }
-    let _ = std::fs::remove_file(&path);
-    if let Err(error) = disk::create_image(
-        &path,
-        SNAPSHOT_RESERVE_BYTES,
-        Provisioning::Preallocated,
-        &mut |_, _| true,
-    ) {
-        tracing::debug!(device = %unit.name, error = %lun::chain(&error), "cannot create the snapshot reserve file");
-    }
+fn open_reserve(unit: &LogicalUnit, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(reserve_path(unit), flags, Mode::RUSR | Mode::WUSR)?.into())
 }
 
-fn release_part(unit: &LogicalUnit) -> std::io::Result<()> {
-    let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = std::fs::File::from(rustix::fs::open(reserve_path(unit), flags, Mode::empty())?);
-    file.set_len(
-        file.metadata()?
-            .len()
-            .saturating_sub(SNAPSHOT_RESERVE_BYTES / RESERVE_PARTS),
-    )?;
+/// Allocates each missing part separately, because btrfs frees only whole extents.
+fn fill_reserve(unit: &LogicalUnit) -> io::Result<()> {
+    let file = open_reserve(unit, OFlags::CREATE)?;
+    for part in file.metadata()?.len() / PART_BYTES..RESERVE_PARTS {
+        rustix::fs::fallocate(
+            &file,
+            FallocateFlags::empty(),
+            part * PART_BYTES,
+            PART_BYTES,
+        )?;
+    }
+    Ok(())
+}
+
+fn release_part(unit: &LogicalUnit) -> io::Result<()> {
+    let file = open_reserve(unit, OFlags::empty())?;
+    file.set_len(file.metadata()?.len().saturating_sub(PART_BYTES))?;
     // ext4 and btrfs reuse freed blocks only after a commit.
     file.sync_all()
 }
