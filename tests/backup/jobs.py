@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -12,23 +13,28 @@ from pathlib import Path
 from typing import Any
 
 from backup.servers import debian
+from backup.worker import FIXTURE, PASSWORD
 from harness import ports, wait
 from snapshots.site import Site
 from unattended.health_client import request
-
-PASSWORD = "test-only pässword"
 
 
 class Repository:
     """A repository of a site. Sites of one test share the directory of a repository with the same name."""
 
-    def __init__(self, site: Site, *options: object, name: str = "nas", path: Path | None = None) -> None:
+    def __init__(self, site: Site, *options: object, name: str = "nas", path: Path | None = None, new: bool = False) -> None:
         self.site, self.name = site, name
         self.path = path or site.directory / name
         self.password_file = site.directory / "password.txt"
         self.password_file.write_text(PASSWORD + "\n")
         if not {"--rest", "--s3"} & set(options):
             options = (*options, "--path", self.path)
+            if not new and not self.path.exists():
+                # The fixture's key is cheap to derive.
+                shutil.copytree(FIXTURE / "keys", self.path / "keys")
+                shutil.copy(FIXTURE / "config", self.path)
+                for folder in ("data", "index", "snapshots", "locks"):
+                    (self.path / folder).mkdir()
         added = site.run("backup", "repository", "create", name, "--password-file", self.password_file, *options)
         self.created = added["created"]
 
@@ -89,7 +95,7 @@ def running(site: Site) -> list[dict[str, Any]]:
 
 def workers(site: Site) -> list[int]:
     """The worker processes of this site's service."""
-    words = ["pgrep", "--parent", str(site.server.pid), "--exact", "sanctum-backup"]
+    words = ["pgrep", "--parent", str(site.server.pid()), "--exact", "sanctum-backup"]
     return [int(pid) for pid in subprocess.run(words, capture_output=True, timeout=30, check=False).stdout.split()]
 
 

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from backup.jobs import PASSWORD, Repository, output
+from backup.jobs import Repository, output
 from backup.servers import SECRET, USER, rest_server, s3_server
+from backup.worker import PASSWORD
 from harness.model import MIB
 from manual import pages
 from snapshots.site import on
@@ -17,7 +18,7 @@ from snapshots.site import on
 
 @on("xfs", "ext4")
 def test_restic_and_dd_restore_an_incremental_backup_as_the_manual_says(site):
-    disk, repository = site.disk("data", 41 * MIB + 512), Repository(site)
+    disk, repository = site.disk("data", 41 * MIB + 512), Repository(site, new="xfs" in site.images.name)
     disk.write(0, os.urandom(MIB) * 24)
     first, old = repository.back_up("data"), disk.read()
     site.restart()
@@ -46,7 +47,7 @@ def test_a_new_host_restores_an_encrypted_device_sparse_and_encrypted(site, new_
     repository = Repository(fresh)
     assert not repository.created
     assert repository.run("restore", "data", "--keep-identity")["device"] == "data"
-    assert "already has this identifier" in repository.refused("restore", "data", "--keep-identity")
+    assert "already has this serial number" in repository.refused("restore", "data", "--keep-identity")
     assert "already exists" in repository.refused("restore", "data", "data")
     assert "must not contain" in repository.refused("restore", "data", "../escape")
     assert repository.run("restore", "data", "--no-encrypt")["device"] == "data-restored"
@@ -57,6 +58,9 @@ def test_a_new_host_restores_an_encrypted_device_sparse_and_encrypted(site, new_
     assert secret not in Path(kept["path"]).read_bytes()
     assert Path(kept["path"]).stat().st_blocks * 512 < MIB
     assert fresh.serve("data").read() == Path(plain["path"]).read_bytes() == disk.read()
+    fresh.run("device", "delete", "data-restored")
+    repository.run("restore", "data")
+    assert fresh.run("device", "show", "data-restored")["live"]["path"] != plain["path"]
 
 
 @on("xfs", "ext4", "btrfs")

@@ -20,6 +20,8 @@ def test_backup(site, tmp_path):
     lost = commands.index(pages.commands("backup", "Restore on a new host")[0])
     site.follow(commands[:lost])
     assert san.check(f"sha256sum <{IMAGES}/data-restored.img") == digest
+    refused = san.check("! sanctum backup repository create lost --path /tmp/lost --password-file password.txt 2>&1")
+    assert "private /tmp" in refused
 
     password = san.check("cat password.txt")
     shutil.copytree(san.machine.srv / "backup", tmp_path / "backup")

@@ -124,6 +124,13 @@ pub fn to_prune(
     }
     let mut ids = HashSet::new();
     for id in &request.backups {
+        if backups.iter().any(|backup| backup.device == *id) {
+            return Err(Problem::new(
+                Code::InvalidRequest,
+                format!("{id} is a device, not a backup ID"),
+            )
+            .next("select a device with --device, and give --keep rules"));
+        }
         let backup =
             by_id(&backups, id)?.ok_or_else(|| not_found(format!("no backup has the ID {id}")))?;
         ids.insert(backup.id.clone());

@@ -44,16 +44,9 @@ impl Job {
         let name = request
             .name
             .unwrap_or_else(|| format!("{}{suffix}", backup.device));
-        // The caller's check of the device refuses a name that is not a plain file name.
-        let file = format!("{name}.img");
-        let path = match (request.path, original.map(|device| &device.backing)) {
-            (Some(path), _) => path,
-            (None, Some(Backing::Image { path, .. })) => path.with_file_name(file),
-            (None, _) => {
-                self.admin
-                    .look(|admin| Ok(admin.data_dir().images()?.join(file)))
-                    .await?
-            }
+        let path = match request.path {
+            Some(path) => path,
+            None => self.default_path(&name, original, &backup).await?,
         };
         let mut device = new_device(name, &path, backup.size, &details);
         if request.keep_identity {
@@ -86,6 +79,34 @@ impl Job {
             notes,
             vm_definition: details.snapshot.vm_definition,
         })
+    }
+
+    /// `NAME.img`, or `NAME-ID.img` if a deleted device has left its image or sidecar file there.
+    async fn default_path(
+        &self,
+        name: &str,
+        original: Option<&Device>,
+        backup: &BackupInfo,
+    ) -> Result<PathBuf, Problem> {
+        // The caller's check of the device refuses a name that is not a plain file name.
+        let (file, other) = (
+            format!("{name}.img"),
+            format!("{name}-{}.img", backup.short_id()),
+        );
+        let original = original.map(|device| device.backing.clone());
+        let found = self.admin.look(move |admin| {
+            let path = match original {
+                Some(Backing::Image { path, .. }) => path.with_file_name(file),
+                _ => admin.data_dir().images()?.join(file),
+            };
+            let is_taken = |path: &Path| path.exists() || disk::document_of_image(path).exists();
+            Ok(if admin.paths().look(&path, is_taken)? {
+                path.with_file_name(other)
+            } else {
+                path
+            })
+        });
+        found.await
     }
 
     async fn details(&self, backup: &BackupInfo) -> Result<Details, Problem> {
