@@ -98,8 +98,9 @@ def test_deleting_a_device_keeps_its_snapshots_and_the_key_of_its_clone(site):
     site.run("snapshot", "clone", "disk", "one", "copy")
     site.cli.delete_target(disk.target.name)
     assert "snapshot delete disk --all" in site.refused("device", "delete", "disk", "--delete-file").text
-    site.run("device", "delete", "disk")
-    site.run("device", "create", "image", "again", "--existing", "--path", site.images / "disk.img")
+    for old, new in (("copy", "copy"), ("disk", "again")):
+        site.run("device", "delete", old)
+        site.run("device", "create", "image", new, "--existing", "--path", site.images / f"{old}.img")
     assert names(site) == ["one"]
     site.run("snapshot", "delete", "again", "one")
     site.run("device", "delete", "again", "--delete-file")

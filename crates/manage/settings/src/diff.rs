@@ -54,9 +54,22 @@ fn tables(path: &str, old: &Table, new: &Table, changes: &mut Vec<Change>) {
 }
 
 /// Lists that are left out of the document when they are empty, so that absent means the same.
-const LISTS: [&str; 14] = [
-    "portal", "device", "chap", "target", "group", "lun", "access", "alert", "server", "content",
-    "account", "origin", "redirect", "schedule",
+const LISTS: [&str; 15] = [
+    "portal",
+    "device",
+    "chap",
+    "target",
+    "group",
+    "lun",
+    "access",
+    "alert",
+    "server",
+    "content",
+    "account",
+    "origin",
+    "redirect",
+    "repository",
+    "schedule",
 ];
 
 fn values(path: &str, old: Option<&Value>, new: Option<&Value>, changes: &mut Vec<Change>) {

@@ -38,6 +38,7 @@ pub(crate) enum Command {
     /// and the command first shows its size and duration. Ctrl-C cancels.
     #[command(after_help = "Examples:\n  sanctum snapshot create data monday\n  \
         sanctum snapshot create data logs before-upgrade --script database")]
+    #[command(override_usage = "sanctum snapshot create [OPTIONS] <DEVICE>... <NAME>")]
     Create(Create),
     /// Create an independent, writable device from a snapshot
     #[command(after_help = "Examples:\n  sanctum snapshot clone data monday data-test")]
@@ -97,11 +98,11 @@ pub(crate) struct Name {
 /// Arguments of `snapshot create`.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// Device names
-    #[arg(value_name = "DEVICE", required = true)]
-    devices: Vec<String>,
-    /// Snapshot name: letters, digits, "-", "_" and "."
-    name: String,
+    /// Device name
+    device: String,
+    /// Snapshot name (letters, digits, "-", "_" and "."), after any further devices of the group
+    #[arg(value_name = "NAME", required = true)]
+    rest: Vec<String>,
     /// Run this script from snapshot-scripts in the data directory before and after the snapshot
     #[arg(long)]
     script: Option<String>,
@@ -216,15 +217,9 @@ pub(super) fn confirm(
 
 impl Create {
     async fn run(self, context: &Context) -> Result<(), Failure> {
-        let (
-            client,
-            Self {
-                devices,
-                name,
-                script,
-                consent,
-            },
-        ) = (&context.client, self);
+        let (client, script, consent) = (&context.client, self.script, self.consent);
+        let mut devices = [vec![self.device], self.rest].concat();
+        let name = devices.pop().unwrap_or_default();
         san_config::snapshot::check_name(&name)
             .map_err(|what| Problem::new(Code::InvalidRequest, what))?;
         if !confirm(context, consent, &copy_costs(context, &devices).await?)? {

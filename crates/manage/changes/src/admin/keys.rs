@@ -101,7 +101,21 @@ impl Admin {
         };
         let (of, dir) = (device.clone(), self.data_dir().path().to_owned());
         let secrets = handed_over(self.secrets().iter());
-        let look = move |_: &std::path::Path| provision::key_of(&of, &secrets, &dir);
+        // A clone and its source have equal keys, and each needs a secret of its own.
+        let current = self.current()?;
+        let devices = current.document.iscsi.devices.iter();
+        let used: HashSet<&str> = devices
+            .filter_map(|other| other.encryption.as_deref())
+            .collect();
+        let unused = handed_over(
+            self.secrets()
+                .iter()
+                .filter(|(name, _)| !used.contains(*name)),
+        );
+        let look = move |_: &std::path::Path| {
+            provision::key_of(&of, &unused, &dir)
+                .or_else(|_| provision::key_of(&of, &secrets, &dir))
+        };
         let found = self.paths().look(path, look)?;
         match found {
             Err(error @ ProvisionError::KeyLost { .. }) => Err(errors::provision(&error)),
