@@ -49,7 +49,7 @@ def stored(place, name, consistency):
     return place.san.data / Path(group["files"]["path"]).relative_to(DATA)
 
 
-def test_a_vm_without_an_agent_is_snapshotted_and_rolled_back(place):
+def test_long_a_vm_without_an_agent_is_snapshotted_and_rolled_back(place):
     add_disk(place, "installer")
     here, other = create_vm(place, "--cdrom=installer")
     assert "crash-consistent: qemu-guest-agent is not running" in sanctum(other, "vm", "snapshot", "mail", "one")
