@@ -15,7 +15,7 @@ from harness.model import MIB
 from snapshots.site import mount, on
 from unattended.health_client import checks
 
-SLOW = ("--device-rate", "12M")
+SLOW = ("--device-rate", "8M")
 #: The ioctl of XFS and ext4 after which all I/O fails with EIO.
 FS_IOC_SHUTDOWN = 0x8004587D
 

@@ -181,12 +181,12 @@ def test_long_a_password_file_means_the_same_to_restic(site):
         assert not site.run("backup", "repository", "create", "nas", *options)["created"]
 
 
-@pytest.mark.parametrize(("flag", "server"), [("--rest", rest_server), ("--s3", s3_server)])
-def test_long_a_server_that_goes_down_fails_only_the_job(site, flag, server):
+@pytest.mark.parametrize(("flag", "serve"), [("--rest", rest_server), ("--s3", s3_server)])
+def test_long_a_server_that_goes_down_fails_only_the_job(site, flag, serve):
     disk, secret = site.disk(), site.directory / "secret"
     secret.write_text(SECRET + "\r\n")
     disk.write(MIB, os.urandom(MIB))
-    with server(site.directory / "served") as url:
+    with serve(site.directory / "served") as url:
         repository = Repository(site, flag, url, "--user", USER, "--secret-file", secret)
         assert repository.restored(repository.back_up("disk")) == disk.read()
     assert "refused" in repository.refused("run", "disk")
