@@ -52,6 +52,8 @@ pub(super) struct Capture {
     /// Pieces that a thread is saving.
     claimed: Mutex<Vec<Range<u64>>>,
     claim_ended: Condvar,
+    /// The last hole found in `image`. It stays valid for unsaved pieces.
+    hole: Mutex<Range<u64>>,
     failure: OnceLock<Error>,
 }
 
@@ -76,6 +78,7 @@ impl Capture {
             released: Pieces::new(size),
             claimed: Mutex::default(),
             claim_ended: Condvar::new(),
+            hole: Mutex::default(),
             failure: OnceLock::new(),
         }))
     }
@@ -217,6 +220,22 @@ impl Capture {
             ));
         }
         found
+    }
+
+    /// Whether a range within one piece may have held data at the cut. Blocks.
+    pub(super) fn has_data(&self, part: &Range<u64>) -> io::Result<bool> {
+        self.inspect(part.start, |file| {
+            if !std::ptr::addr_eq(file, Arc::as_ptr(&self.image)) {
+                return Ok(transfer::next_data(file, part)? < part.end);
+            }
+            // A search walks all preallocated extents that follow, so one for each piece takes quadratic time.
+            let mut hole = self.hole.lock().clone();
+            if !hole.contains(&part.start) {
+                hole = part.start..transfer::next_data(file, &(part.start..self.size))?;
+                self.hole.lock().clone_from(&hole);
+            }
+            Ok(hole.end < part.end)
+        })
     }
 
     /// Stops preserving the pieces that lie completely inside `range`, and frees their space. Blocks.

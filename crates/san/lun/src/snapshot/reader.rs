@@ -201,7 +201,7 @@ impl Reader {
             return Ok(next_data(self.file(), &range)? < range.end);
         };
         for piece in split(range, PIECE_BYTES) {
-            if capture.inspect(piece.start, |file| next_data(file, &piece))? < piece.end {
+            if capture.has_data(&piece)? {
                 return Ok(true);
             }
         }
