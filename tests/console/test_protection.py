@@ -83,6 +83,7 @@ def expect_read_only_and_accessible(there, people, page, text):
     viewer.sees(text)
     buttons = viewer.page.locator("main button:not(th button)").all_inner_texts()
     assert set(buttons) <= {"Refresh", "Details"}
+    viewer.context.close()
     assert faults_of(people, {page: text}, {}) == []
 
 
@@ -118,6 +119,7 @@ def test_long_rollback_lock_and_schedule(context):
         window.sees("locked until", ".messages")
 
         image = image_of(there, "mail")
+        window.context.close()
         there.service.stop()
         image.write_bytes(DATA[::-1])
         there.serve()
@@ -133,6 +135,7 @@ def test_long_rollback_lock_and_schedule(context):
         window.type("Name", "nightly")
         window.press("mail")
         window.type("Keep last", "3")
+        window.type("Keep daily", "7")
         assert window.barriers() == []
         submit(window, "Create schedule", "Keep last 3, 7 daily")
         window.act("nightly", "Run now", "schedules")
@@ -210,13 +213,14 @@ def test_long_cancel_and_errors_on_a_rest_server(context):
         window.type("URL", f"http://{address}/")
         window.type("Server user name", USER)
         window.type("Server password", SECRET)
-        window.type("Device rate limit", "128 KiB/s")
+        window.type("Device rate limit", "256 KiB/s")
         enter_password(window)
         assert window.barriers() == []
         submit(window, "Add repository", "No backups")
         back_up(window, "Running: back up")
         window.page.reload()
-        expect(window.page.get_by_role("progressbar", name="Running: back up")).to_be_visible(timeout=PATIENCE)
+        bar = window.page.get_by_role("progressbar", name="Running: back up")
+        wait.until("progress", lambda: 0 < int(bar.get_attribute("aria-valuenow")) < 100, 60, step=0.5)
         window.press("Cancel task")
         window.sees("Canceled: back up")
         assert list(repository.glob("snapshots/*")) == []

@@ -24,6 +24,8 @@ CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,re
 def _asks(context: Context, role: str, *which: str) -> None:
     """Has a program of that role ask for some operations; nothing may be wrong."""
     with site(context) as there:
+        there.here("snapshot", "create", "disk0", "first")
+        there.here("schedule", "create", "yearly", "disk0", "--every=year")
         token = there.here("--output", "json", "token", "add", "schema", "--role", role)
         token = re.search(r'"token": "([^"]+)"', token).group(1)  # type: ignore[union-attr]
         words = [
@@ -50,5 +52,5 @@ def test_the_service_does_what_its_document_says(context: Context) -> None:
 def test_what_only_administrators_ask_for(context: Context) -> None:
     """The same as an administrator, where no file or disk can be named."""
     # A rollback would take the address away that it is asked at.
-    only = ("--include-path-regex", "/(settings|users|tokens)", "--exclude-path-regex", "rollback")
+    only = ("--include-path-regex", "/(settings|users|tokens|schedules|lock$)", "--exclude-path-regex", "rollback")
     _asks(context, "administrator", *only)

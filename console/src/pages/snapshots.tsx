@@ -48,7 +48,7 @@ const COLUMNS: Column<Snapshot>[] = [
     title: "Created",
     by: ({ created }) => Date.parse(created),
     cell: ({ created, consistency }) => (
-      <div>
+      <div className="whole">
         {moment(created)}
         <p className="subtle">{consistency === "frozen" ? "File systems frozen" : "Crash-consistent"}</p>
       </div>
@@ -58,7 +58,7 @@ const COLUMNS: Column<Snapshot>[] = [
     title: "Size",
     by: ({ size }) => size,
     cell: ({ size, method, extents }) => (
-      <div>
+      <div className="whole">
         {bytes(size)}
         <p className="subtle">{`${labelOf(method)}${extents ? `, ${some(extents, "extent")}` : ""}`}</p>
       </div>

@@ -23,7 +23,7 @@ function useClose(onClose: () => void) {
 }
 
 /** Scrolls to an error, which is out of sight at the end of a long form. */
-function reveal(element: HTMLElement | null) {
+export function reveal(element: HTMLElement | null) {
   element?.scrollIntoView({ block: "nearest" });
 }
 

@@ -6,6 +6,7 @@ import { useEffect, useReducer } from "react";
 import { api, client } from "../api/client";
 import { answerOf, useAct } from "./act";
 import { withCode } from "./code";
+import { reveal } from "./dialog";
 import { useMay } from "./session";
 import { type Task, TaskProgress } from "./task";
 import { ProblemText } from "./trouble";
@@ -85,7 +86,7 @@ function Result({ task, onClose }: { task: Task; onClose: () => void }) {
   if (task.state !== "failed") return <Alert {...common} variant="info" title={`Canceled: ${task.what}`} />;
   return (
     <Alert {...common} variant="danger" title={`Failed: ${task.what}`}>
-      <p>{withCode(task.problem?.what)}</p>
+      <p ref={reveal}>{withCode(task.problem?.what)}</p>
       {task.problem && <ProblemText problem={task.problem} />}
     </Alert>
   );

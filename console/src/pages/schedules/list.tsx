@@ -94,7 +94,7 @@ export function Schedules({ kind, repositories = [] }: { kind: Kind; repositorie
     repository: repositories[0],
     every: "day",
     at: "00:00",
-    keep: { daily: 7 },
+    keep: { last: 7 },
   };
   const actions = ({ schedule }: ScheduleView) => {
     const params = { path: { schedule: schedule.name } };

@@ -70,7 +70,7 @@ export function useCost(devices: string[]) {
     return (
       <Alert key={device} isInline variant="warning" title={`A snapshot of ${device} is a full copy`}>
         {`It copies ${bytes(data.bytes)} and takes about ${duration(Math.max(data.seconds, 1))}. `}
-        {`${bytes(data.space.free)} is free. For instant snapshots, keep images on XFS.`}
+        {`The file system has ${bytes(data.space.free)} free. For instant snapshots, keep images on XFS.`}
       </Alert>
     );
   });
