@@ -194,3 +194,14 @@ def test_long_a_server_that_goes_down_fails_only_the_job(site, flag, serve):
     disk.write(0, data := os.urandom(disk.size))
     assert disk.read() == data
     assert SECRET not in str([site.run("settings", "show"), site.cli.events(), repository.status()])
+
+
+def test_long_a_block_device_is_restored_as_an_image(site):
+    (site.images / "backing").write_bytes(os.urandom(16 * MIB))
+    loop = subprocess.check_output(["losetup", "-f", "--show", site.images / "backing"], text=True, timeout=30).strip()
+    site.context.cleanup.callback(subprocess.run, ["losetup", "--detach", loop], check=True, timeout=30)
+    disk, repository = site.disk(kind="block", path=Path(loop)), Repository(site)
+    repository.back_up("disk")
+    disk.write(MIB, os.urandom(512))
+    assert repository.run("run", "disk")["read_bytes"] <= 8 * MIB
+    assert repository.restored("disk") == disk.read()
