@@ -22,7 +22,9 @@ from unattended.health_client import request
 class Repository:
     """A repository of a site. Sites of one test share the directory of a repository with the same name."""
 
-    def __init__(self, site: Site, *options: object, name: str = "nas", path: Path | None = None, new: bool = False) -> None:
+    def __init__(
+        self, site: Site, *options: object, name: str = "nas", path: Path | None = None, new: bool = False
+    ) -> None:
         self.site, self.name = site, name
         self.path = path or site.directory / name
         self.password_file = site.directory / "password.txt"
