@@ -98,6 +98,17 @@ def test_long_full_file_system_in_each_cache_mode(new_site, kind, thin, cache):
     check_full_file_system(new_site(kind, 320 * MIB), cache, thin)
 
 
+def test_long_a_device_that_must_save_its_sidecar_file_opens_when_full(site):
+    image = site.images / "disk.img"
+    site.run("device", "create", "image", "disk", "--path", image, "--size", MIB)
+    site.run("snapshot", "create", "disk", "first")
+    site.run("device", "delete", "disk")
+    leave_free(site, 0)
+    site.run("device", "create", "image", "disk", "--path", image, "--existing", "--serial", "changed")
+    site.run("snapshot", "delete", "disk", "first")
+    assert site.run("snapshot", "list") == []
+
+
 @on("btrfs")
 def test_btrfs_files_have_no_copy_on_write(site):
     site.disk().write(0, pattern(MIB))

@@ -82,7 +82,11 @@ pub(crate) fn open(spec: &Spec<'_>) -> Result<FileDisk, DeviceError> {
         None => Reserve::of(&file),
     });
     if let (Some(reserve), CacheMode::WriteBack) = (&reserve, spec.mode) {
-        prepare_write_back(reserve, file.as_fd(), spec.path, spec.size, kind)?;
+        match prepare_write_back(reserve, file.as_fd(), spec.path, spec.size, kind) {
+            // The file system can reserve but is full. Reads and the deletion of snapshots must still work.
+            Ok(()) | Err(DeviceError::NoSpace { .. }) => {}
+            Err(error) => return Err(error),
+        }
     }
     let plan = Plan {
         file: &file,

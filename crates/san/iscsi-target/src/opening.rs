@@ -112,6 +112,7 @@ impl Patience {
         // Before any command: an atomic write that was cut off is taken back.
         let beside = BesideStore::for_device(backing, &device.name, data_dir)?;
         if let Some(file) = disk.maintenance() {
+            crate::snapshot::make_room_for(beside.path());
             file.use_journal(&beside.journal())?;
         }
         Ok(disk)

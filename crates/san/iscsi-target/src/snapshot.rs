@@ -35,7 +35,7 @@ pub use self::create::NewSnapshot;
 pub use self::error::{ErrorKind, SnapshotError};
 use self::error::{Result, refuse};
 pub(crate) use self::guards::in_use;
-pub(crate) use self::space::{Measured, inspect};
+pub(crate) use self::space::{Measured, inspect, make_room_for};
 use crate::apply::{blocking, device_error};
 use crate::limits;
 use crate::service::{Service, not_switched};

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use disk::folder::{Folder, LocalFolder};
 use lun::LogicalUnit;
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use san_config::snapshot::{FREE_PERCENT_MIN, FREE_PERCENT_WARNING, SnapshotSpace};
@@ -75,7 +76,7 @@ pub(crate) fn inspect(unit: &LogicalUnit) -> Option<SnapshotSpace> {
     unit.snapshots.recheck();
     let space = measure(unit.snapshots.directory()).ok()?;
     if !space.is_below(FREE_PERCENT_MIN) && space.free > SNAPSHOT_RESERVE_BYTES {
-        if let Err(error) = fill_reserve(unit) {
+        if let Err(error) = fill_reserve(unit.snapshots.directory()) {
             tracing::debug!(device = %unit.name, %error, "cannot allocate the snapshot reserve file");
         }
         // The last snapshot may have been deleted meanwhile.
@@ -135,7 +136,7 @@ pub(super) fn with_reserve<T, E: Into<SnapshotError>>(
         if !result
             .as_ref()
             .is_err_and(|error| error.kind == ErrorKind::LowSpace)
-            || release_part(unit).is_err()
+            || release_part(unit.snapshots.directory()).is_err()
         {
             break;
         }
@@ -147,22 +148,30 @@ pub(super) fn with_reserve<T, E: Into<SnapshotError>>(
 /// Removes the reserve after the last snapshot. Blocks.
 pub(super) fn remove_unneeded_reserve(unit: &LogicalUnit) {
     if !super::has_any(unit) {
-        let _ = std::fs::remove_file(reserve_path(unit));
+        let _ = std::fs::remove_file(reserve_path(unit.snapshots.directory()));
     }
 }
 
-fn reserve_path(unit: &LogicalUnit) -> PathBuf {
-    unit.snapshots.directory().join("reserve")
+/// Releases a part of the reserve on a full file system, because opening a device may save its sidecar file. Blocks.
+pub(crate) fn make_room_for(sidecar: &Path) {
+    let folder = LocalFolder::beside(sidecar);
+    if folder.free().is_ok_and(|free| free < PART_BYTES / 2) {
+        let _ = release_part(folder.path());
+    }
 }
 
-fn open_reserve(unit: &LogicalUnit, flags: OFlags) -> io::Result<File> {
+fn reserve_path(directory: &Path) -> PathBuf {
+    directory.join("reserve")
+}
+
+fn open_reserve(directory: &Path, flags: OFlags) -> io::Result<File> {
     let flags = flags | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(rustix::fs::open(reserve_path(unit), flags, Mode::RUSR | Mode::WUSR)?.into())
+    Ok(rustix::fs::open(reserve_path(directory), flags, Mode::RUSR | Mode::WUSR)?.into())
 }
 
 /// Allocates each missing part separately, because btrfs frees only whole extents.
-fn fill_reserve(unit: &LogicalUnit) -> io::Result<()> {
-    let file = open_reserve(unit, OFlags::CREATE)?;
+fn fill_reserve(directory: &Path) -> io::Result<()> {
+    let file = open_reserve(directory, OFlags::CREATE)?;
     for part in file.metadata()?.len() / PART_BYTES..RESERVE_PARTS {
         rustix::fs::fallocate(
             &file,
@@ -174,8 +183,8 @@ fn fill_reserve(unit: &LogicalUnit) -> io::Result<()> {
     Ok(())
 }
 
-fn release_part(unit: &LogicalUnit) -> io::Result<()> {
-    let file = open_reserve(unit, OFlags::empty())?;
+fn release_part(directory: &Path) -> io::Result<()> {
+    let file = open_reserve(directory, OFlags::empty())?;
     file.set_len(file.metadata()?.len().saturating_sub(PART_BYTES))?;
     // ext4 and btrfs reuse freed blocks only after a commit.
     file.sync_all()
