@@ -23,12 +23,20 @@ const STATX_DIOALIGN: StatxFlags = StatxFlags::from_bits_retain(0x2000);
 /// File systems in memory take the direct flag but have nothing to be direct to.
 const MEMORY_FILE_SYSTEMS: [i64; 2] = [0x0102_1994, 0x8584_58f6];
 
+const BTRFS: i128 = 0x9123_683e;
+
+/// Longest direct write on btrfs. With more than 256 pages, a direct write to preallocated space of a no-copy-on-write
+/// file can leave a log that btrfs fails to replay after a power cut. The file system then does not mount (Linux 7.3).
+const BTRFS_DIRECT_WRITE_BYTES: usize = 512 << 10;
+
 /// One meaning of the descriptor. Immutable.
 #[derive(Debug)]
 pub(crate) struct Generation {
     mode: CacheMode,
     /// Alignment in bytes that direct I/O asks of offsets and lengths; `None`: buffered.
     direct: Option<u32>,
+    /// Longer writes are split.
+    pub(super) write_bytes_max: usize,
     /// Every write is stable before its reply.
     durable: bool,
     /// Direct I/O was asked for but cannot be had: why.
@@ -64,9 +72,17 @@ impl Generation {
                 }
             }
         }
+        let splits = direct.is_some()
+            && rustix::fs::fstatfs(plan.file)
+                .is_ok_and(|system| i128::from(system.f_type) == BTRFS);
         Ok(Self {
             mode,
             direct,
+            write_bytes_max: if splits {
+                BTRFS_DIRECT_WRITE_BYTES
+            } else {
+                usize::MAX
+            },
             durable: direct.is_none() && mode != CacheMode::WriteBack,
             note,
         })
@@ -132,6 +148,7 @@ impl Generation {
         Self {
             mode,
             direct: None,
+            write_bytes_max: usize::MAX,
             durable: true,
             note: None,
         }

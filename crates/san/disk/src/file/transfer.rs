@@ -136,9 +136,12 @@ impl Core {
     ) -> Result<Buffer, DiskError> {
         match self.emulated(files) {
             None if files.durable() && !durable => self.write_eager(io, offset, len, buffer).await,
-            None => self.write_plain(io, offset, len, buffer, durable).await,
+            None => {
+                self.write_plain(io, files, offset, len, buffer, durable)
+                    .await
+            }
             Some(alignment) => {
-                self.write_emulated(io, offset, len, buffer, (alignment, durable))
+                self.write_emulated(io, files, offset, len, buffer, (alignment, durable))
                     .await
             }
         }
@@ -147,13 +150,20 @@ impl Core {
     async fn write_plain(
         &self,
         io: &Io,
+        files: &Generation,
         offset: u64,
         len: usize,
-        buffer: Buffer,
+        mut buffer: Buffer,
         durable: bool,
     ) -> Result<Buffer, DiskError> {
-        let (buffer, result) = io.write(self.file(), buffer, 0..len, offset, durable).await;
-        result.map_err(|error| translate(&error, offset))?;
+        let mut done = 0;
+        while done < len {
+            let end = done + files.write_bytes_max.min(len - done);
+            let at = offset + done as u64;
+            let (returned, result) = io.write(self.file(), buffer, done..end, at, durable).await;
+            result.map_err(|error| translate(&error, at))?;
+            (buffer, done) = (returned, end);
+        }
         Ok(buffer)
     }
 
@@ -193,6 +203,7 @@ impl Core {
     async fn write_emulated(
         &self,
         io: &Io,
+        files: &Generation,
         offset: u64,
         len: usize,
         buffer: Buffer,
@@ -206,7 +217,9 @@ impl Core {
             narrow(alignment)?,
         );
         if skip == 0 && span == len {
-            return self.write_plain(io, offset, len, buffer, durable).await;
+            return self
+                .write_plain(io, files, offset, len, buffer, durable)
+                .await;
         }
         let mut wide = Buffer::zeroed(span);
         if skip != 0 || span == unit {
@@ -223,7 +236,8 @@ impl Core {
             wide[span - unit..].copy_from_slice(&tail[..unit]);
         }
         wide[skip..skip + len].copy_from_slice(&buffer[..len]);
-        self.write_plain(io, start, span, wide, durable).await?;
+        self.write_plain(io, files, start, span, wide, durable)
+            .await?;
         Ok(buffer)
     }
 }
