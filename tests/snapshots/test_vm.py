@@ -56,6 +56,12 @@ def test_long_a_vm_without_an_agent_is_snapshotted_and_rolled_back(place):
     stored(place, "one", "crash")
     definition = sanctum(here, "vm", "show", "mail", "--definition")
     assert sanctum(place.san, "snapshot", "vm-definition", "files", "one") == definition
+    place.san.cli.run(
+        "backup", "repository", "create", "nas", "--path=/srv/nas", "--password-file=-", stdin="test-only"
+    )
+    place.san.cli.run("backup", "run", "system", "files", "--snapshot=one")
+    restored = place.san.cli.run("backup", "restore", "files")
+    assert restored["vm_definition"] == ask(place.san, "snapshot", "show", "files", "one")["vm_definition"]
     for vm, name, error in [("mail", "one", "already"), ("mail", "a/b", "invalid"), ("web", "x", "does not exist")]:
         with pytest.raises(CommandFailed, match=error):
             here.cli.run("vm", "snapshot", vm, name)
