@@ -1,3 +1,5 @@
+//! Tests of the snapshot and backup checks.
+
 use api::Problem;
 use serde_json::{Value, from_value, json};
 
