@@ -37,7 +37,7 @@ struct Inner {
     creation: crate::creation::Tracker,
     exports: Exports,
     repeats: Once,
-    schedules: crate::schedules::State,
+    schedules: crate::schedule_state::State,
     usage: Arc<monitoring::history::Store>,
     validator: Validator,
 }
@@ -56,7 +56,7 @@ impl App {
             creation: crate::creation::Tracker::default(),
             exports: Exports::default(),
             repeats: Once::default(),
-            schedules: crate::schedules::State::new(),
+            schedules: crate::schedule_state::State::new(),
             usage: Arc::default(),
         })))
     }
@@ -113,7 +113,7 @@ impl App {
     }
 
     /// Last runs of the schedules.
-    pub(crate) fn schedules(&self) -> &crate::schedules::State {
+    pub(crate) fn schedules(&self) -> &crate::schedule_state::State {
         &self.0.schedules
     }
 

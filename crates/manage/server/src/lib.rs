@@ -26,6 +26,7 @@ mod reauth;
 mod response;
 mod router;
 mod routes;
+mod schedule_state;
 mod schedules;
 mod snapshot_exports;
 mod snapshots;

@@ -4,7 +4,6 @@
 //! are skipped, and all times that pass while the service is stopped lead to one run.
 
 mod snapshot_job;
-mod state;
 
 use std::sync::Arc;
 
@@ -17,9 +16,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use tasks::Running;
 
-use self::state::Record;
-pub(crate) use self::state::State;
 use crate::app::App;
+use crate::schedule_state::Record;
 use crate::{accounts, backups, limits, snapshots};
 
 /// Runs the schedules until the future is dropped.

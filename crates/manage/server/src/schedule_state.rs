@@ -25,22 +25,22 @@ struct Stored {
 }
 
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
-pub(super) struct Record {
-    pub(super) created: Timestamp,
+pub(crate) struct Record {
+    pub(crate) created: Timestamp,
     /// End of the last run, or the creation time.
-    pub(super) last_run: Timestamp,
-    pub(super) last_success: Option<Timestamp>,
-    pub(super) problem: Option<Problem>,
+    pub(crate) last_run: Timestamp,
+    pub(crate) last_success: Option<Timestamp>,
+    pub(crate) problem: Option<Problem>,
     /// The task of the run in progress.
     #[serde(skip)]
-    pub(super) task: Option<u64>,
+    pub(crate) task: Option<u64>,
     /// Earliest time of the next attempt after a temporary failure.
     #[serde(skip)]
-    pub(super) retry: Option<Timestamp>,
+    pub(crate) retry: Option<Timestamp>,
 }
 
 impl Record {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let now = Timestamp::now();
         Self {
             created: now,
@@ -55,8 +55,8 @@ impl Record {
 
 /// The state of all schedules.
 pub(crate) struct State {
-    pub(super) records: Mutex<Records>,
-    pub(super) run_ended: Notify,
+    pub(crate) records: Mutex<Records>,
+    pub(crate) run_ended: Notify,
     loaded: Once,
     /// What this process last wrote. Locked during a write.
     saved: tokio::sync::Mutex<Records>,
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Loads the file once, gives each schedule a record, and checks the clock. Waits for the disk.
-    pub(super) fn refresh(&self, admin: &Admin) -> Result<(), Problem> {
+    pub(crate) fn refresh(&self, admin: &Admin) -> Result<(), Problem> {
         self.loaded
             .call_once(|| match load(&admin.data_dir().path().join(FILE_NAME)) {
                 Ok(records) => *self.records.lock() = records,
@@ -107,7 +107,7 @@ impl State {
     }
 
     /// Writes the records if they changed. After a failure the next call tries again.
-    pub(super) async fn save(&self, admin: &Admin) {
+    pub(crate) async fn save(&self, admin: &Admin) {
         let mut saved = self.saved.lock().await;
         let schedules = self.records.lock().clone();
         if schedules == *saved {
