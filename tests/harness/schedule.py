@@ -95,6 +95,8 @@ LONG = (
     "shares/*::test_long_*",
     "snapshots/*::test_long_*",
     "backup/*::test_long_*",
+    "backup/test_jobs.py::*ext4*",
+    "backup/test_job_failures.py::*xfs*",
     "console/*::test_long_*",
     "manual/*::test_long_*",
     "wire/test_stuck.py::*",
