@@ -65,7 +65,7 @@ def test_create_clone_mount_roll_back_and_delete(site):
     assert {"snapshot-created", "snapshot-rolled-back", "snapshot-deleted", "tracking-stopped"} <= codes
 
 
-def test_bad_requests_name_the_cause_and_change_nothing(site):
+def test_long_bad_requests_name_the_cause_and_change_nothing(site):
     site.disk("a")
     site.disk("b")
     site.run("device", "create", "ram", "ram", "--size", "1M")
@@ -156,7 +156,7 @@ def test_only_installed_scripts_run(site):
 
 
 @pytest.mark.parametrize("crash", [False, True], ids=["ctrl-c", "crash"])
-def test_the_after_script_runs_after_an_interruption(site, crash):
+def test_long_the_after_script_runs_after_an_interruption(site, crash):
     site.disk()
     calls = install(site, "slow", "[ $1 = after ] || exec tail --pid=$PPID -f /dev/null")
     process = start(site, "snapshot", "create", "disk", "one", "--script", "slow")

@@ -52,7 +52,7 @@ def test_retention_deletes_only_what_the_preview_shows(site):
     assert names(site) == 2 * ["s-20000101-000000", *kept]
 
 
-def test_missed_runs_lead_to_one_run_and_a_clock_jump_suspends_expiry(site):
+def test_long_missed_runs_lead_to_one_run_and_a_clock_jump_suspends_expiry(site):
     clock = Clock(site, "2040-01-01 12:00")
     site.disk()
     create(site, "s disk --every day --at 01:30 --keep-last 1")
@@ -80,7 +80,7 @@ def test_missed_runs_lead_to_one_run_and_a_clock_jump_suspends_expiry(site):
     assert any(name.startswith("s-2039") for name in names(site))
 
 
-def test_overlapping_runs_are_skipped(site):
+def test_long_overlapping_runs_are_skipped(site):
     clock = Clock(site, "2040-01-01 12:50")
     site.disk()
     gate = site.directory / "gate"
