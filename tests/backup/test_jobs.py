@@ -149,12 +149,14 @@ def test_version_1_of_the_last_results_is_read(site):
 
 def test_invalid_repositories_change_nothing(site):
     file, path = site.directory / "password", site.directory / "new"
+    (site.images / "san1").mkdir()
     for content, words, reason in [
         (b" \r\n", ["nas", "--path", path], "empty"),
         (b"one\ntwo\n", ["nas", "--path", path], "more than one line"),
         (b"caf\xe9", ["nas", "--path", path], "UTF-8"),
         ("no mark".encode("utf-16-le"), ["nas", "--path", path], "byte order mark"),
-        (b"good", ["a/b", "--path", path], "letters"),
+        (b"good", ["a/b", "--path", path], "invalid name for repository"),
+        (b"good", ["nas", "--path", site.images], "neither empty nor a repository"),
         (b"good", ["nas", "--path", path, "--device-rate", "100"], "at least"),
         (b"good", ["nas", "--path", site.server.data_dir / "secrets/new"], "data directory"),
         (b"good", ["nas", "--rest", "http://user:hidden@127.0.0.1:1/"], "credentials"),

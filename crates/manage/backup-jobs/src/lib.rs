@@ -11,6 +11,7 @@
 mod backup;
 pub mod catalog;
 mod details;
+mod directory;
 mod limits;
 mod maintenance;
 mod queue;

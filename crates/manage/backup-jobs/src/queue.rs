@@ -14,7 +14,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use crate::results::Results;
 use crate::worker::{Worker, canceled, unexpected};
-use crate::{catalog, limits};
+use crate::{catalog, directory, limits};
 
 /// The backup jobs of this host. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -60,24 +60,6 @@ pub fn repository(admin: &Admin, name: &str) -> Result<Repository, Problem> {
     })
 }
 
-/// systemd deletes the private `/tmp` and `/var/tmp` of a service when the service stops.
-fn refuse_private_tmp(path: &Path) -> Result<(), Problem> {
-    let table = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
-    for mount in String::from_utf8_lossy(&table).lines() {
-        if let [_, _, _, root, point, ..] = Vec::from_iter(mount.split(' '))[..]
-            && root.contains("/systemd-private-")
-            && path.starts_with(point)
-        {
-            let what = format!(
-                "the service has a private {point}, which is deleted when the service stops"
-            );
-            return Err(Problem::new(Code::Refused, what)
-                .next("choose another directory, for example below /srv or /mnt"));
-        }
-    }
-    Ok(())
-}
-
 impl Jobs {
     /// Loads the last results from the data directory. Blocks.
     pub fn open(data_dir: &Path) -> Self {
@@ -104,7 +86,10 @@ impl Jobs {
     /// Opens the repository, or initializes it if the destination is empty. Returns whether it was initialized.
     pub async fn create(&self, admin: &Admin, new: &NewRepository) -> Result<bool, Problem> {
         if let Location::Directory(path) = new.settings.destination() {
-            refuse_private_tmp(path)?;
+            let path = path.to_owned();
+            admin
+                .look(move |admin| admin.paths().look(&path, directory::check)?)
+                .await?;
         }
         let user_secret = new.user_secret.as_ref().map_or("", api::Secret::expose);
         let worker = Worker {

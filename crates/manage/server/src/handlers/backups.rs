@@ -57,7 +57,16 @@ async fn add(
         let checked = document
             .check()
             .and_then(|()| admin.check_with(&document, &secrets));
-        checked.map_err(|error| errors::settings_refused(&[error.to_string()]))
+        checked.map_err(|error| match error.path.split_once("].") {
+            Some((section, key)) if section.starts_with("repository[") => {
+                let (name, reason) = (&proposed.settings.name, &error.reason);
+                Problem::new(
+                    Code::InvalidSettings,
+                    format!("invalid {key} for repository {name:?}: {reason}"),
+                )
+            }
+            _ => errors::settings_refused(&[error.to_string()]),
+        })
     });
     checked.await?;
     let name = new.settings.name.clone();
