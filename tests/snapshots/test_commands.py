@@ -82,13 +82,16 @@ def test_long_bad_requests_name_the_cause_and_change_nothing(site):
         ("clone b one a", "already-exists", "device a"),
         ("clone b one ../c", "invalid-settings", "must not contain"),
         ("mount b one c --target missing", "not-found", "missing"),
-        ("lock b one --until 2020-01-01", "invalid-request", "future"),
-        ("lock b one --until 11y", "invalid-request", "3660 days"),
+        ("lock b one --until 2020-01-01 --yes", "invalid-request", "future"),
+        ("lock b one --until 11y --yes", "invalid-request", "3660 days"),
     ]:
         failure = site.refused("snapshot", *line.split())
         assert (failure.code, cause in failure.text) == (code, True), failure
     assert names(site) == ["one"]
     assert sorted(path.name for path in site.images.glob("*.img")) == ["a.img", "b.img"]
+    assert "device b gets no snapshot" in typed(site, "snapshot", "create", "a", "b")
+    site.run("snapshot", "create", "a", "b", "both")
+    assert "b is in the same group" in typed(site, "snapshot", "lock", "a", "both", "--until", "1d", "--yes")
 
 
 def test_deleting_a_device_keeps_its_snapshots_and_the_key_of_its_clone(site):

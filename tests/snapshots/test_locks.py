@@ -12,13 +12,15 @@ def test_no_route_removes_a_locked_snapshot(site):
     site.cli.delete_target(disk.target.name)
     site.run("snapshot", "create", "disk", "one")
     site.run("snapshot", "create", "disk", "two")
-    locked = site.run("snapshot", "lock", "disk", "two", "--until", "2d")
+    assert "--yes" in site.refused("snapshot", "lock", "disk", "two", "--until", "2d").text
+    assert "ambiguous" in site.refused("snapshot", "lock", "disk", "two", "--until", "1m", "--yes").text
+    locked = site.run("snapshot", "lock", "disk", "two", "--until", "2d", "--yes")
     site.restart(crash=True)
 
     for line in (
         "snapshot delete disk two",
         "snapshot delete disk --all",
-        "snapshot lock disk two --until 1h",
+        "snapshot lock disk two --until 1h --yes",
         "device delete disk",
         "device delete disk --delete-file",
         f"settings rollback {empty['generation']}",
@@ -43,7 +45,8 @@ def test_no_route_removes_a_locked_snapshot(site):
     site.run("snapshot", "rollback", "disk", "one")
     site.run("snapshot", "stop-tracking", "disk")
     assert site.run("snapshot", "show", "disk", "two")["locked_until"] == locked["locked_until"]
-    assert site.run("snapshot", "lock", "disk", "two", "--until", "3d")["locked_until"] > locked["locked_until"]
+    extended = site.run("snapshot", "lock", "disk", "two", "--until", "3d", "--yes")
+    assert extended["locked_until"] > locked["locked_until"]
     site.run("snapshot", "clone", "disk", "two", "copy")
     assert site.serve("copy").read(0, 512) == b"x" * 512
 
@@ -52,7 +55,7 @@ def test_a_clock_jump_does_not_end_a_lock(site):
     clock = Clock(site, "2040-01-01 12:00")
     site.cli.delete_target(site.disk().target.name)
     site.run("snapshot", "create", "disk", "one")
-    site.run("snapshot", "lock", "disk", "one", "--until", "2040-01-05")
+    site.run("snapshot", "lock", "disk", "one", "--until", "2040-01-05", "--yes")
     clock.jump_to("2040-02-01 12:00")
     assert "clock jumped" in site.refused("device", "delete", "disk").text
     site.restart()

@@ -37,7 +37,7 @@ def test_retention_deletes_only_what_the_preview_shows(site):
     locked, used, plain, good, lost = (run(site) for _ in range(5))
     site.run("snapshot", "export", "b", used["name"])
     assert good["group"] == ["a", "b"]
-    site.run("snapshot", "lock", "a", locked["name"], "--until", "2040-02-01")
+    site.run("snapshot", "lock", "a", locked["name"], "--until", "2040-02-01", "--yes")
     os.unlink(lost["path"])
     before = names(site)
     preview = site.run("schedule", "preview", "s", "--keep-last", "1")
@@ -104,7 +104,7 @@ def test_low_space_deletes_only_where_the_policy_allows(site):
     create(site, "single disk --every year --delete-when-full true")
     create(site, "s disk --every year --delete-when-full true")
     made = [run(site, name)["name"] for name in ("keeps", "keeps", "single", "s", "s", "s", "s")]
-    site.run("snapshot", "lock", "disk", made[3], "--until", "1d")
+    site.run("snapshot", "lock", "disk", made[3], "--until", "1d", "--yes")
     space = shutil.disk_usage(site.images)
     with (site.images / "filler").open("wb") as filler:
         os.posix_fallocate(filler.fileno(), 0, space.free - space.total // 50)

@@ -188,7 +188,12 @@ pub fn snapshot(error: &SnapshotError) -> Problem {
         ErrorKind::Cancelled => Code::Cancelled,
         ErrorKind::Failed => Code::Internal,
     };
-    Problem::new(code, error.to_string())
+    Problem::new(code, error.to_string()).next(match code {
+        Code::NotFound => "check the names with `sanctum device list` and `sanctum snapshot list`",
+        Code::AlreadyExists => "choose another name",
+        Code::Busy => "try again later",
+        _ => "",
+    })
 }
 
 /// A change of what a policy has fixed.

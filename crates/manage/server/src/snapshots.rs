@@ -179,7 +179,12 @@ pub(crate) async fn delete(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Re
     call(admin, |service| async move {
         service.delete_snapshot(&device, &name).await
     })
-    .await?;
+    .await
+    .map_err(|problem| match problem.code {
+        Code::InUse => problem
+            .next("wait for the task to end, or end the export with `sanctum snapshot unexport`"),
+        _ => problem,
+    })?;
     audit(
         admin,
         by,

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use crate::cli::Context;
 use crate::commands::cluster::vm;
 use crate::commands::target::names::resolve;
-use crate::commands::{capacity, count, duration, nothing_done};
+use crate::commands::{capacity, duration, nothing_done};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::prompt::{self, Consent};
@@ -222,7 +222,11 @@ impl Create {
         let name = devices.pop().unwrap_or_default();
         san_config::snapshot::check_name(&name)
             .map_err(|what| Problem::new(Code::InvalidRequest, what))?;
-        if !confirm(context, consent, &copy_costs(context, &devices).await?)? {
+        let mut notes = copy_costs(context, &devices).await?;
+        if !devices.contains(&name) && client.device(&name).await.is_ok() {
+            notes.push(format!("warning: the last argument is the snapshot name, so device {name} gets no snapshot."));
+        }
+        if !confirm(context, consent, &notes)? {
             return nothing_done(context);
         }
         let new = NewSnapshot {
@@ -324,7 +328,7 @@ async fn roll_back(context: &Context, snapshot: Name, consent: Consent) -> Resul
     let (client, Name { device, name }) = (&context.client, snapshot);
     let snapshot = client.snapshot(&device, &name).await?;
     let mut notes = vec![format!(
-        "This returns device {device} to its data of {}. A safety snapshot keeps the current data.",
+        "This rolls back device {device} to snapshot {name} ({}). A safety snapshot keeps the current data.",
         view::local_time(snapshot.created)
     )];
     notes.extend(copy_costs(context, std::slice::from_ref(&device)).await?);
@@ -361,7 +365,8 @@ impl Delete {
         let object = match &snapshots[..] {
             [] => return nothing_done(context),
             [one] => format!("snapshot {} of device {device}", one.name),
-            many => format!("{} of device {device}", count(many.len(), "snapshot")),
+            many if self.all => format!("all {} snapshots of device {device}", many.len()),
+            _ => format!("snapshots {} of device {device}", self.names.join(", ")),
         };
         if !self
             .consent

@@ -8,7 +8,7 @@ use jiff::{Span, Timestamp};
 
 use super::{Name, view};
 use crate::cli::Context;
-use crate::commands::nothing_done;
+use crate::commands::{capacity, nothing_done};
 use crate::failure::Failure;
 use crate::prompt::Consent;
 
@@ -26,6 +26,9 @@ pub(crate) struct Lock {
 
 fn until(text: &str) -> Result<Timestamp, String> {
     let (text, zone) = (text.trim(), TimeZone::system());
+    if text.ends_with(['m', 'M']) {
+        return Err("the unit m is ambiguous: use mo for months or min for minutes".to_owned());
+    }
     let local = |_| zone.to_timestamp(text.parse::<DateTime>()?);
     let from_now = |_| {
         let now = Timestamp::now().to_zoned_datetime(zone.clone());
@@ -47,13 +50,22 @@ impl Lock {
         let what = format!(
             "No user can delete snapshot {name} or device {device} before {end}. This cannot be undone."
         );
-        if !self.consent.unless_declined(&what, "Lock the snapshot?")? {
+        if !self.consent.given(&what, "Lock the snapshot?")? {
             return nothing_done(context);
         }
         let locked = context
             .client
             .lock_snapshot(device, name, &SnapshotLock { until })
             .await?;
+        for member in locked.group.iter().filter(|member| *member != device) {
+            let other = context.client.snapshot(member, name).await;
+            if other.is_ok_and(|other| other.locked_until < Some(Timestamp::now())) {
+                let warning = format!(
+                    "snapshot {name} of device {member} is in the same group and is not locked"
+                );
+                capacity::warn(context, Some(&warning));
+            }
+        }
         context.output.done(
             &locked,
             &format!("snapshot {name} of device {device} locked until {end}"),
