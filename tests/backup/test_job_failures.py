@@ -95,7 +95,9 @@ def test_a_wrong_password_and_damage_are_reported(site):
     repository.back_up("disk")
     repository.password_file.write_text("another password")
     options = ["--replace", "--path", repository.path, "--password-file", repository.password_file]
-    assert "wrong password" in site.refused("backup", "repository", "create", "nas", *options).text
+    failure = site.refused("backup", "repository", "create", "nas", *options)
+    assert "wrong password" in failure.text
+    assert failure.exit == 1
 
     pack = max(repository.path.glob("data/*/*"), key=lambda path: path.stat().st_size)
     intact, files = pack.read_bytes(), set(site.images.iterdir())

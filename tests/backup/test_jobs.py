@@ -47,7 +47,7 @@ def test_a_new_host_restores_an_encrypted_device_sparse_and_encrypted(site, new_
     repository = Repository(fresh)
     assert not repository.created
     assert repository.run("restore", "data", "--keep-identity")["device"] == "data"
-    assert "already has this serial number" in repository.refused("restore", "data", "--keep-identity")
+    assert "still has the identity" in repository.refused("restore", "data", "--keep-identity")
     assert "already exists" in repository.refused("restore", "data", "data")
     assert "must not contain" in repository.refused("restore", "data", "../escape")
     assert repository.run("restore", "data", "--no-encrypt")["device"] == "data-restored"
@@ -119,7 +119,8 @@ def test_schedules_and_prune_delete_only_what_they_preview(site):
     assert repository.ids() == [other, newest]
     assert repository.restored("disk") == disk.read()
     assert site.run("device", "show", repository.run("restore", "other")["device"])["live"]["block_size"] == 4096
-    repository.run("prune", other)
+    assert "last backup of other" in repository.refused("prune", other)
+    repository.run("prune", other, "--yes")
     assert {"device": "other"} in repository.status()["devices"]
 
     site.run("schedule", "create", "check", "--repository", "nas", "--verify", "--every", "year")
@@ -191,7 +192,7 @@ def test_long_a_server_that_goes_down_fails_only_the_job(site, flag, serve):
     with serve(site.directory / "served") as url:
         repository = Repository(site, flag, url, "--user", USER, "--secret-file", secret)
         assert repository.restored(repository.back_up("disk")) == disk.read()
-    assert "refused" in repository.refused("run", "disk")
+    assert "unreachable" in repository.refused("run", "disk")
     assert repository.status()["devices"][0]["last_failure"]
     disk.write(0, data := os.urandom(disk.size))
     assert disk.read() == data

@@ -52,7 +52,9 @@ pub(crate) fn by_device(backups: &[BackupInfo]) -> Vec<Vec<&BackupInfo>> {
 }
 
 fn not_found(what: String) -> Problem {
-    Problem::new(Code::NotFound, what).next("see `sanctum backup list`")
+    Problem::new(Code::NotFound, what).next(format!(
+        "see `sanctum backup list`; an ID needs at least {ID_DIGITS_MIN} digits"
+    ))
 }
 
 fn by_id<'a>(backups: &'a [BackupInfo], id: &str) -> Result<Option<&'a BackupInfo>, Problem> {

@@ -21,7 +21,7 @@ pub(crate) fn check(path: &Path) -> Result<(), Problem> {
                 "{} is neither empty nor a repository: it contains {name:?}",
                 path.display()
             );
-            return Err(Problem::new(Code::Refused, what)
+            return Err(Problem::new(Code::InvalidRequest, what)
                 .next("give a new or empty directory, or the directory that holds the repository's `config` file"));
         }
     }
@@ -39,7 +39,7 @@ fn refuse_private_tmp(path: &Path) -> Result<(), Problem> {
             let what = format!(
                 "the service has a private {point}, which is deleted when the service stops"
             );
-            return Err(Problem::new(Code::Refused, what)
+            return Err(Problem::new(Code::InvalidRequest, what)
                 .next("choose another directory, for example below /srv or /mnt"));
         }
     }

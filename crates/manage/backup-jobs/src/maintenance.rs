@@ -90,6 +90,11 @@ impl Job {
             size::show(freed_bytes),
         );
         let what = format!("pruned repository {name}: {deleted} deleted, {freed} freed");
+        let line = |backup: &BackupInfo| {
+            format!("deleted backup {} of {}", backup.short_id(), backup.device)
+        };
+        self.task
+            .report(|report| report.summary.extend(backups.iter().map(line)));
         self.announce("repository-pruned", name, what, backups);
         Ok(())
     }

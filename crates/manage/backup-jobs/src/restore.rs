@@ -50,6 +50,17 @@ impl Job {
         };
         let mut device = new_device(name, &path, backup.size, &details);
         if request.keep_identity {
+            if let Some(live) = self
+                .admin
+                .san()
+                .devices()
+                .iter()
+                .find(|live| live.naa == backup.naa)
+            {
+                let what = format!("device {} still has the identity of this backup", live.name);
+                return Err(Problem::new(Code::InUse, what)
+                    .next("delete that device first, or omit --keep-identity"));
+            }
             device.serial = Some(details.serial.clone());
             device.naa = Some(
                 backup
@@ -159,10 +170,10 @@ impl Job {
     pub fn report_restore(&self, restore: Restore) {
         let Restore { backup, device, .. } = restore;
         let what = format!(
-            "restored backup {} of {} from {:.0} as device {} ({})",
+            "restored backup {} of {} from {} as device {} ({})",
             backup.short_id(),
             backup.device,
-            backup.created,
+            backup.created.strftime("%F %T UTC"),
             device.name,
             restore.path.display()
         );

@@ -140,15 +140,18 @@ impl Session {
         backup_protocol::serve(&*self.socket, &job, &mut Relay { worker, device }).map_err(
             |error| {
                 let code = match error.kind {
-                    ErrorKind::WrongPassword
-                    | ErrorKind::Damaged
-                    | ErrorKind::Unreachable
-                    | ErrorKind::Denied => Code::Refused,
+                    ErrorKind::WrongPassword => {
+                        let next = "give the password that the repository was created with";
+                        return Problem::new(Code::InvalidRequest, error.message).next(next);
+                    }
                     ErrorKind::Full => Code::NoSpace,
                     ErrorKind::Locked => Code::InUse,
                     ErrorKind::NotFound => Code::NotFound,
-                    ErrorKind::Invalid => Code::InvalidRequest,
-                    ErrorKind::Device | ErrorKind::Worker => Code::Internal,
+                    ErrorKind::Invalid | ErrorKind::Denied => Code::InvalidRequest,
+                    ErrorKind::Damaged
+                    | ErrorKind::Unreachable
+                    | ErrorKind::Device
+                    | ErrorKind::Worker => Code::Internal,
                 };
                 Problem::new(code, error.message)
             },

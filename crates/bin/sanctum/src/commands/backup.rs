@@ -87,6 +87,7 @@ pub(crate) enum Command {
         after_help = "Examples:\n  sanctum backup prune --repository nas --keep-daily 7 --dry-run\n  \
         sanctum backup prune 4f2a91c7 --repository nas"
     )]
+    #[command(alias = "delete")]
     Prune(Prune),
 }
 
@@ -328,6 +329,9 @@ impl Prune {
         if self.dry_run {
             return context.output.done(&backups, &preview);
         }
+        if !request.backups.is_empty() && !self.consent.yes {
+            refuse_last(&client.backups(&repository).await?, &backups)?;
+        }
         if prompt::interactive() && !self.consent.yes {
             if !backups.is_empty() && !self.consent.given(&preview, "Continue?")? {
                 return nothing_done(context);
@@ -341,5 +345,23 @@ impl Prune {
         }
         let report = follow(context, client.prune_backups(&repository, &request).await?).await?;
         print(context, &report)
+    }
+}
+
+/// Fails if a device would have no backup left.
+fn refuse_last(all: &[BackupInfo], deleted: &[BackupInfo]) -> Result<(), Failure> {
+    let kept = Vec::from_iter(all.iter().filter(|backup| !deleted.contains(backup)));
+    match deleted
+        .iter()
+        .find(|backup| kept.iter().all(|other| other.naa != backup.naa))
+    {
+        None => Ok(()),
+        Some(last) => Err(Failure::usage(
+            format!(
+                "this would delete the last backup of {} in the repository; nothing was changed",
+                last.device
+            ),
+            "add --yes to confirm",
+        )),
     }
 }

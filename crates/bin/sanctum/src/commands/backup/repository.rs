@@ -19,7 +19,7 @@ const SAVE_PASSWORD: &str =
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List repositories and the last results of their jobs
+    /// List repositories and the last results of this host's jobs
     #[command(after_help = "Examples:\n  sanctum backup repository list")]
     List,
     /// Create a repository, or connect to an existing one
@@ -188,7 +188,9 @@ impl Create {
         .await?;
         let done = match added.created {
             true => format!("new repository {name} created in {location}\n{SAVE_PASSWORD}"),
-            false => format!("connected to the existing repository in {location} as {name}"),
+            false => format!(
+                "connected to the existing repository in {location} as {name}; see its backups with `sanctum backup list`"
+            ),
         };
         context.output.done(&added, &done)
     }
