@@ -159,6 +159,7 @@ def test_invalid_repositories_change_nothing(site):
         (b"good", ["a/b", "--path", path], "invalid name for repository"),
         (b"good", ["nas", "--path", site.images], "neither empty nor a repository"),
         (b"good", ["nas", "--path", path, "--device-rate", "100"], "at least"),
+        (b"good", ["nas", "--path", "sftp:localhost:/backup"], "local directory"),
         (b"good", ["nas", "--path", site.server.data_dir / "secrets/new"], "data directory"),
         (b"good", ["nas", "--rest", "http://user:hidden@127.0.0.1:1/"], "credentials"),
     ]:

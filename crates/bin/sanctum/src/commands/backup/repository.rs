@@ -205,11 +205,17 @@ impl Create {
             }
         }
         let path = self.path.clone().unwrap_or_default();
-        if path.to_str().is_none_or(|text| text.contains("://")) {
-            let what = format!("{} is not a valid directory path", path.display());
+        // `sftp:host:/dir`, `host:/dir` and `\\host\share` must not become local directories.
+        let is_remote = |text: &str| {
+            text.split('/')
+                .take(1)
+                .any(|first| first.contains([':', '\\']))
+        };
+        if path.to_str().is_none_or(is_remote) {
+            let what = format!("{} is not a valid local directory path", path.display());
             return Err(Failure::usage(
                 what,
-                "give a UTF-8 path, or use --rest or --s3 for a URL",
+                "mount the storage and give its path, or use --rest or --s3",
             ));
         }
         Ok(absolute(&path)?.display().to_string())
