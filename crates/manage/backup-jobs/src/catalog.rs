@@ -83,9 +83,16 @@ pub(crate) fn find<'a>(
             .rev()
             .filter(|backup| backup.device == wanted)
     };
-    if let Some(backup) =
-        by_id(backups, wanted)?.or_else(|| named().find(|backup| backup.host == host))
-    {
+    if let Some(backup) = by_id(backups, wanted)? {
+        return Ok(backup);
+    }
+    if named().count() > 1 && named().any(|backup| backup.created > Timestamp::now()) {
+        let what =
+            format!("a backup of {wanted} is dated in the future, so the newest one is unknown");
+        return Err(Problem::new(Code::InvalidRequest, what)
+            .next("check the clock, or give a backup ID from `sanctum backup list`"));
+    }
+    if let Some(backup) = named().find(|backup| backup.host == host) {
         return Ok(backup);
     }
     match named().next() {
@@ -104,7 +111,10 @@ pub(crate) fn find<'a>(
 /// The backups that the policy does not keep, oldest first. The newest backup of each device is always kept.
 pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
     let mut expired = Vec::new();
-    for device in by_device(backups) {
+    let now = Timestamp::now();
+    for mut device in by_device(backups) {
+        // Backups that a wrong clock dated in the future must not displace the real ones.
+        device.retain(|backup| backup.created <= now);
         let times = Vec::from_iter(device.iter().map(|backup| backup.created));
         let indexes = tasks::retention::expired(keep, &times);
         expired.extend(indexes.into_iter().map(|index| device[index].clone()));
