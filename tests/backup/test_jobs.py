@@ -4,10 +4,12 @@ import codecs
 import os
 import shlex
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
+from backup import worker
 from backup.jobs import Repository, output
 from backup.servers import SECRET, USER, rest_server, s3_server
 from backup.worker import PASSWORD
@@ -209,3 +211,15 @@ def test_long_a_block_device_is_restored_as_an_image(site):
     disk.write(MIB, os.urandom(512))
     assert repository.run("run", "disk")["read_bytes"] <= 8 * MIB
     assert repository.restored("disk") == disk.read()
+
+
+def test_a_backup_dated_in_the_future_displaces_no_other(site):
+    repository = Repository(site)
+    writer = worker.Repository(repository.path)
+    for days in (-2, -1, 365):
+        writer.time_ms = int(time.time() + days * 86400) * 1000
+        writer.backup(worker.Lun(MIB))
+    oldest, *kept = repository.ids()
+    assert [one["id"] for one in repository.run("prune", "--keep-last", 1)["backups"]] == [oldest]
+    assert repository.ids() == kept
+    assert "dated in the future" in repository.refused("restore", "disk")
