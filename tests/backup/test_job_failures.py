@@ -108,6 +108,11 @@ def test_a_wrong_password_and_damage_are_reported(site):
     assert set(site.images.iterdir()) == files
     repository.run("verify", "--quick")
     assert "damaged" in repository.status()["verification"]["error"]
+    site.run("schedule", "create", "nightly", "disk", "--repository", "nas", "--every", "year", "--keep-last", 1)
+    for _ in range(2):
+        disk.write(0, os.urandom(MIB))
+        assert "failed verification" in site.refused("schedule", "run", "nightly").text
+    assert len(repository.ids()) == 3
     pack.write_bytes(intact)
     repository.run("verify")
     assert "error" not in repository.status()["verification"]

@@ -223,3 +223,14 @@ def test_a_backup_dated_in_the_future_displaces_no_other(site):
     assert [one["id"] for one in repository.run("prune", "--keep-last", 1)["backups"]] == [oldest]
     assert repository.ids() == kept
     assert "dated in the future" in repository.refused("restore", "disk")
+
+
+def test_the_password_outlives_settings_without_the_repository(site):
+    before, after = site.directory / "before.toml", site.directory / "after.toml"
+    before.write_text(site.cli.table("settings", "show"))
+    repository = Repository(site)
+    after.write_text(site.cli.table("settings", "show"))
+    site.run("settings", "apply", before)
+    assert site.run("backup", "repository", "list") == []
+    site.run("settings", "apply", after)
+    assert repository.ids() == []

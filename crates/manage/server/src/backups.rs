@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use api::Problem;
 use api::backup::{BackupInfo, NewBackup, RepositoryView, VerifyBackups};
 use api::schedule::Expiring;
 use api::view::Task;
+use api::{Code, Problem};
 use backup_jobs::{Job, catalog};
 use changes::By;
 use futures_util::future::BoxFuture;
@@ -80,6 +80,15 @@ pub(crate) async fn run_scheduled(
     if !expire || schedule.keep.keeps_all() || !app.current()?.document.schedules.contains(schedule)
     {
         return Ok(());
+    }
+    // New backups can share the damaged data, so an old backup may be the only good one.
+    let view = views(app)
+        .into_iter()
+        .find(|view| view.settings.name == repository);
+    if view.and_then(|view| view.verification?.error).is_some() {
+        let what = "the backup was stored, but old backups are kept because the repository failed verification";
+        let next = format!("repair it, then run `sanctum backup verify --repository {repository}`");
+        return Err(Problem::new(Code::Refused, what).next(next));
     }
     let pruned = match job
         .list()

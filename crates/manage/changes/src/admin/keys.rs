@@ -162,8 +162,8 @@ impl Admin {
         committed.map_err(|error| later(&error))
     }
 
-    /// Removes the key of data that are deleted, within a turn. Where that fails they are as good as there.
-    pub async fn drop_key(&self, device: &str, name: String) {
+    /// Removes a secret that settings changes keep. Call it within [`Admin::alone`].
+    pub async fn drop_secret(&self, name: String) -> Result<(), Problem> {
         let admin = self.clone();
         let dropped = blocking(move || {
             admin.change_secrets(|stored| match stored.remove(&name) {
@@ -171,7 +171,12 @@ impl Admin {
                 removed => removed.map_err(|error| errors::secrets(&error)),
             })
         });
-        if let Err(problem) = dropped.await.and_then(|dropped| dropped) {
+        dropped.await?
+    }
+
+    /// Removes the key of data that are deleted, within a turn. Where that fails they are as good as there.
+    pub async fn drop_key(&self, device: &str, name: String) {
+        if let Err(problem) = self.drop_secret(name).await {
             let what = format!(
                 "Cannot delete the encryption key of device {device} from the secrets store"
             );

@@ -184,6 +184,9 @@ impl Admin {
         let unnamed = stored.iter().filter(|(name, secret)| {
             !named.contains(*name) && (outlived.contains(name) || !keys::is_key(secret))
         });
+        // A repository's secrets outlive a rollback of the settings. Deleting the repository removes them.
+        let unnamed =
+            unnamed.filter(|(name, _)| !name.starts_with(san_config::backup::SECRET_PREFIX));
         let dropped = unnamed.map(|(name, _)| name.to_owned()).collect();
         SecretsChange { set, dropped }
     }

@@ -140,7 +140,10 @@ fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets, Pr
 }
 
 async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Applied> {
-    backup_jobs::repository(&app, &name)?;
+    let mut repository = backup_jobs::repository(&app, &name)?;
+    // Includes the credentials of a user that earlier settings had.
+    repository.user.get_or_insert_default();
+    let secrets = Vec::from_iter(repository.secrets());
     let what = format!("delete backup repository {name}");
     let in_use = |why: &str| Problem::new(Code::InUse, format!("cannot {what}: {why}"));
     if app.backups().is_busy(&name) {
@@ -162,12 +165,18 @@ async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> A
             .next(next)
             .into());
     }
-    let removed = name.clone();
-    let changed = app.edit(by, what, move |document| {
+    let edit = move |document: &mut Document| {
         document
             .repositories
-            .retain(|repository| repository.name != removed);
+            .retain(|other| other.name != repository.name);
         Ok(())
+    };
+    let changed = app.alone(move |admin| async move {
+        let changed = Box::pin(admin.edit_alone(&by, &what, edit)).await?;
+        for secret in secrets {
+            admin.drop_secret(secret).await?;
+        }
+        changed.settled()
     });
     let applied = changed.await?.applied();
     app.backups().forget(&app, &name).await;
