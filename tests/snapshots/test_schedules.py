@@ -1,9 +1,12 @@
 """Schedules and retention."""
 
+import http.client
 import os
 import shutil
+import ssl
 
-from harness import wait
+from backup.jobs import Repository
+from harness import ports, wait
 from snapshots.clock import Clock
 from snapshots.test_commands import install, names, start
 
@@ -145,3 +148,22 @@ def test_long_an_idle_service_runs_a_schedule_on_time(site):
     assert names(site) == []
     wait.until("the snapshot", lambda: names(site), 90, step=1)
     assert names(site)[0].startswith("s-20400101-1300")
+
+
+def test_long_an_operator_cannot_prune_or_lock_through_a_schedule(site):
+    site.disk()
+    Repository(site)
+    create(site, "plain disk --every year")
+    create(site, "locks disk --every year --lock-days 1")
+    create(site, "backups disk --every year --repository nas --keep-last 1")
+    address = f"127.0.0.1:{ports.free_port('127.0.0.1')}"
+    site.cli.apply(site.cli.settings()["text"].replace("127.0.0.1:7260", address))
+    wait.listening("127.0.0.1", int(address.split(":")[1]))
+    headers = {"Authorization": "Bearer " + site.run("token", "create", "t", "--role", "operator")["token"]}
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    for name, status in (("locks", 403), ("backups", 403), ("plain", 200)):
+        connection = http.client.HTTPSConnection(address, timeout=30, context=tls)
+        connection.request("POST", f"/api/v1/schedules/{name}/run", headers=headers)
+        assert connection.getresponse().status == status, name
+        connection.close()

@@ -57,7 +57,6 @@ pub(crate) async fn run_scheduled(
     app: &App,
     by: &By,
     schedule: &Schedule,
-    expire: bool,
     running: &Arc<Running>,
 ) -> Result<(), Problem> {
     let repository = schedule.repository.as_deref().unwrap_or_default();
@@ -76,8 +75,11 @@ pub(crate) async fn run_scheduled(
     };
     job.back_up(snapshots::service(app)?, &request, Some(&schedule.name))
         .await?;
-    // The policy can have changed during a long backup.
-    if !expire || schedule.keep.keeps_all() || !app.current()?.document.schedules.contains(schedule)
+    // The policy and the clock can have changed during a long backup.
+    if schedule.paused
+        || snapshots::is_expiry_suspended(app).await
+        || schedule.keep.keeps_all()
+        || !app.current()?.document.schedules.contains(schedule)
     {
         return Ok(());
     }

@@ -158,11 +158,7 @@ async fn run(app: App, by: By, schedule: Schedule, running: Arc<Running>) -> Res
     if is_snapshot(&schedule) {
         return Box::pin(snapshot_job::run(&app, &by, &schedule, &running)).await;
     }
-    let expire = !schedule.paused && !snapshots::is_expiry_suspended(&app).await;
-    Box::pin(backups::run_scheduled(
-        &app, &by, &schedule, expire, &running,
-    ))
-    .await
+    Box::pin(backups::run_scheduled(&app, &by, &schedule, &running)).await
 }
 
 fn record_result(app: &App, schedule: &Schedule, started: Timestamp, problem: Option<&Problem>) {

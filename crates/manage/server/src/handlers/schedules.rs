@@ -1,7 +1,8 @@
 //! `/schedules`
 
 use api::operations::table::schedules as op;
-use api::schedule::{Expiring, Retention, Schedule, ScheduleView};
+use api::people::UserRole;
+use api::schedule::{Expiring, Retention, Schedule, ScheduleJob, ScheduleView};
 use api::view::{Applied, Task};
 use api::{Code, Problem};
 use axum::Json;
@@ -9,7 +10,7 @@ use axum::extract::State;
 use changes::{Admin, By};
 use settings::Document;
 
-use super::{fresh, named};
+use super::{fresh, named, needs};
 use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
@@ -112,7 +113,14 @@ async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) 
 async fn run(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Task> {
     app.expected(&by)?;
     schedules::refresh(&app).await?;
-    Ok(Json(schedules::start(&app, by, find(&app, &name)?)?))
+    let schedule = find(&app, &name)?;
+    // Extra runs push older backups out of the retention policy, and only administrators prune and lock.
+    if schedule.job == ScheduleJob::Backup || schedule.lock_days > 0 {
+        let what = "run a schedule that makes backups or locks snapshots";
+        let next = "use `sanctum backup run` or `sanctum snapshot create`";
+        needs(&by, UserRole::Administrator, what, next)?;
+    }
+    Ok(Json(schedules::start(&app, by, schedule)?))
 }
 
 async fn preview(
