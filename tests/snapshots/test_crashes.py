@@ -115,6 +115,8 @@ def test_a_half_restored_lun_is_not_served(site, remedy):
     until("the rollback has failed", lambda: "device load" in site.cli.device("disk")["live"]["reason"])
     assert "rollback" in str(site.refused("device", "load", "disk"))
     assert "rollback" in str(site.refused("snapshot", "create", "disk", "half"))
+    safety = site.run("snapshot", "list", "disk")[1]
+    assert "rollback is unfinished" in str(site.refused("snapshot", "delete", "disk", safety["name"]))
     with raw_session(site.context, options(disk.target.name)) as session:
         session.run(scsi.test_unit_ready())
         session.run(scsi.read10(0, 1), expect_in=512).check(scsi.NOT_READY)
@@ -122,7 +124,6 @@ def test_a_half_restored_lun_is_not_served(site, remedy):
         moved.rename(snapshot)
         site.cli.load("disk")
     else:
-        safety = site.run("snapshot", "list", "disk")[1]
         snapshot = Path(safety["path"])
         site.run("snapshot", "rollback", "disk", safety["name"])
     until("the rollback has finished", lambda: is_ready(site))

@@ -106,8 +106,9 @@ impl Service {
     /// # Errors
     /// The snapshot does not exist, is locked or is in use.
     pub async fn delete_snapshot(&self, device: &str, name: &str) -> Result<()> {
-        let name = name.to_owned();
+        let (service, name) = (self.clone(), name.to_owned());
         self.update(device, move |unit| {
+            service.protect_safety_snapshot(unit, &name)?;
             space::with_reserve(unit, || unit.snapshots.delete(&name, Timestamp::now()))?;
             space::remove_unneeded_reserve(unit);
             Ok(())

@@ -61,6 +61,20 @@ impl Service {
             || unit.snapshots.pending_rollback().is_some()
     }
 
+    /// Refuses to delete the only copy of the data that a rollback is overwriting.
+    pub(super) fn protect_safety_snapshot(&self, unit: &LogicalUnit, name: &str) -> Result<()> {
+        if self.is_rolling_back(unit)
+            && newest_safety_snapshot(unit).is_some_and(|safety| safety.name == name)
+        {
+            let message = format!(
+                "cannot delete snapshot {name}: it has the previous data of device {}, whose rollback is unfinished",
+                unit.name
+            );
+            return refuse(ErrorKind::InUse, message);
+        }
+        Ok(())
+    }
+
     /// Resumes an unfinished rollback in the background. The caller holds the operators' lock.
     pub(crate) fn resume_rollback(
         &self,
@@ -171,12 +185,7 @@ impl Service {
         self.check_rollback(unit)?;
         let all = unit.snapshots.list();
         if unit.snapshots.pending_rollback().is_some() {
-            let is_safety = |old: &SnapshotInfo| {
-                old.name.starts_with(SAFETY_PREFIX) && old.state == SnapshotState::Complete
-            };
-            return all
-                .into_iter()
-                .rfind(is_safety)
+            return newest_safety_snapshot(unit)
                 .map_or_else(|| self.snapshot(&unit.name, name), Ok);
         }
         let stem = format!(
@@ -253,6 +262,11 @@ impl Service {
         let published = self.carry_out(unit, durable, applied).await;
         Ok(published.map_err(|failure| failed(&unit.name, failure))?)
     }
+}
+
+fn newest_safety_snapshot(unit: &LogicalUnit) -> Option<SnapshotInfo> {
+    let mut all = unit.snapshots.list().into_iter();
+    all.rfind(|old| old.name.starts_with(SAFETY_PREFIX) && old.state == SnapshotState::Complete)
 }
 
 fn running(name: &str) -> String {
