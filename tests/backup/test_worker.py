@@ -216,7 +216,7 @@ def test_damage_is_reported(repository, folder):
         elif folder != "snapshots":
             file.unlink()
         for job in (repository.verify, lambda: repository.restore(backup)):
-            with pytest.raises(Failed, match=r"^Damaged: the repository \S+ is damaged: \w.*$"):
+            with pytest.raises(Failed, match=r"^Damaged: the repository \S+ is damaged: (?!.*(rustic|marked to))\w.*$"):
                 job()
 
 

@@ -86,9 +86,14 @@ def test_long_an_append_only_server_refuses_prune(tmp_path):
     with rest_server(path, "--append-only") as url:
         repository = Repository(path, destination=rest(url))
         backup = repository.backup(filled(512))["backup"]
-        with pytest.raises(Failed, match="Denied: .* cannot delete snapshots/"):
+        with pytest.raises(Failed, match="Denied: .* cannot delete snapshots/.* append-only"):
             repository.prune(backup)
         assert repository.verify() == 1
+
+
+def test_long_https_to_a_server_without_tls(tmp_path):
+    with rest_server(tmp_path) as url, pytest.raises(Failed, match="Invalid: .* does not use TLS"):
+        Repository(tmp_path, destination=rest(url.replace("http", "https"))).run("Create")
 
 
 def test_unreachable_destinations(tmp_path):

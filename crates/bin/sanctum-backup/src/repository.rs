@@ -157,7 +157,10 @@ impl Context {
 
 /// The messages in one of rustic's multi-line error reports, on one line.
 pub(crate) fn summary(error: &impl Display) -> String {
-    let report = error.to_string();
+    let report = error
+        .to_string()
+        .replace(" marked to delete: false", "")
+        .replace(" marked to-delete: false", "");
     let start = report.split("`rustic_core`").take(1);
     let messages = start.chain(report.split("Message:\n").skip(1));
     let lines = messages.filter_map(|message| message.lines().next());
@@ -165,11 +168,11 @@ pub(crate) fn summary(error: &impl Display) -> String {
     let lines = lines.filter_map(|line| {
         line.split(" at BlobLocation")
             .next()?
-            .split("! To repair")
+            .split(" To repair")
             .next()
     });
     let lines: Vec<_> = lines
-        .map(|line| line.trim_end_matches([' ', '.', ':']))
+        .map(|line| line.trim_end_matches([' ', '.', ':', '!']))
         .collect();
     lines.join(": ")
 }

@@ -267,6 +267,10 @@ fn explain(location: impl Display, action: &str, cause: &Error) -> Error {
             "is full",
             "Free some space there, or delete old backups with `sanctum backup prune`",
         ),
+        ErrorKind::Denied if action.starts_with("delete") => (
+            "refuses deletions",
+            "If it is append-only, prune on the server and remove the --keep rules from its schedules",
+        ),
         ErrorKind::Denied => (
             "denies access",
             "Check the credentials, or that the service's user may write there",

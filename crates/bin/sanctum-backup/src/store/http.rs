@@ -62,6 +62,11 @@ fn exchange(request: RequestBuilder) -> Result<Response> {
     // A signed URL grants access, so it stays out of messages.
     request.send().map_err(|error| {
         let cause = root_cause(&error.without_url());
+        if cause.contains("InvalidContentType") {
+            return invalid(
+                "the server does not use TLS on this port, but the URL starts with https",
+            );
+        }
         let kind = if cause.contains("certificate") {
             ErrorKind::Invalid
         } else {
