@@ -264,7 +264,8 @@ async fn list(
             context.client.backups(&name),
         )
         .await;
-        result = result.and(listed.map(|listed| backups.extend(listed)));
+        let added = listed.map(|listed| backups.extend(listed));
+        result = result.and(added);
     }
     backups.retain(|backup| {
         device
