@@ -102,7 +102,11 @@ fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
             }
             Err(RecvTimeoutError::Timeout) => {}
         }
-        if let Err(error) = service.check().and(store.check()).and(backend.check()) {
+        if let Err(error) = service
+            .check()
+            .and_then(|()| store.check())
+            .and_then(|()| backend.check())
+        {
             break Err(error);
         }
     };
