@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-pub(crate) const SECTOR: u64 = 512;
-type Sector = Arc<[u8; SECTOR as usize]>;
+const SECTOR_LEN: usize = 512;
+pub(crate) const SECTOR: u64 = SECTOR_LEN as u64;
+type Sector = Arc<[u8; SECTOR_LEN]>;
 
 pub(crate) fn index(number: u64) -> usize {
     usize::try_from(number).unwrap()
@@ -74,7 +75,7 @@ impl Inode {
 
     pub(crate) fn write(&mut self, bytes: &[u8], offset: u64) {
         assert!(offset.is_multiple_of(SECTOR));
-        let (mut source, zeros) = (Contents::default(), [0; SECTOR as usize]);
+        let (mut source, zeros) = (Contents::default(), [0; SECTOR_LEN]);
         for (number, chunk) in bytes.chunks(zeros.len()).enumerate() {
             if chunk != &zeros[..chunk.len()] {
                 let mut sector = zeros;
