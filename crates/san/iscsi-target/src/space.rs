@@ -1,4 +1,4 @@
-//! Space beneath thin images and snapshots: asked for now and then, and told when it runs short.
+//! Checks the free space under thin images and snapshots periodically, and reports when it is low.
 //!
 //! A file system that does not answer keeps one thread, and none of the devices on others waiting.
 

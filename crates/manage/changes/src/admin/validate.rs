@@ -292,7 +292,7 @@ fn new_images<'a>(
     })
 }
 
-/// Directories of a branch cache or a backup repository that no document in force has, with their places.
+/// Branch cache and backup repository directories that are not in the current settings, with their settings keys.
 fn new_folders<'a>(
     document: &'a Document,
     now: Option<&'a Document>,
