@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import shutil
 import subprocess
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -54,3 +58,31 @@ def s3_server(directory: Path) -> Iterator[str]:
     (directory / "bucket").mkdir(parents=True, exist_ok=True)
     with _serve([recent("rclone"), "serve", "s3", str(directory), "--auth-key", f"{USER},{SECRET}"], None) as address:
         yield f"http://{address}/bucket"
+
+
+@contextlib.contextmanager
+def faulty(url: str, fault: Callable[[str], int | None]) -> Iterator[str]:
+    """A proxy for the server at `url`. `fault` gets "METHOD PATH" and can return a status that replaces the response."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def forward(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            with contextlib.closing(http.client.HTTPConnection(urlsplit(url).netloc, timeout=60)) as server:
+                server.request(self.command, self.path, body, dict(self.headers))
+                response = server.getresponse()
+                content = response.read()
+            status = fault(f"{self.command} {self.path}")
+            self.send_response_only(status or response.status)
+            if content_range := response.getheader("Content-Range"):
+                self.send_header("Content-Range", content_range)
+            self.end_headers()
+            self.wfile.write(b"" if status else content)
+
+    for method in ("GET", "POST", "DELETE"):
+        setattr(Handler, f"do_{method}", Handler.forward)
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{proxy.server_port}/"
+        finally:
+            proxy.shutdown()

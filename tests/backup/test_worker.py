@@ -197,6 +197,15 @@ def test_prune_respects_the_locks_and_snapshots_of_restic(repository):
     assert repository.restic("dump", "--no-lock", other, "stdin") == "other data"
 
 
+def test_a_lock_of_another_host_with_the_same_name_is_kept(repository):
+    # The lock of a killed restic has this host's name and an unknown process, but not this kernel's boot ID.
+    with repository.start_restic("backup", "--stdin") as restic:
+        wait.until("restic's lock", lambda: list(repository.path.glob("locks/" + "?" * 64)), 60)
+        restic.kill()
+    with pytest.raises(Failed, match=f"Locked: .* process {restic.pid} "):
+        repository.prune()
+
+
 def test_a_derived_key_does_not_hide_a_wrong_password(repository):
     assert not repository.run("Create")["created"]
     repository.job["password"] = "wrong"

@@ -1,7 +1,9 @@
 """The backup worker with REST and S3 servers, and with destinations that are full, slow or down."""
 
 import contextlib
+import itertools
 import os
+import re
 import socket
 import subprocess
 import threading
@@ -9,7 +11,7 @@ import time
 
 import pytest
 
-from backup.servers import SECRET, USER, rest_server, s3_server
+from backup.servers import SECRET, USER, faulty, rest_server, s3_server
 from backup.worker import PIECE, Failed, Lun, Repository
 from harness import ports
 
@@ -89,6 +91,32 @@ def test_long_an_append_only_server_refuses_prune(tmp_path):
         with pytest.raises(Failed, match="Denied: .* cannot delete snapshots/.* append-only"):
             repository.prune(backup)
         assert repository.verify() == 1
+
+
+def fail_once(pattern, status, skipped=0):
+    """A fault for one of the requests that match `pattern`, and the counter of those requests."""
+    seen = itertools.count()
+    return lambda request: status if re.fullmatch(pattern, request) and next(seen) == skipped else None, seen
+
+
+@pytest.mark.parametrize("skipped", [1, 2])
+def test_a_failed_listing_does_not_make_prune_delete_data(tmp_path, skipped):
+    direct, lun = Repository.empty(tmp_path / "repository"), filled(512)
+    backup = direct.backup(lun)["backup"]
+    fault, seen = fail_once("GET /snapshots/", 404, skipped)
+    with rest_server(direct.path) as url, faulty(url, fault) as proxy:
+        assert Repository(direct.path, destination=rest(proxy)).prune() == 0
+    assert next(seen) > skipped
+    assert direct.restore(backup) == lun.data()
+
+
+def test_an_upload_to_an_append_only_server_survives_a_lost_response(tmp_path):
+    direct, lun = Repository.empty(tmp_path / "repository"), filled(512)
+    fault, seen = fail_once("POST /snapshots/.+", 502)
+    with rest_server(direct.path, "--append-only") as url, faulty(url, fault) as proxy:
+        backup = Repository(direct.path, destination=rest(proxy)).backup(lun)["backup"]
+    assert next(seen) == 2
+    assert direct.restore(backup) == lun.data()
 
 
 def test_long_https_to_a_server_without_tls(tmp_path):

@@ -42,6 +42,8 @@ struct LockFile {
     hostname: String,
     username: String,
     pid: i32,
+    /// The kernel's boot ID, which tells hosts with the same name apart. restic omits and ignores it.
+    boot: Option<String>,
 }
 
 impl LockFile {
@@ -66,10 +68,12 @@ impl LockFile {
         }
     }
 
-    fn is_stale(&self) -> bool {
+    fn is_stale(&self, boot: Option<&str>) -> bool {
+        let is_local =
+            boot.is_some() && self.boot.as_deref() == boot && self.hostname == hostname();
         let ended = |pid| test_kill_process(pid) == Err(Errno::SRCH);
         self.time < Timestamp::now() - limits::LOCK_LIFETIME
-            || (self.hostname == hostname() && Pid::from_raw(self.pid.max(0)).is_some_and(ended))
+            || (is_local && Pid::from_raw(self.pid.max(0)).is_some_and(ended))
     }
 }
 
@@ -80,16 +84,23 @@ fn hostname() -> String {
         .into_owned()
 }
 
+/// Call this before the process changes its root directory.
+pub(crate) fn boot_id() -> Option<String> {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
+}
+
 /// This job's lock on the repository.
 pub(crate) struct Lock {
     backend: Arc<Backend>,
+    boot: Option<String>,
     file: Mutex<Option<Id>>,
 }
 
 impl Lock {
-    pub(crate) fn new(backend: Arc<Backend>) -> Self {
+    pub(crate) fn new(backend: Arc<Backend>, boot: Option<String>) -> Self {
         Self {
             backend,
+            boot,
             file: Mutex::new(None),
         }
     }
@@ -150,6 +161,7 @@ impl Lock {
             hostname: hostname(),
             username: PROGRAM.to_owned(),
             pid: getpid().as_raw_pid(),
+            boot: self.boot.clone(),
         };
         let data = content
             .encrypt(cipher)
@@ -163,10 +175,15 @@ impl Lock {
 
     fn check_others(&self, cipher: &Cipher, access: Access) -> Result<()> {
         let store = &self.backend.store;
-        let mut seen = Vec::from_iter(*self.file.lock());
+        let own = *self.file.lock();
+        let mut seen = Vec::from_iter(own);
         // A lock that is renewed during the first pass can be missed there, but not in the second.
         for _ in 0..2 {
-            for (id, _) in store.list(LOCKS)? {
+            let locks = match own {
+                Some(_) => store.list(LOCKS)?,
+                None => store.list_if_present(LOCKS)?,
+            };
+            for (id, _) in locks {
                 if seen.contains(&id) {
                     continue;
                 }
@@ -183,7 +200,7 @@ impl Lock {
 
     fn check_other(&self, id: Id, other: &LockFile, access: Access) -> Result<()> {
         let conflicts = other.exclusive || access == Access::Exclusive;
-        if other.is_stale() {
+        if other.is_stale(self.boot.as_deref()) {
             let removed = self.remove(Some(id));
             return if conflicts && access != Access::Read {
                 removed

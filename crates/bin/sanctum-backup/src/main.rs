@@ -83,10 +83,11 @@ fn confine(job: &Job) -> Result<()> {
 }
 
 fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
+    let boot = lock::boot_id();
     confine(&job)?;
     let store = Arc::new(Store::new(&job.destination, job.transfer_rate)?);
     let backend = Arc::new(Backend::new(store.clone()));
-    let lock = Arc::new(Lock::new(backend.clone()));
+    let lock = Arc::new(Lock::new(backend.clone(), boot));
     let context = Context {
         service: service.clone(),
         backend: backend.clone(),

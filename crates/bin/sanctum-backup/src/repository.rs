@@ -114,7 +114,7 @@ impl Context {
     fn create(&self, closed: Repository<()>, job: &Job) -> Result<Opened> {
         let store = &self.backend.store;
         for folder in FOLDERS {
-            if !store.list(folder)?.is_empty() {
+            if !store.list_if_present(folder)?.is_empty() {
                 return Err(self.damaged("its config file is missing"));
             }
         }

@@ -155,16 +155,28 @@ impl Store {
     }
 
     /// The IDs and sizes of the files in `folder`.
+    ///
+    /// Some servers answer a failed listing with HTTP 404. That must not count as an empty folder: if a prune finds no
+    /// snapshots, it deletes all data.
     pub(crate) fn list(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
-        let listed = self.attempt(&format!("list {folder}"), || {
-            let mut files = Vec::new();
-            self.files.list(folder, &mut |name, size| {
-                self.meter.count(0);
-                files.extend(name.parse::<Id>().ok().map(|id| (id, size)));
-            })?;
-            Ok(files)
-        });
+        self.attempt(&format!("list {folder}"), || {
+            self.list_once(folder).map_err(missing_as_unreachable)
+        })
+    }
+
+    /// Like [`Self::list`], for a folder that may not exist. Never decide from the result what to delete.
+    pub(crate) fn list_if_present(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
+        let listed = self.attempt(&format!("list {folder}"), || self.list_once(folder));
         Ok(optional(listed)?.unwrap_or_default())
+    }
+
+    fn list_once(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
+        let mut files = Vec::new();
+        self.files.list(folder, &mut |name, size| {
+            self.meter.count(0);
+            files.extend(name.parse::<Id>().ok().map(|id| (id, size)));
+        })?;
+        Ok(files)
     }
 
     /// Reads a file or a part of it. Returns `None` if the file does not exist.
@@ -180,12 +192,22 @@ impl Store {
         self.attempt(&format!("write {name}"), || {
             let stream = Box::new(Metered(content.clone().reader(), self.meter.clone()));
             let result = self.files.write(name, content, stream);
+            // If only the response to an earlier attempt was lost, an append-only server refuses to replace the file.
+            if matches!(&result, Err(error) if error.kind == ErrorKind::Denied)
+                && self.holds(name, content)
+            {
+                return Ok(());
+            }
             // A server can keep a partial file and refuse to replace it. Every name but `config` is new.
             if result.is_err() && name != Name::Config {
                 _ = self.files.remove(name);
             }
             result
         })
+    }
+
+    fn holds(&self, name: Name, content: &BytesList) -> bool {
+        matches!(self.read(name, None), Ok(Some(stored)) if stored == content.slice().concat())
     }
 
     pub(crate) fn remove(&self, name: Name) -> Result<()> {
@@ -229,6 +251,13 @@ fn optional<T>(result: Result<T>) -> Result<Option<T>> {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
     }
+}
+
+fn missing_as_unreachable(mut error: Error) -> Error {
+    if error.kind == ErrorKind::NotFound {
+        error.kind = ErrorKind::Unreachable;
+    }
+    error
 }
 
 fn read_limited(stream: impl Read, expected: usize) -> Result<Vec<u8>> {

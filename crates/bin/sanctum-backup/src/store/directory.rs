@@ -7,10 +7,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use atomic_file::AtomicFile;
-use backup_protocol::ErrorKind;
 use rustic_core::{BytesList, Id};
 
-use super::{DATA, FOLDERS, Files, LOCKS, Name, STEP, Stream, classify, explain, optional};
+use super::{
+    DATA, FOLDERS, Files, LOCKS, Name, STEP, Stream, classify, explain, missing_as_unreachable,
+    optional,
+};
 use crate::Result;
 
 /// Holds files until they are complete. restic ignores this folder.
@@ -23,10 +25,8 @@ pub(crate) fn enter(path: &Path, create: bool) -> Result<Metadata> {
             .map_err(|error| explain(path.display(), "create the directory", &classify(error)))?;
     }
     let entered = std::env::set_current_dir(path).and_then(|()| fs::metadata("."));
-    entered.map_err(classify).map_err(|mut cause| {
-        if cause.kind == ErrorKind::NotFound {
-            cause.kind = ErrorKind::Unreachable;
-        }
+    entered.map_err(|error| {
+        let cause = missing_as_unreachable(classify(error));
         explain(path.display(), "open the directory", &cause)
     })
 }
@@ -72,7 +72,8 @@ impl Files for Directory {
     }
 
     fn list(&self, folder: &str, found: &mut dyn FnMut(&str, u64)) -> Result<()> {
-        walk(Path::new(folder), folder == DATA, found)
+        // A copy of a repository can lack its empty folders.
+        optional(walk(Path::new(folder), folder == DATA, found)).map(drop)
     }
 
     fn read(&self, name: Name, range: Option<Range<u64>>) -> Result<Stream> {
