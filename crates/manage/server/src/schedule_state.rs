@@ -97,6 +97,7 @@ impl State {
             // The clock went back. The schedule must not wait for it to catch up.
             if elapsed < -CLOCK_JUMP_SECONDS {
                 (record.last_run, record.retry, jump) = (now, None, Some(elapsed));
+                record.created = record.created.min(now);
             }
         }
         drop(records);

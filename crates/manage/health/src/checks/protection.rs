@@ -146,7 +146,7 @@ impl Protection {
         let (check, noun) = match schedule.job {
             ScheduleJob::Snapshot => ("snapshot-age", "snapshot"),
             ScheduleJob::Backup => ("backup-age", "backup"),
-            ScheduleJob::Verify => return None,
+            ScheduleJob::Verify => return verification_age(view, now),
         };
         let last_good = |device: &str| match schedule.job {
             ScheduleJob::Snapshot => Some(self.devices.get(device)?.last_good()?.created),
@@ -157,10 +157,7 @@ impl Protection {
             .iter()
             .map(|device| (last_good(device), device))
             .min()?;
-        let since = last.map_or(view.created, |last| last.max(view.created));
-        let age = u64::try_from(now.as_second() - since.as_second()).ok()?;
-        let period = schedule.every.seconds();
-        if age <= period + period.min(limits::SCHEDULE_GRACE_MAX.as_secs()) {
+        if !is_overdue(view, last, now) {
             return None;
         }
         let message = match last {
@@ -181,6 +178,28 @@ impl Protection {
                 .remedy(remedy),
         )
     }
+}
+
+/// Whether the schedule's interval and a grace period have passed since its creation and the `last` success.
+fn is_overdue(view: &ScheduleView, last: Option<Timestamp>, now: Timestamp) -> bool {
+    let since = last.map_or(view.created, |last| last.max(view.created));
+    let period = view.schedule.every.seconds();
+    u64::try_from(now.as_second() - since.as_second())
+        .is_ok_and(|age| age > period + period.min(limits::SCHEDULE_GRACE_MAX.as_secs()))
+}
+
+/// Also reports verifications that never fail, because each one is canceled or interrupted.
+fn verification_age(view: &ScheduleView, now: Timestamp) -> Option<HealthCheck> {
+    let (name, since) = (
+        &view.schedule.name,
+        view.last_success.unwrap_or(view.created),
+    );
+    is_overdue(view, view.last_success, now).then(|| {
+        let message = format!("schedule {name} has completed no verification since {since:.0}");
+        HealthCheck::new(Warning, "verification-age", name, message)
+            .cause("its runs failed, were canceled or have not ended")
+            .remedy(format!("run `sanctum schedule run {name}`"))
+    })
 }
 
 /// Images on one file system share the check. For a block device, the subject is its snapshot directory.

@@ -83,6 +83,17 @@ fn a_weekly_backup_is_overdue_after_eight_days() {
 }
 
 #[test]
+fn a_verification_that_never_completes_is_overdue() {
+    let mut state = with_backup(&json!({"device": "d"}));
+    state.schedules = vec![schedule("verify", "week")];
+    state.schedules[0].problem = Some(Problem::new(Code::Cancelled, "canceled"));
+    assert_eq!(failing(&state, 8 * 24), "");
+    assert_eq!(failing(&state, 8 * 24 + 1), "verification-age");
+    state.schedules[0].last_success = Some(hour(1));
+    assert_eq!(failing(&state, 8 * 24 + 1), "");
+}
+
+#[test]
 fn a_failed_run_is_reported_once() {
     for (failure, expected) in [(Some("full"), "backup-failed"), (None, "schedule-failed")] {
         let mut state = with_backup(&json!({"device": "d", "last_failure": failure}));
