@@ -113,6 +113,14 @@ def test_a_checkpoint_outlives_its_snapshot(site):
     assert extents(export, DIRTY + unknown) == changes(site, "tue", unknown) == [(0, disk.size)]
 
 
+def test_a_snapshot_can_be_named_after_its_base_checkpoint(site):
+    disk = site.disk()
+    base = site.run("snapshot", "create", "disk", "mon")[0]["checkpoint"]
+    disk.write(BLOCK, b"x" * 512)
+    site.run("snapshot", "create", "disk", base)
+    assert changes(site, base, "mon") == [(BLOCK, BLOCK)]
+
+
 def test_an_encrypted_device_with_large_blocks_is_exported_as_plaintext(site):
     disk = site.disk(size=4 * MIB, block_size=4096, more={"encrypt": None})
     with disk.session() as session:

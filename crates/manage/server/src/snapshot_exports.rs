@@ -67,6 +67,9 @@ impl Exports {
             service.open_snapshot(&names.0, &names.1).await
         })
         .await?;
+        if snapshot.checkpoint.as_ref() != Some(&opened.checkpoint) {
+            return Err(refused(Code::Busy, "it was just replaced").next("try again"));
+        }
         let mut exports = self.0.lock().await;
         if let Some(export) = exports.get(&key) {
             if since
@@ -242,8 +245,10 @@ pub(crate) fn changes(
         let what = format!("{since} is not a complete snapshot that is older than {name}");
         return Err(Problem::new(Code::InvalidRequest, what).next(list));
     }
+    // The snapshot's name could be mistaken for a checkpoint ID.
+    let until = snapshot.checkpoint.as_deref().unwrap_or_default();
     let changes = service(admin)?
-        .changes(device, since, Some(name))
+        .changes(device, since, Some(until))
         .map_err(|error| problem(&error))?;
     // The device may have grown since the snapshot.
     Ok(if changes.is_everything() {
@@ -278,8 +283,7 @@ impl Image for Source {
     }
 
     fn dirty(&self, bitmap: usize, range: Range<u64>, max: usize) -> Vec<Range<u64>> {
-        let extents = self.bitmaps[bitmap].1.extents(range.start).take(max);
-        let extents = extents.take_while(|extent| extent.offset < range.end);
+        let extents = self.bitmaps[bitmap].1.extents_in(range).take(max);
         extents
             .map(|extent| extent.offset..extent.offset + extent.len)
             .collect()

@@ -101,9 +101,16 @@ impl Changes {
 
     /// The changed extents from byte `from` on, in ascending order. Adjacent blocks form one extent.
     pub fn extents(&self, from: u64) -> impl Iterator<Item = Extent> {
+        self.extents_in(from..self.size)
+    }
+
+    /// Like [`Self::extents`], but clipped to `range`, so the cost does not depend on later changes.
+    pub fn extents_in(&self, range: Range<u64>) -> impl Iterator<Item = Extent> {
+        let (from, to) = (range.start, range.end.min(self.size));
         let blocks = self.bitmap.iter();
         let mut blocks = blocks
             .flat_map(move |bitmap| bitmap.blocks(from / BLOCK_BYTES))
+            .take_while(move |block| block * BLOCK_BYTES < to)
             .peekable();
         let runs = std::iter::from_fn(move || {
             let first = blocks.next()?;
@@ -116,7 +123,7 @@ impl Changes {
         runs.chain(self.is_everything().then_some((0, self.size)))
             .map(move |(start, end)| Extent {
                 offset: start.max(from),
-                len: end.min(self.size).saturating_sub(start.max(from)),
+                len: end.min(to).saturating_sub(start.max(from)),
             })
             .filter(|extent| extent.len > 0)
     }

@@ -57,6 +57,10 @@ fn extents_are_merged_and_clipped() {
         changes.extents(REGION + 7).next().unwrap().offset,
         REGION + 7
     );
+    let (offset, len) = (REGION + 7, 2 * BLOCK);
+    let clipped: Vec<_> = changes.extents_in(offset..offset + len).collect();
+    assert_eq!(clipped, [Extent { offset, len }]);
+    assert_eq!(changes.extents_in(0..REGION - BLOCK).count(), 0);
     assert!(!changes.intersects(0, REGION - BLOCK) && changes.intersects(1, REGION - BLOCK));
     assert_eq!(since(&tracker, 9), EVERYTHING);
 }
