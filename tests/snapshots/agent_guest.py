@@ -32,7 +32,7 @@ qemu-ga --path=$(echo /dev/vport*p1) --statedir=/run --fsfreeze-hook=/hook
 _HOOK = f"""#!/bin/sh
 order() {{ dd if=/dev/vda bs=4096 skip={_ORDER} count=1 | head -n 1; }}
 echo $1 | dd of=/dev/vda bs=4096 seek={_CALL} conv=sync,fsync
-[ $1 = thaw ] && exit 0
+[ $1 = thaw ] && case $(order) in [0-9]*) exec sleep $(order) ;; *) exit 0 ;; esac
 while now=$(order); [ $now = wait ]; do usleep 50000; done
 echo $now >> /mnt/note
 [ $now != fail ]
@@ -72,7 +72,7 @@ class AgentGuest:
             os.fsync(file)
 
     def order(self, word: str) -> None:
-        """Makes the hook `wait` or `fail`. With any other word it succeeds."""
+        """Makes the hook `wait` or `fail`; a number delays each thaw by that many seconds. Otherwise it succeeds."""
         self._write(_ORDER, f"{word}\n".encode())
 
     def await_hook(self, argument: str) -> None:

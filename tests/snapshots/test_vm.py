@@ -105,6 +105,14 @@ def test_long_the_guest_is_frozen_and_always_thawed(context, place, record_prope
     assert "crash-consistent: the guest agent rejected" in sanctum(here, "vm", "snapshot", "mail", "failed")
     assert not is_clean(stored(place, "failed", "crash"))
 
+    guest.order("4")
+    assert "file systems frozen" in sanctum(here, "vm", "snapshot", "mail", "slow")
+    guest.order("32")
+    assert "did not confirm the thaw" in sanctum(here, "vm", "snapshot", "mail", "slower")
+    stored(place, "slower", "crash")
+    # The agent is free again only if the node does not repeat the thaw.
+    await_agent()
+
     command = begin("hung")
     assert command.popen.wait(60) == 0 and "did not freeze within" in command.output()
     stored(place, "hung", "crash")

@@ -4,7 +4,7 @@
 //! QEMU, the marker outlives the service, so the next start of the service thaws the guest.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use qmp::agent::{Freeze, QueryTime, Thaw};
@@ -14,6 +14,8 @@ use crate::setup::sockets;
 use crate::{Agent, AgentError, limits};
 
 const MARKER: &str = "frozen";
+/// The marker's content once a thaw request has timed out.
+const UNANSWERED: &[u8] = b"thaw requested";
 
 /// Why a guest was not frozen for the whole of an action.
 #[derive(Debug, thiserror::Error)]
@@ -32,10 +34,13 @@ pub enum FreezeError {
     /// The agent did not answer the freeze request.
     #[error("the guest did not freeze within {} s", limits::FREEZE_TIME.as_secs())]
     TimedOut,
+    /// The agent did not answer the thaw request.
+    #[error("the guest did not confirm the thaw within {} s", limits::THAW_TIME.as_secs())]
+    ThawTimedOut,
     /// The agent froze nothing.
     #[error("the guest has no file system that can be frozen")]
     NoFileSystem,
-    /// The action took too long, or the guest restarted.
+    /// The action took too long, or the guest restarted or thawed a file system itself.
     #[error("the guest was thawed before the SAN confirmed the snapshot")]
     ThawedEarly,
 }
@@ -74,7 +79,7 @@ impl Freezer {
         let thawed = request_thaw(&mut self.agent, &self.directory).await;
         match (frozen?, thawed?) {
             (0, _) => Err(FreezeError::NoFileSystem),
-            (_, 1..) if in_time => Ok(()),
+            (frozen, thawed) if in_time && thawed >= frozen => Ok(()),
             _ => Err(FreezeError::ThawedEarly),
         }
     }
@@ -89,9 +94,15 @@ pub fn needs_thaw(directory: &Path) -> bool {
 /// Makes one attempt to thaw a guest.
 ///
 /// # Errors
-/// [`AgentError`]
-pub async fn thaw(directory: &Path) -> Result<(), AgentError> {
+/// [`FreezeError`]
+pub async fn thaw(directory: &Path) -> Result<(), FreezeError> {
     let mut agent = connect(directory).await?;
+    // Each request runs the guest's thaw hook, so repeating it would never end if the hook is slow.
+    let marker = directory.join(MARKER);
+    if fs::read(&marker).is_ok_and(|content| content == UNANSWERED) && is_thawed(&mut agent).await {
+        let _ = fs::remove_file(marker);
+        return Ok(());
+    }
     request_thaw(&mut agent, directory).await.map(drop)
 }
 
@@ -115,25 +126,26 @@ async fn connect(directory: &Path) -> Result<Agent, AgentError> {
     connected.map_err(|_| AgentError::Silent)?
 }
 
+/// A frozen agent refuses to read the clock.
+async fn is_thawed(agent: &mut Agent) -> bool {
+    let time = timeout(limits::AGENT_TIME, agent.ask(&QueryTime {})).await;
+    matches!(time, Ok(Ok(_)))
+}
+
 /// Returns the number of file systems that were frozen.
-async fn request_thaw(agent: &mut Agent, directory: &Path) -> Result<u32, AgentError> {
-    let thawed = timeout(limits::AGENT_TIME, agent.ask(&Thaw {})).await;
-    let thawed = thawed.map_err(|_| AgentError::Silent)?;
-    // An agent also reports an error if the command is disabled, or if its hook fails after the thaw. A frozen agent
-    // refuses to read the clock.
-    let is_thawed = match &thawed {
-        Ok(_) => true,
-        Err(AgentError::Refused { .. }) => {
-            matches!(
-                timeout(limits::AGENT_TIME, agent.ask(&QueryTime {})).await,
-                Ok(Ok(_))
-            )
-        }
-        Err(_) => false,
+async fn request_thaw(agent: &mut Agent, directory: &Path) -> Result<u32, FreezeError> {
+    let marker = directory.join(MARKER);
+    let Ok(thawed) = timeout(limits::THAW_TIME, agent.ask(&Thaw {})).await else {
+        // The marker is gone if the VM has stopped.
+        let file = File::options().write(true).open(marker);
+        let _ = file.and_then(|mut file| file.write_all(UNANSWERED));
+        return Err(FreezeError::ThawTimedOut);
     };
-    if is_thawed {
+    // An agent also reports an error if the command is disabled, or if its hook fails after the thaw.
+    let is_refused = matches!(thawed, Err(AgentError::Refused { .. }));
+    if thawed.is_ok() || (is_refused && is_thawed(agent).await) {
         // A marker that stays only causes another thaw.
-        let _ = fs::remove_file(directory.join(MARKER));
+        let _ = fs::remove_file(marker);
     }
-    thawed
+    Ok(thawed?)
 }

@@ -63,6 +63,9 @@ pub const FREEZE_TIME: Duration = Duration::from_secs(7);
 /// The longest time from a freeze request to the thaw request. Windows allows 10 seconds.
 pub const FROZEN_TIME_MAX: Duration = Duration::from_secs(9);
 
+/// How long a guest may take to confirm a thaw, including its thaw hook. After that, its snapshot is crash-consistent.
+pub const THAW_TIME: Duration = Duration::from_secs(30);
+
 /// The pause between attempts to thaw a guest.
 pub const THAW_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -130,3 +130,16 @@ async fn the_agent_is_asked_to_shut_down() {
     shut_down(&path).await.unwrap();
     timeout(limits::AGENT_TIME, ASKED.notified()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_guest_that_thawed_a_file_system_itself_was_not_frozen() {
+    use crate::freeze::{FreezeError, Freezer, needs_thaw};
+    let (directory, _) = guest(b"", |name, _| match name {
+        "guest-fsfreeze-freeze" => json!({"return": 2}),
+        _ => json!({"return": 1}),
+    });
+    let freezer = Freezer::prepare(directory.path()).await.unwrap();
+    let result = freezer.run(async {}).await;
+    assert!(matches!(result, Err(FreezeError::ThawedEarly)));
+    assert!(!needs_thaw(directory.path()));
+}
