@@ -17,7 +17,8 @@ const TOOLS: [&str; 5] = ["debhelper", "dpkg-dev", "help2man", "libssl-dev", "pk
 /// The programs that are packed.
 const PROGRAMS: [&str; 3] = ["sanctum", "sanctumd", "sanctum-backup"];
 
-const BUILD_BOUND: Duration = Duration::from_secs(3600);
+/// A clean build takes over 50 minutes on two slow cores.
+const BUILD_BOUND: Duration = Duration::from_hours(2);
 const PACK_BOUND: Duration = Duration::from_secs(600);
 
 /// Options of `package`.

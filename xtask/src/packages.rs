@@ -85,20 +85,27 @@ const BOUND: Duration = Duration::from_secs(900);
 /// # Errors
 /// Not root, no apt, or apt failed.
 pub(crate) fn install(more: &[&str]) -> Result<()> {
+    install_only(&[&PACKAGES[..], &QEMU[..], more].concat())
+}
+
+/// Installs what is missing of `names`. One of QEMU's packages brings all of them, in one version.
+///
+/// # Errors
+/// As [`install`].
+pub(crate) fn install_only(names: &[&str]) -> Result<()> {
     let versions = installed()?;
-    let all = || PACKAGES.iter().chain(more).copied();
-    let missing: Vec<&str> = all()
-        .filter(|name| version_of(&versions, name).is_none())
-        .collect();
-    let mixed = qemu_is_mixed(&versions);
+    let (qemu, mut missing): (Vec<&str>, Vec<&str>) =
+        names.iter().partition(|name| QEMU.contains(name));
+    missing.retain(|name| version_of(&versions, name).is_none());
+    let mixed = !qemu.is_empty() && qemu_is_mixed(&versions);
     if missing.is_empty() && !mixed {
         return Ok(());
     }
     if !is_root() {
-        let all: Vec<&str> = all().chain(QEMU).collect();
+        missing.extend(QEMU.iter().filter(|_| mixed));
         bail!(
             "Debian packages are missing and this is not root; as root: apt-get install {}",
-            all.join(" ")
+            missing.join(" ")
         );
     }
     apt(&["update"])?;
@@ -108,28 +115,6 @@ pub(crate) fn install(more: &[&str]) -> Result<()> {
         wanted.extend(QEMU.iter().map(|name| format!("{name}={version}")));
     }
     apt_install(&wanted)
-}
-
-/// Installs what is missing of these alone.
-///
-/// # Errors
-/// As [`install`].
-pub(crate) fn install_only(names: &[&str]) -> Result<()> {
-    let versions = installed()?;
-    let missing = names.iter().copied();
-    let missing = missing.filter(|name| version_of(&versions, name).is_none());
-    let missing: Vec<String> = missing.map(str::to_owned).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    if !is_root() {
-        bail!(
-            "Debian packages are missing and this is not root; as root: apt-get install {}",
-            missing.join(" ")
-        );
-    }
-    apt(&["update"])?;
-    apt_install(&missing)
 }
 
 fn apt_install(wanted: &[String]) -> Result<()> {
