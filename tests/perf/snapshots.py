@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import ports, programs
-from harness.model import MIB, Device, Lun, Target
+from harness.model import MIB, Device, Lun, More, Target
 from harness.runner import Context
 from harness.sanctum import SanctumServer
 from harness.server import NoServer
@@ -25,6 +25,8 @@ from snapshots.site import Site
 _SIZE = 256 * MIB
 _LARGE = 100 << 30
 _WRITES = Load(write=True)
+#: Runs per round and image. Consecutive runs differ by 15 % or more, so it takes dozens to resolve 5 %.
+_RUNS = 8
 _UNTRACKED, _PREVIOUS = "without tracking", "previous release"
 
 
@@ -100,38 +102,49 @@ def measure(directory: Path, _charts: Path, rounds: int) -> Section:
     return section
 
 
-def _write(section: Section, server: SanctumServer, place: Place, cache: str, who: str) -> None:
-    """One run on the device that is named after its cache mode."""
-    if who == OURS:
-        server.cli.run("snapshot", "create", cache, "one")
-        server.cli.run("snapshot", "delete", cache, "one")
-    # Marks every region, and gives all runs the same start.
-    qemu_iops(place.url(), MIB, 4, _SIZE // MIB, write=True)
+def _write(section: Section, place: Place, case: str, who: str) -> None:
     os.sync()
-    section.add(f"cache mode {cache}", who, iops=run(_WRITES, place, 1, True)[0]["iops"])
-    if who == OURS:
-        server.cli.run("snapshot", "stop-tracking", cache)
+    figures = run(_WRITES, place, 1, True)[0]
+    section.add(case, who, iops=figures["iops"], cpu=figures["cpu"])
+
+
+def _tracking(section: Section, server: SanctumServer, old: SanctumServer | None, cache: str, rounds: int) -> None:
+    """Alternates between two images of which one is tracked. They swap roles halfway, because images differ in speed."""
+
+    def image(on: SanctumServer, name: str) -> Place:
+        more: More = {} if cache == "none" else {"cache_limit": CACHE_LIMIT}
+        return _filled(on, Device(name, _SIZE, cache=cache, more=more))
+
+    case, names = f"cache mode {cache}", (f"{cache}-a", f"{cache}-b")
+    places = {name: image(server, name) for name in names}
+    for tracked, untracked in (names, names[::-1]):
+        turns = {OURS: places[tracked], _UNTRACKED: places[untracked]}
+        if old:
+            turns[_PREVIOUS] = image(old, tracked)
+        server.cli.run("snapshot", "create", tracked, "one")
+        server.cli.run("snapshot", "delete", tracked, "one")
+        # Marks every region.
+        for place in turns.values():
+            run(_WRITES, place, 1, True)
+        in_turn(_RUNS * rounds, [partial(_write, section, place, case, who) for who, place in turns.items()])
+        server.cli.run("snapshot", "stop-tracking", tracked)
+    section.promise(case, "iops", 0.95)
+    if ratio := section.ratio(case, "iops", _UNTRACKED, _PREVIOUS):
+        section.notes.append(f"In {case}, an untracked LUN has {ratio:.2f} of the IOPS of the {_PREVIOUS}.")
 
 
 def measure_tracking(directory: Path, _charts: Path, rounds: int) -> Section:
-    """Writes to one image with and without tracking, and through the programs in `SANCTUM_PREVIOUS` if that is set."""
+    """Writes with and without tracking, and through the programs in `SANCTUM_PREVIOUS` if that is set."""
     text = "4 KiB random writes at depth 32 to regions that are already marked. Server and client have one core each."
-    section = Section("Changed-block tracking", text, {"iops": Measure("rate", "IOPS", swings=True)}, _UNTRACKED)
-    servers = {SanctumServer(directory / "new", programs.directory()): [OURS, _UNTRACKED]}
-    if previous := os.environ.get("SANCTUM_PREVIOUS"):
-        servers[SanctumServer(directory / "old", Path(previous))] = [_PREVIOUS]
+    measures = {"iops": Measure("rate", "IOPS", swings=True), "cpu": Measure("CPU per write", "µs", 1, more=False)}
+    section = Section("Changed-block tracking", text, measures, _UNTRACKED)
+    server, previous = SanctumServer(directory / "new", programs.directory()), os.environ.get("SANCTUM_PREVIOUS")
+    old = SanctumServer(directory / "old", Path(previous)) if previous else None
     with contextlib.ExitStack() as cleanup:
-        for server in servers:
-            cleanup.callback(server.stop)
+        for one in filter(None, (server, old)):
+            cleanup.callback(one.stop)
             with on_cores(1):
-                server.start()
+                one.start()
         for cache in ("none", "write-back"):
-            device = Device(cache, _SIZE, cache=cache, more={} if cache == "none" else {"cache_limit": CACHE_LIMIT})
-            places = {server: _filled(server, device) for server in servers}
-            # A difference of 5 % is below the noise of a few rounds.
-            in_turn(
-                3 * rounds,
-                [partial(_write, section, one, places[one], cache, who) for one in servers for who in servers[one]],
-            )
-            section.promise(f"cache mode {cache}", "iops", 0.95)
+            _tracking(section, server, old, cache, rounds)
     return section
