@@ -429,6 +429,12 @@ fn alone<'a>(
     if Kind::of(&device.backing).external {
         return Err(same_disk(other));
     }
+    if device.encryption.is_some() || !unit.snapshots.list().is_empty() {
+        return Err(format!(
+            "the serial number is the same as that of device {other}. Add the image with a new --serial and --naa. \
+             Keep its sidecar file, which records its encryption and snapshots"
+        ));
+    }
     let copy = own.map_or_else(String::new, |path| format!(" {}", path.display()));
     Err(format!(
         "the serial number is the same as that of device {other}, probably because an image was copied with its \
