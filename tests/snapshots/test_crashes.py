@@ -102,6 +102,7 @@ def test_crash_during_rollback(site):
     site.server.start()
     until("the rollback has finished", lambda: is_ready(site))
     assert disk.read() == snapshot.read_bytes()
+    until("the event", lambda: any(event["code"] == "snapshot-rolled-back" for event in site.cli.events()))
     disk.write(0, data := pattern(MIB))
     site.restart(crash=True)
     assert disk.read(0, MIB) == data

@@ -80,6 +80,13 @@ pub enum Notice {
         /// The device.
         device: String,
     },
+    /// An interrupted rollback was resumed and has finished.
+    RolledBack {
+        /// The device.
+        device: String,
+        /// The snapshot that the device now equals.
+        snapshot: String,
+    },
     /// A physical disk has grown; its initiators are told.
     DeviceGrown {
         /// The device.
@@ -191,6 +198,7 @@ impl Notice {
             Self::ShardFailed { .. } => "shard-failed",
             Self::DeviceFailed { .. } => "device-failed",
             Self::DeviceReady { .. } => "device-ready",
+            Self::RolledBack { .. } => "snapshot-rolled-back",
             Self::DeviceGrown { .. } => "device-grown",
             Self::NoSpace { .. } => "device-no-space",
             Self::SpaceShort { .. } => "device-space-short",
@@ -215,6 +223,7 @@ impl Notice {
             Self::SessionOpened { .. }
             | Self::SessionClosed { .. }
             | Self::DeviceReady { .. }
+            | Self::RolledBack { .. }
             | Self::DeviceGrown { .. }
             | Self::OwnerChanged { .. }
             | Self::IsnsRegistered { .. }
@@ -245,6 +254,7 @@ impl Notice {
             | Self::LoginRefused { target, .. } => target,
             Self::DeviceFailed { device, .. }
             | Self::DeviceReady { device }
+            | Self::RolledBack { device, .. }
             | Self::DeviceGrown { device, .. }
             | Self::NoSpace { device }
             | Self::SpaceShort { device, .. }
@@ -302,6 +312,7 @@ impl Notice {
             Self::SessionOpened { .. }
             | Self::SessionClosed { .. }
             | Self::DeviceReady { .. }
+            | Self::RolledBack { .. }
             | Self::DeviceGrown { .. }
             | Self::PortalListens { .. }
             | Self::ReservationPreempted { .. }
@@ -320,14 +331,10 @@ impl fmt::Display for Notice {
         match self {
             Self::SessionOpened {
                 initiator, peer, ..
-            } => {
-                write!(f, "{initiator} logged in from {peer}")
-            }
+            } => write!(f, "{initiator} logged in from {peer}"),
             Self::SessionClosed {
                 initiator, reason, ..
-            } => {
-                write!(f, "session of {initiator} ended: {reason}")
-            }
+            } => write!(f, "session of {initiator} ended: {reason}"),
             Self::LoginRefused {
                 initiator,
                 peer,
@@ -352,6 +359,9 @@ impl fmt::Display for Notice {
                 write!(f, "device {device} is not ready: {reason}")
             }
             Self::DeviceReady { device } => write!(f, "device {device} is ready"),
+            Self::RolledBack { device, snapshot } => {
+                write!(f, "resumed rollback of {device} to {snapshot} has finished")
+            }
             Self::DeviceGrown { device, bytes } => {
                 write!(f, "device {device} grew to {bytes} bytes")
             }

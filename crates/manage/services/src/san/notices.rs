@@ -25,9 +25,10 @@ fn draft(notice: &Notice) -> Draft {
     match notice {
         // A device that fails tells so once for each change of its state; an initiator cannot make
         // it.
-        Notice::DeviceFailed { .. } | Notice::DeviceReady { .. } | Notice::PortalFailed { .. } => {
-            draft
-        }
+        Notice::DeviceFailed { .. }
+        | Notice::DeviceReady { .. }
+        | Notice::RolledBack { .. }
+        | Notice::PortalFailed { .. } => draft,
         _ => draft.provoked(),
     }
 }

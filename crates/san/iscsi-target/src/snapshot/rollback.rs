@@ -91,10 +91,16 @@ impl Service {
         let (service, unit) = (self.clone(), Arc::clone(unit));
         Some(tokio::spawn(async move {
             let _claim = claim;
-            let restored = service.restore(&unit, name, Arc::new(|_, _| true)).await;
+            let restored = service
+                .restore(&unit, name.clone(), Arc::new(|_, _| true))
+                .await;
             service
                 .end_rollback(&unit, Medium::Present, restored)
                 .await?;
+            service.shared().tell(Notice::RolledBack {
+                device: unit.name.clone(),
+                snapshot: name,
+            });
             service.shared().tell(Notice::DeviceReady {
                 device: unit.name.clone(),
             });
