@@ -113,6 +113,8 @@ def test_a_wrong_password_and_damage_are_reported(site):
         disk.write(0, os.urandom(MIB))
         assert "failed verification" in site.refused("schedule", "run", "nightly").text
     assert len(repository.ids()) == 3
+    assert "failed its last verification" in repository.run("run", "disk", "--full")["summary"][-1]
+    assert "schedule nightly still covers disk" in repository.run("restore", "disk")["summary"][-1]
     pack.write_bytes(intact)
     repository.run("verify")
     assert "error" not in repository.status()["verification"]
@@ -147,7 +149,9 @@ def test_long_an_interrupted_job_leaves_no_backup_and_no_device(site, how):
                 os.kill(*workers(site), signal.SIGKILL)
             else:
                 site.restart(crash=how == "crash")
-            output(client, fails=True)
+            assert "settings history" not in output(client, fails=True)
+        if how == "crash" and verb == "run":
+            expect_check(site, "backup-failed")
         assert len(repository.ids()) == backups
         assert len(site.run("device", "list")) == 1
         assert not list(site.images.glob("*restored*"))

@@ -66,6 +66,30 @@ def test_a_new_host_restores_an_encrypted_device_sparse_and_encrypted(site, new_
 
 
 @on("xfs", "ext4", "btrfs")
+def test_hosts_with_the_same_name_restore_their_own_device(site, new_site):
+    first, second = Repository(site), Repository(new_site("ext4"))
+    assert "has no backups" in first.refused("restore", "disk")
+    data = (os.urandom(MIB), os.urandom(MIB))
+    for repository, content in zip((first, second), data, strict=True):
+        repository.site.disk(size=MIB).write(0, content)
+        repository.back_up("disk")
+    assert first.restored("disk") == data[0]
+    assert "several devices named disk" in Repository(new_site("ext4")).refused("restore", "disk")
+
+
+def test_the_image_of_a_replaced_device_is_added_with_a_new_identity(site):
+    image = site.images / "data.img"
+    site.run("device", "create", "image", "data", "--size", "1M", "--encrypt", "--path", image)
+    repository = Repository(site)
+    repository.back_up("data")
+    site.run("device", "delete", "data")
+    repository.run("restore", "data", "--keep-identity")
+    add = ("device", "create", "image", "old", "--existing", "--path", image)
+    assert "Keep its sidecar file" in site.refused(*add).text
+    site.run(*add, "--serial", "OLD", "--naa", "6" + "a" * 31)
+    assert site.serve("old").read() == site.serve("data").read()
+
+
 def test_long_a_group_holds_the_data_of_its_cut(site):
     disks, repository = [site.disk("a"), site.disk("b")], Repository(site, "--device-rate", "8M")
     before = os.urandom(16 * MIB)

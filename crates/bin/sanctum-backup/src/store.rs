@@ -302,7 +302,7 @@ fn explain(location: impl Display, action: &str, cause: &Error) -> Error {
         ),
         ErrorKind::Denied => (
             "denies access",
-            "Check the credentials, or that the service's user may write there",
+            "For a server, check the user and secret. For a directory, check that the service's user may write there",
         ),
         ErrorKind::Unreachable => (
             "is unreachable or failing",

@@ -23,7 +23,7 @@ pub(crate) async fn follow(client: &Client, mut task: Task) -> Result<Task, Fail
             after: Some(task.version),
         };
         tokio::select! {
-            next = client.task(task.id, &query) => task = next?,
+            next = client.task(task.id, &query) => task = next.map_err(interrupted)?,
             interrupt = tokio::signal::ctrl_c(), if !asked_to_cancel => {
                 interrupt.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
                 asked_to_cancel = true;
@@ -34,6 +34,19 @@ pub(crate) async fn follow(client: &Client, mut task: Task) -> Result<Task, Fail
     }
     bar.finish_and_clear();
     outcome(task)
+}
+
+/// The failure when a running task can no longer be followed.
+fn interrupted(error: ClientError) -> Failure {
+    let is_lost = matches!(error, ClientError::Exchange { .. });
+    let mut failure = Failure::from(error);
+    if is_lost {
+        failure.problem = failure.problem.next(
+            "the service may have stopped during the task. Check the result with `sanctum event list` and \
+             `sanctum health` before you retry",
+        );
+    }
+    failure
 }
 
 /// Waits for an answer that takes a while.

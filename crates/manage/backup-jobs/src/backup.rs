@@ -16,7 +16,6 @@ use events::Draft;
 use iscsi_target::Service;
 use iscsi_target::snapshot::{Opened, SnapshotError};
 use jiff::Timestamp;
-use san_config::info::DeviceInfo;
 use user_text::size;
 
 use crate::catalog::{self, GROUP_LABEL, SCHEDULE_LABEL};
@@ -48,6 +47,11 @@ impl Job {
             request,
             labels,
         };
+        let repository = &self.worker.repository;
+        self.results.edit(repository, |record| {
+            record.running.clone_from(&request.devices)
+        });
+        self.results.save(&self.admin).await;
         self.task.step("opening the snapshot");
         let snapshots = self
             .admin
@@ -62,6 +66,19 @@ impl Job {
                 Err(problem)
             }
         };
+        let is_suspect = self.results.edit(repository, |record| {
+            record.running.clear();
+            record
+                .verification
+                .as_ref()
+                .is_some_and(|last| last.error.is_some())
+        });
+        if is_suspect && result.is_ok() {
+            let warning = "warning: the repository failed its last verification, and this backup can share the \
+                           damaged data. Repair the repository, then back up and verify again";
+            self.task
+                .report(|report| report.summary.push(warning.to_owned()));
+        }
         self.results.save(&self.admin).await;
         result
     }
@@ -135,18 +152,13 @@ impl Run<'_> {
         is_newest.map(drop)
     }
 
-    fn live(&self, device: &str) -> Option<DeviceInfo> {
-        self.job
-            .admin
-            .san()
-            .devices()
-            .into_iter()
-            .find(|live| live.name == device)
-    }
-
     fn parameters(&self, device: &str, snapshot: &Opened) -> Result<BackupJob, Problem> {
         let current = self.job.admin.current()?;
-        let found = current.document.iscsi.device(device).zip(self.live(device));
+        let found = current
+            .document
+            .iscsi
+            .device(device)
+            .zip(self.job.live(device));
         let (settings, live) = found.ok_or_else(|| {
             Problem::new(Code::NotFound, format!("device {device} does not exist"))
         })?;
@@ -223,7 +235,11 @@ impl Run<'_> {
 
     fn record_failure(&self, device: &str, problem: &Problem) {
         if !matches!(problem.code, Code::Cancelled | Code::Busy) {
-            let naa = self.live(device).map(|live| live.naa).unwrap_or_default();
+            let naa = self
+                .job
+                .live(device)
+                .map(|live| live.naa)
+                .unwrap_or_default();
             self.job
                 .results
                 .edit(&self.job.worker.repository, |record| {

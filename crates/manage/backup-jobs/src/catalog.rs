@@ -71,40 +71,50 @@ fn by_id<'a>(backups: &'a [BackupInfo], id: &str) -> Result<Option<&'a BackupInf
     }
 }
 
-/// The backup with this ID, or the newest backup of the device with this name. The devices of `host` come first.
+/// The backup with this ID, or the newest backup of the device with this name.
+///
+/// Several devices can have had the name. The local one with `naa` comes first, and then those of `host`.
 pub(crate) fn find<'a>(
     backups: &'a [BackupInfo],
     wanted: &str,
     host: &str,
+    naa: Option<&str>,
 ) -> Result<&'a BackupInfo, Problem> {
-    let named = || {
-        backups
-            .iter()
-            .rev()
-            .filter(|backup| backup.device == wanted)
-    };
+    if backups.is_empty() {
+        return Err(
+            Problem::new(Code::NotFound, "the repository has no backups")
+                .next("check its location with `sanctum backup repository list`"),
+        );
+    }
     if let Some(backup) = by_id(backups, wanted)? {
         return Ok(backup);
     }
-    if named().count() > 1 && named().any(|backup| backup.created > Timestamp::now()) {
+    let mut named = Vec::from_iter(backups.iter().filter(|backup| backup.device == wanted));
+    if named.len() > 1 && named.iter().any(|backup| backup.created > Timestamp::now()) {
         let what =
             format!("a backup of {wanted} is dated in the future, so the newest one is unknown");
         return Err(Problem::new(Code::InvalidRequest, what)
             .next("check the clock, or give a backup ID from `sanctum backup list`"));
     }
-    if let Some(backup) = named().find(|backup| backup.host == host) {
-        return Ok(backup);
+    if let Some(&local) = named
+        .iter()
+        .rfind(|backup| Some(backup.naa.as_str()) == naa)
+    {
+        return Ok(local);
     }
-    match named().next() {
+    if named.iter().any(|backup| backup.host == host) {
+        named.retain(|backup| backup.host == host);
+    }
+    match named.last() {
         None => Err(not_found(format!(
             "no backup has the ID or device name {wanted}"
         ))),
-        Some(newest) if named().all(|backup| backup.host == newest.host) => Ok(newest),
+        Some(&newest) if named.iter().all(|backup| backup.naa == newest.naa) => Ok(newest),
         Some(_) => Err(Problem::new(
             Code::InvalidRequest,
-            format!("several hosts have backups of a device {wanted}"),
+            format!("several devices named {wanted} have backups"),
         )
-        .next("give a backup ID from `sanctum backup list`")),
+        .next("give a backup ID; `sanctum backup list --json` shows each backup's host and NAA identifier")),
     }
 }
 

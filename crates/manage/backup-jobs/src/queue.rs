@@ -9,6 +9,7 @@ use api::{Code, Problem};
 use backup_protocol::{Operation, Outcome, Secret};
 use changes::{Admin, AuditEntry, By};
 use parking_lot::Mutex;
+use san_config::info::DeviceInfo;
 use tasks::Running;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
@@ -228,6 +229,11 @@ impl Job {
 
     pub(crate) fn name(&self) -> &str {
         &self.worker.repository.name
+    }
+
+    pub(crate) fn live(&self, device: &str) -> Option<DeviceInfo> {
+        let mut devices = self.admin.san().devices().into_iter();
+        devices.find(|live| live.name == device)
     }
 
     /// Records a result as an event and in the task's report.

@@ -9,6 +9,7 @@ use api::{Code, Problem};
 use backup_protocol::{Handler, Operation, Outcome};
 use changes::errors;
 use disk::{FileId, ImageWriter, Key};
+use san_config::schedule::Schedule;
 use san_config::{Backing, Device, Provisioning};
 use secrecy::{ExposeSecret, SecretString};
 
@@ -36,8 +37,9 @@ impl Job {
     pub async fn plan_restore(&self, request: RestoreBackup) -> Result<Restore, Problem> {
         let backups = self.list().await?;
         let current = self.admin.current()?;
-        let backup =
-            catalog::find(&backups, &request.backup, &current.document.service.name)?.clone();
+        let naa = self.live(&request.backup).map(|live| live.naa);
+        let host = &current.document.service.name;
+        let backup = catalog::find(&backups, &request.backup, host, naa.as_deref())?.clone();
         let details = self.details(&backup).await?;
         let original = current.document.iscsi.device(&backup.device);
         let suffix = if original.is_some() { "-restored" } else { "" };
@@ -82,6 +84,7 @@ impl Job {
                 backup.device
             ));
         }
+        notes.extend(schedule_notes(&current.document.schedules, &backup.device));
         Ok(Restore {
             backup,
             device,
@@ -202,6 +205,18 @@ fn new_device(name: String, path: &Path, size: u64, details: &Details) -> Device
         force_raw: true,
         ..Device::new(name, backing)
     }
+}
+
+/// A schedule that stays on a damaged device reports success, and expires the device's good backups.
+fn schedule_notes(schedules: &[Schedule], original: &str) -> Vec<String> {
+    let note = |schedule: &Schedule| {
+        format!(
+            "schedule {0} still covers {original}; if the new device replaces it, change the devices with `sanctum schedule set {0}`",
+            schedule.name
+        )
+    };
+    let covers = |schedule: &&Schedule| schedule.devices.iter().any(|name| name == original);
+    schedules.iter().filter(covers).map(note).collect()
 }
 
 /// Names the backups that are consistent with `backup`.

@@ -34,6 +34,9 @@ pub(crate) struct Record {
     /// By device name.
     devices: BTreeMap<String, DeviceRecord>,
     pub(crate) verification: Option<Verification>,
+    /// The devices of the running backup job. After a crash, their backups count as failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) running: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -94,9 +97,16 @@ impl Results {
         {
             tracing::warn!(%error, path = %path.display(), "cannot read the last backup results");
         }
+        let mut records = records.unwrap_or_default();
+        for record in &mut records {
+            for device in std::mem::take(&mut record.running) {
+                let failure = "the service stopped during the backup".to_owned();
+                record.device(&device, "").last_failure = Some(failure);
+            }
+        }
         Self {
             path: Mutex::new(path),
-            records: Mutex::new(records.unwrap_or_default()),
+            records: Mutex::new(records),
         }
     }
 

@@ -67,6 +67,9 @@ fn exchange(request: RequestBuilder) -> Result<Response> {
                 "the server does not use TLS on this port, but the URL starts with https",
             );
         }
+        if cause.contains("receiver is gone") {
+            return Error::new(ErrorKind::Unreachable, "the server closed the connection");
+        }
         let kind = if cause.contains("certificate") {
             ErrorKind::Invalid
         } else {
