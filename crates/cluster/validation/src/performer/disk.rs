@@ -148,8 +148,8 @@ impl Disk {
             Step::Register => self.register(lun, own).await,
             Step::Unregister => {
                 self.registered = false;
-                // A conflict: another host has taken the registration away.
-                let ended = came(reservations.register(own, Key::ZERO, false).await);
+                // A path that logged in after the registration has no key. The other paths must still lose theirs.
+                let ended = came(reservations.withdraw(own).await);
                 ended.map(|_| Outcome::Done)
             }
             Step::Reserve => came(reservations.reserve(own, KIND).await),
