@@ -168,6 +168,15 @@ impl Live {
         Ok(true)
     }
 
+    /// Stops capturing. Returns whether captured packets are still unread.
+    #[must_use]
+    pub fn finish(&self) -> bool {
+        let nothing = [SockFilter::new(op::RETURN, 0, 0, 0)];
+        let mut polled = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
+        SockRef::from(&self.socket).attach_filter(&nothing).is_ok()
+            && poll(&mut polled, PollTimeout::ZERO) == Ok(1)
+    }
+
     /// One packet; `Some(None)` for one that is not to be looked at.
     fn receive(&mut self) -> Result<Option<Option<Packet>>, LiveError> {
         let mut parts = [IoSliceMut::new(&mut self.buffer)];

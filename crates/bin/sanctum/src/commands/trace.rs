@@ -159,7 +159,7 @@ impl Trace {
             shown.join(", ")
         );
         let mut go_on = true;
-        while go_on && !stop.load(Ordering::Relaxed) {
+        while go_on && (!stop.load(Ordering::Relaxed) || live.finish()) {
             let turned = live.turn(TURN, &mut |packet| {
                 let more = tracer.packet(packet, &mut |record| lines.take(&record));
                 if tracer.has_followed()
