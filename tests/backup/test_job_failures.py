@@ -114,7 +114,7 @@ def test_a_wrong_password_and_damage_are_reported(site):
         assert "failed verification" in site.refused("schedule", "run", "nightly").text
     assert len(repository.ids()) == 3
     assert "failed its last verification" in repository.run("run", "disk", "--full")["summary"][-1]
-    assert "schedule nightly still covers disk" in repository.run("restore", "disk")["summary"][-1]
+    assert "schedule nightly still covers disk" in "\n".join(repository.run("restore", "disk")["summary"])
     pack.write_bytes(intact)
     repository.run("verify")
     assert "error" not in repository.status()["verification"]

@@ -242,7 +242,7 @@ def test_a_backup_does_not_build_on_lost_data(repository):
 
 def test_a_corrupt_pack_is_repaired_as_the_manual_says(repository):
     lun = small()
-    repository.backup(lun)
+    damaged = repository.backup(lun)["backup"]
     pack = repository.files("data")[-1]
     pack.write_bytes(bytes(32) + pack.read_bytes()[32:])
     with pytest.raises(Failed, match=pack.name[:8]):
@@ -250,7 +250,8 @@ def test_a_corrupt_pack_is_repaired_as_the_manual_says(repository):
     pack.unlink()
     repository.restic("rebuild-index")
     assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
-    assert repository.verify() == 2
+    repository.prune(damaged)
+    assert repository.verify() == 1
 
 
 def test_long_a_backup_that_restic_repaired_is_not_restored_with_zeros(repository):
