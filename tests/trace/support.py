@@ -74,8 +74,10 @@ def _told(process: subprocess.Popen[str], word: str) -> None:
     assert word in line, f"{process.args}: {line}"
 
 
-def trace_live(context: Context, act: Callable[[], None], port: int, *words: str, interface: str = "lo") -> Traced:
-    """Traces an interface while something is done."""
+def trace_live(
+    context: Context, act: Callable[[], None], port: int, *words: str, interface: str = "lo", paused: bool = False
+) -> Traced:
+    """Traces an interface while something is done. A `paused` tracer reads no packet before it is interrupted."""
     if os.geteuid() != 0:
         raise Skip("needs root for a packet socket")
     command = [str(program(context)), "--output", "json", "trace", "--interface", interface]
@@ -85,8 +87,11 @@ def trace_live(context: Context, act: Callable[[], None], port: int, *words: str
     )  # fmt: skip
     try:
         _told(process, "listening")
+        if paused:
+            process.send_signal(signal.SIGSTOP)
         act()
         process.send_signal(signal.SIGINT)
+        process.send_signal(signal.SIGCONT)
         text, error = process.communicate(timeout=20)
     finally:
         process.kill()

@@ -83,6 +83,17 @@ def test_reads_are_counted_as_iscsi_perf_counts_them(context: Context) -> None:
 
 
 @case(seconds=60)
+def test_packets_from_before_the_interrupt_are_traced(context: Context) -> None:
+    url = context.server.url(disk(context).name, 1)
+
+    def act() -> None:
+        run("qemu-img", "bench", "-f", "raw", "-c", "1500", "-d", "1", "-s", "512", url)
+
+    commands = trace_live(context, act, context.server.port, "--summary", paused=True).summary["commands"]
+    expect_equal(sum(entry["answers"] for name, entry in commands.items() if name.startswith("READ(")), 1500, "reads")
+
+
+@case(seconds=60)
 def test_writes_offsets_and_statuses(context: Context) -> None:
     """A long write with R2T, a read beyond the end, a reservation conflict: fields, sense and key masking."""
     target = disk(context)
