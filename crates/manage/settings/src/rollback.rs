@@ -19,9 +19,14 @@ pub(crate) fn keep_sizes(old: &mut Loaded, now: &Document) -> Vec<String> {
         let same = devices.find(|other| {
             other.name == device.name && other.backing.path() == device.backing.path()
         });
-        if let Some(Backing::Image { size: grown, .. } | Backing::Ram { size: grown, .. }) =
-            same.map(|same| &same.backing)
-            && let Backing::Image { size, .. } | Backing::Ram { size, .. } = &mut device.backing
+        if let Some(
+            Backing::Image { size: grown, .. }
+            | Backing::Ram { size: grown, .. }
+            | Backing::Rbd { size: grown, .. },
+        ) = same.map(|same| &same.backing)
+            && let Backing::Image { size, .. }
+            | Backing::Ram { size, .. }
+            | Backing::Rbd { size, .. } = &mut device.backing
             && let Some(span) = span
             && *size < *grown
         {

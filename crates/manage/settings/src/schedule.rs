@@ -94,7 +94,7 @@ fn check_devices(names: &[String], iscsi: &Config) -> Checked {
         let reason = match iscsi.device(name).map(|device| &device.backing) {
             None => "does not exist",
             Some(_) if names[..index].contains(name) => "is listed twice",
-            Some(Backing::Image { .. } | Backing::Block { .. }) => continue,
+            Some(Backing::Image { .. } | Backing::Block { .. } | Backing::Rbd { .. }) => continue,
             Some(_) => "is neither an image file nor a block device",
         };
         return Err(("devices", format!("device `{name}` {reason}")));

@@ -1,4 +1,4 @@
-//! The storage behind a device (image file, block device, RAM disk, ISO image) and its cache mode.
+//! The storage behind a device (image file, block device, RAM disk, ISO image, RBD image) and its cache mode.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -55,9 +55,30 @@ pub enum Backing {
         /// Absolute path of the file.
         path: PathBuf,
     },
+    /// An RBD image in a Ceph cluster. All gateways of the group serve it.
+    Rbd {
+        /// Ceph pool of the image.
+        pool: String,
+        /// Name of the image.
+        image: String,
+        /// Size in bytes, a multiple of the block size. Increasing it resizes the image online. It cannot be reduced.
+        #[serde(deserialize_with = "user_text::de::size")]
+        size: u64,
+        /// Logical block size in bytes: 512 (default) or 4096.
+        #[serde(default = "default_block_size")]
+        block_size: u32,
+        /// Reject all writes. Default: false.
+        #[serde(default)]
+        read_only: bool,
+    },
 }
 
 impl Backing {
+    /// Whether the storage is an RBD image.
+    pub const fn is_rbd(&self) -> bool {
+        matches!(self, Self::Rbd { .. })
+    }
+
     /// The kind as the settings document spells it.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -65,21 +86,24 @@ impl Backing {
             Self::Block { .. } => "block",
             Self::Ram { .. } => "ram",
             Self::Iso { .. } => "iso",
+            Self::Rbd { .. } => "rbd",
         }
     }
 
-    /// The file or device node; a RAM disk has none.
+    /// The file or device node; a RAM disk or RBD image has none.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Image { path, .. } | Self::Block { path, .. } | Self::Iso { path } => Some(path),
-            Self::Ram { .. } => None,
+            Self::Ram { .. } | Self::Rbd { .. } => None,
         }
     }
 
     /// Whether writes are refused by the device itself.
     pub const fn read_only(&self) -> bool {
         match self {
-            Self::Image { read_only, .. } | Self::Block { read_only, .. } => *read_only,
+            Self::Image { read_only, .. }
+            | Self::Block { read_only, .. }
+            | Self::Rbd { read_only, .. } => *read_only,
             Self::Ram { .. } => false,
             Self::Iso { .. } => true,
         }
@@ -100,6 +124,9 @@ impl fmt::Display for Backing {
             }
             Self::Block { path, .. } => write!(f, "block device {}", path.display()),
             Self::Ram { size, .. } => write!(f, "RAM disk ({size} bytes)"),
+            Self::Rbd {
+                pool, image, size, ..
+            } => write!(f, "RBD image {pool}/{image} ({size} bytes)"),
             Self::Iso { path } => write!(f, "ISO image {}", path.display()),
         }
     }

@@ -1,5 +1,7 @@
 //! Validation of a whole configuration. The checks of single settings are next to their types.
 
+mod ceph;
+
 use std::collections::{HashMap, HashSet};
 
 use crate::chap::check_authentication;
@@ -66,6 +68,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<()
         check_redirects(&format!("target[{n}]"), target, &known)?;
         check_routes(n, target, &config.portals)?;
     }
+    ceph::check(config, secret_exists)?;
     if let Some(isns) = &config.isns {
         check_isns(isns)?;
     }

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::chap::{Authentication, ChapAccount};
 use crate::device::Device;
+use crate::gateway::Ceph;
+use crate::limits::GATEWAY_TAG_STEP;
 use crate::portal::{Isns, Portal};
 use crate::target::Target;
 
@@ -30,6 +32,9 @@ pub struct Config {
     /// iSNS server to register portals and targets with. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub isns: Option<Isns>,
+    /// Ceph cluster and gateway group of the RBD devices. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ceph: Option<Ceph>,
     /// Addresses (URLs) of the service's own console, which initiators can tell a person. No setting: whoever starts
     /// the service knows where people reach it.
     #[serde(skip)]
@@ -37,6 +42,13 @@ pub struct Config {
 }
 
 impl Config {
+    /// The tag that initiators see for a portal group. On a shared target, each gateway has its own range of tags.
+    pub fn group_tag(&self, target: &Target, group: u16) -> u16 {
+        let ceph = self.ceph.as_ref().filter(|_| target.shared);
+        let index = ceph.map_or(0, |ceph| ceph.number.saturating_sub(1));
+        group.saturating_add(GATEWAY_TAG_STEP.saturating_mul(index))
+    }
+
     /// The device of this name.
     pub fn device(&self, name: &str) -> Option<&Device> {
         self.devices.iter().find(|device| device.name == name)

@@ -170,6 +170,9 @@ pub(crate) fn check_device<'a>(
         Backing::Image {
             size, block_size, ..
         }
+        | Backing::Rbd {
+            size, block_size, ..
+        }
         | Backing::Ram { size, block_size } => {
             check_block_size(&at("block_size"), *block_size)?;
             if *size == 0 {

@@ -93,7 +93,7 @@ pub enum DeviceState {
 pub struct DeviceInfo {
     /// Name.
     pub name: String,
-    /// Device type: `image`, `block`, `ram` or `iso`.
+    /// Device type: `image`, `block`, `ram`, `iso` or `rbd`.
     pub kind: String,
     /// Path of the file or device node.
     pub path: Option<PathBuf>,

@@ -12,6 +12,7 @@
 //! | [`redirect`] | login redirection |
 //! | [`backup`] | backup repositories |
 //! | [`schedule`] | schedules and retention policies |
+//! | [`gateway`] | settings and status of a Ceph gateway group |
 //! | [`info`] | status of sessions, devices and portals |
 //! | [`snapshot`] | status of snapshots and changed-block tracking |
 //! | [`limits`] | limits and defaults of settings |
@@ -20,6 +21,7 @@
 
 pub mod access;
 pub mod backup;
+pub mod gateway;
 pub mod info;
 pub mod limits;
 pub mod pattern;
@@ -44,6 +46,7 @@ pub use chap::{Authentication, ChapAccount, ChapAlgorithm};
 pub use check::check;
 pub use config::Config;
 pub use device::{Device, ReservationsBy};
+pub use gateway::{Ceph, GatewayInfo, GroupInfo, OwnerInfo};
 pub use identity::Naa;
 pub use portal::{Drain, Isns, Portal};
 pub use target::{AccessRule, AccessState, Action, Lun, LunMapping, PortalGroup, Redirect, Target};

@@ -10,6 +10,18 @@ pub const PORTALS_MAX: usize = 256;
 pub const TARGETS_MAX: usize = 1024;
 /// Devices per host.
 pub const DEVICES_MAX: usize = 4096;
+/// RBD devices per gateway group.
+pub const RBD_DEVICES_MAX: usize = 512;
+/// Gateways per group.
+pub const GATEWAYS_MAX: u16 = 8;
+/// Peer link addresses per gateway.
+pub const GATEWAY_ADDRESSES_MAX: usize = 4;
+/// Default TCP port of the peer link between gateways.
+pub const GATEWAY_PORT: u16 = 3262;
+/// Distance between the portal group tags of consecutive gateways on a shared target.
+pub const GATEWAY_TAG_STEP: u16 = 1000;
+/// Length of a Ceph user name, pool name or image name.
+pub const CEPH_NAME_BYTES_MAX: usize = 255;
 /// Range of LUN numbers, starting at 0: the range of single-level flat space addressing.
 pub const LUN_NUMBERS: u16 = 16_384;
 /// LUNs per target, and entries in the LUN map of an access rule. Each LUN uses about 50 bytes in every session that

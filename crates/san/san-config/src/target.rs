@@ -23,6 +23,10 @@ pub struct Target {
     /// Short name of the target, at most 255 bytes. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
+    /// Serve the target through all gateways of the group. A shared target has only RBD devices and no ALUA settings.
+    /// Default: false; adding an RBD device as the first LUN sets it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shared: bool,
     /// Allow several initiators to log in at the same time, as a cluster requires. If false, a second initiator is
     /// refused. Default: true.
     #[serde(default = "yes")]
@@ -90,6 +94,7 @@ impl Target {
         Self {
             name: name.into(),
             alias: None,
+            shared: false,
             allow_multiple: true,
             max_connections: one(),
             error_recovery_level: 0,

@@ -399,7 +399,9 @@ async fn grow(context: &Context, name: &str, growth: Growth) -> Result<(), Failu
 
 fn configured_size(backing: &Backing) -> Option<u64> {
     match backing {
-        Backing::Image { size, .. } | Backing::Ram { size, .. } => Some(*size),
+        Backing::Image { size, .. } | Backing::Ram { size, .. } | Backing::Rbd { size, .. } => {
+            Some(*size)
+        }
         Backing::Block { .. } | Backing::Iso { .. } => None,
     }
 }

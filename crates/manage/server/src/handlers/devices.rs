@@ -321,7 +321,9 @@ fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {
     if let Some(wanted) = to.size {
         let name = &device.name;
         let size = match &mut device.backing {
-            Backing::Image { size, .. } | Backing::Ram { size, .. } => size,
+            Backing::Image { size, .. } | Backing::Ram { size, .. } | Backing::Rbd { size, .. } => {
+                size
+            }
             Backing::Block { .. } | Backing::Iso { .. } => {
                 let what = format!(
                     "cannot resize device {name}: its size is that of its disk or ISO file"

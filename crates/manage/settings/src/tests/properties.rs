@@ -222,6 +222,7 @@ fn target() -> impl Strategy<Value = Target> {
             name,
             alias,
             allow_multiple,
+            shared: false,
             max_connections: sessions.0,
             error_recovery_level: sessions.1,
             portals,
@@ -270,6 +271,7 @@ fn document() -> impl Strategy<Value = Document> {
                 targets,
                 discovery,
                 isns: isns.map(|(server, entity)| Isns { server, entity }),
+                ceph: None,
                 management: Vec::new(),
             },
         );

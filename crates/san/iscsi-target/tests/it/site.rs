@@ -79,7 +79,9 @@ impl Door {
 /// The size that the settings give a device.
 pub(crate) fn size_of(backing: &Backing) -> Option<u64> {
     match backing {
-        Backing::Image { size, .. } | Backing::Ram { size, .. } => Some(*size),
+        Backing::Image { size, .. } | Backing::Ram { size, .. } | Backing::Rbd { size, .. } => {
+            Some(*size)
+        }
         Backing::Block { .. } | Backing::Iso { .. } => None,
     }
 }

@@ -19,6 +19,7 @@ fn kind(backing: &Backing) -> &'static str {
         Backing::Block { .. } => "block",
         Backing::Ram { .. } => "ram",
         Backing::Iso { .. } => "iso",
+        Backing::Rbd { .. } => "rbd",
     }
 }
 
