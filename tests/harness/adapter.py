@@ -35,6 +35,7 @@ _SERVERLESS = (
     "shares",
     "snapshots",
     "backup",
+    "ceph",
 )
 #: Suites that install Debian packages, and so stay in the host's network.
 _ONLINE = ("packages", "units")

@@ -95,6 +95,7 @@ LONG = (
     "shares/*::test_long_*",
     "snapshots/*::test_long_*",
     "backup/*::test_long_*",
+    "ceph/*::test_long_*",
     "backup/test_jobs.py::*ext4*",
     "backup/test_job_failures.py::*xfs*",
     "console/*::test_long_*",

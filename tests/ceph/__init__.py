@@ -1,0 +1,1 @@
+"""LUNs on a real Ceph cluster, through one or several gateways."""
