@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +23,12 @@ SECONDS = 60.0
 
 def rbd_device(stem: str = "disk", size: int = 32 * MIB, **fields: Any) -> Device:
     """A device on a new image of the same name."""
-    more = {"pool": POOL, **fields.pop("more", {})}
-    return Device(ports.unique(stem), size, kind="rbd", more=more, **fields)
+    return on_ceph(Device(stem, size, **fields))
+
+
+def on_ceph(device: Device) -> Device:
+    """A device with the same settings and a unique name, on a new image of that name."""
+    return replace(device, name=ports.unique(device.name), kind="rbd", more={"pool": POOL, **device.more})
 
 
 class Gateway(SanctumServer):
@@ -127,15 +132,21 @@ class Group:
     def serve(self, target: Target) -> Target:
         """Configures a target on one gateway and waits until all serve it."""
         self.running()[0].add_target(target)
+        self.wait_for(target)
+        return target
+
+    def wait_for(self, target: Target) -> None:
+        """Waits until all gateways serve a target."""
 
         def shared() -> bool:
-            found = [each for gateway in self.running() for each in gateway.cli.targets() if each["name"] == target.name]
+            found = [
+                each for gateway in self.running() for each in gateway.cli.targets() if each["name"] == target.name
+            ]
             wanted = [(len(target.luns), len(target.access))] * len(self.running())
             return [(len(each.get("lun", [])), len(each.get("access", []))) for each in found] == wanted
 
         wait.until(f"all gateways serve {target.name}", shared, SECONDS, 0.1)
         self.settle()
-        return target
 
     def disk(self, owner: Gateway | None = None, **device: Any) -> Target:
         """A target with a new image as LUN 1, pinned to `owner` if given. `device` goes to `rbd_device`."""
@@ -157,7 +168,9 @@ class Group:
             return any(lun.get("owner") == gateway.name and "optimized" in lun["path"] for lun in luns)
 
         candidates = [gateway for gateway in self.running() if gateway is not other_than]
-        return wait.until(f"one of {candidates} owns the LUN", lambda: next(filter(owns, candidates), None), SECONDS, 0.1)
+        return wait.until(
+            f"one of {candidates} owns the LUN", lambda: next(filter(owns, candidates), None), SECONDS, 0.1
+        )
 
     def log_in(self, gateway: Gateway, target: Target, initiator: str | None = None, **options: Any) -> Session:
         """A session without pending unit attentions."""

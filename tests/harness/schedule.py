@@ -121,6 +121,9 @@ ALONE = (
     "cluster/test_moving.py::*",
     "cluster/test_proofs.py::*",
     "cluster/test_refusals.py::*",
+    # They fail if an overloaded machine delays a gateway for a second or two.
+    "ceph/test_conformance.py::test_long_*",
+    "ceph/test_outages.py::test_long_frozen_osd_*",
     # A hosted cache's clients stop waiting for each other when the machine is overloaded.
     "shares/test_branch_link.py::test_long_simultaneous_*",
     # They sync or drop the page cache of the whole machine, which other cases observe.

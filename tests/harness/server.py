@@ -162,6 +162,10 @@ class Server(abc.ABC):
         finally:
             self.remove_target(target.name)
 
+    def endpoint(self) -> tuple[str, int]:
+        """The host and port for a new session."""
+        return self.host, self.port
+
     def url(self, target: str, lun: int, credentials: str = "", port: int | None = None) -> str:
         """An iscsi:// URL."""
         host = f"[{self.host}]" if ":" in self.host else self.host

@@ -91,7 +91,7 @@ class TgtServer(Server):
     def _serve_lun(self, tid: str, lun: Lun) -> None:
         device = lun.device
         path = self.path_of(device)
-        if not path.exists():
+        if device.kind != "rbd" and not path.exists():
             with path.open("wb") as image:
                 image.truncate(device.size)
         words = ["--op", "new", "--mode", "logicalunit", "--tid", tid, "--lun", str(lun.number), "-b", str(path)]

@@ -29,6 +29,7 @@ from perf import (  # noqa: E402
     backups,
     branch_latency,
     branch_proxy,
+    ceph_gateways,
     file_shares,
     hashing,
     hosted_cache,
@@ -99,6 +100,12 @@ def data_protection(options: argparse.Namespace) -> dict[str, Measuring]:
     return _select(options, [], whole)
 
 
+def gateways(options: argparse.Namespace) -> dict[str, Measuring]:
+    """LUNs on Ceph."""
+    whole = {"rates": ceph_gateways.rates, "pause": ceph_gateways.pause, "memory": ceph_gateways.memory}
+    return _select(options, [], whole)
+
+
 def _packaged(name: str) -> tuple[str, ...]:
     return ("dpkg-query", "--show", "--showformat", "${Version}", name)
 
@@ -113,6 +120,7 @@ REPORTS = {
     ),
     "san": Plan("The SAN, measured", whole_san, _SAN_PEERS),
     "snapshots": Plan("Snapshots and backups, measured", data_protection, {"restic": ("restic", "version")}),
+    "ceph": Plan("LUNs on Ceph, measured", gateways, {name: _packaged(name) for name in ("ceph-osd", "fio", "tgt-rbd")}),
 }
 
 #: The load from which on others use the machine.

@@ -32,6 +32,8 @@ enum Subject {
     San(San),
     /// Snapshots, changed-block tracking, and backups beside `restic backup` (root)
     Snapshots(Options),
+    /// LUNs on Ceph: `rates` beside fio and tgt, the `pause` of a takeover, and `memory` with 200 images (root)
+    Ceph(Options),
 }
 
 /// How.
@@ -149,6 +151,24 @@ const SNAPSHOTS: Needs = Needs {
     ..SAN
 };
 
+const CEPH: Needs = Needs {
+    name: "ceph",
+    packages: &[
+        "ceph-common",
+        "ceph-mon",
+        "ceph-osd",
+        "fio",
+        "iproute2",
+        "libssl-dev",
+        "nftables",
+        "pkgconf",
+        "python3-venv",
+        "tgt",
+        "tgt-rbd",
+    ],
+    ..SAN
+};
+
 impl Bench {
     /// Installs, builds, measures; `false` when a promise does not hold.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
@@ -157,6 +177,7 @@ impl Bench {
             Some(Subject::Summary(san)) => measure(root, &SUMMARY, &san.options, &san.words())?,
             Some(Subject::Branch(options)) => measure(root, &BRANCH, options, &[])?,
             Some(Subject::Snapshots(options)) => measure(root, &SNAPSHOTS, options, &[])?,
+            Some(Subject::Ceph(options)) => measure(root, &CEPH, options, &[])?,
             Some(Subject::San(san)) => measure(root, &SAN, &san.options, &san.words())?,
         };
         Ok(held)

@@ -22,6 +22,9 @@ const PACKAGES: [&str; 6] = [
 /// What a virtual machine needs beyond that.
 const OF_MACHINES: [&str; 3] = ["qemu-system-x86", "busybox-static", "binutils"];
 
+/// What a Ceph cluster needs.
+const CEPH: [&str; 3] = ["ceph-common", "ceph-mon", "ceph-osd"];
+
 /// What is shown.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Demo {
@@ -44,6 +47,12 @@ pub(crate) enum Demo {
         #[arg(long)]
         keep: bool,
     },
+    /// Serve a LUN on Ceph through two gateways in network namespaces, then power off one under load (needs root)
+    Ceph {
+        /// Keep the hosts running until Ctrl-C, and show how to manage them
+        #[arg(long)]
+        keep: bool,
+    },
 }
 
 impl Demo {
@@ -53,10 +62,14 @@ impl Demo {
         if matches!(self, Self::Vm { .. }) {
             needed.extend(OF_MACHINES);
         }
+        if matches!(self, Self::Ceph { .. }) {
+            needed.extend(CEPH);
+        }
         let (script, keep) = match self {
             Self::Cluster { keep } => ("tests/cluster/demo.py", keep),
             Self::Vm { keep } => ("tests/machines/demo.py", keep),
             Self::Branch { keep } => ("tests/branch/demo.py", keep),
+            Self::Ceph { keep } => ("tests/ceph/demo.py", keep),
         };
         packages::install_only(&needed)?;
         let programs = service::build(root, service::Profile::Dev)?;

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 50] = [
+const PACKAGES: [&str; 56] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -67,6 +67,12 @@ const PACKAGES: [&str; 50] = [
     "libfaketime",
     "rclone",
     "restic",
+    "ceph-common",
+    "ceph-mon",
+    "ceph-osd",
+    "udev",
+    "dmsetup",
+    "liburcu8",
 ];
 
 /// What only measurements run.

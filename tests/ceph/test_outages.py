@@ -1,0 +1,89 @@
+"""A Ceph cluster that is full, slow, or without its monitor."""
+
+import time
+
+import pytest
+
+from ceph import network
+from ceph.cluster import Ceph
+from ceph.group import SECONDS
+from ceph.load import Load, attentions
+from harness import wait
+from harness.model import MIB
+from initiator import scsi
+from wire.support import pattern, read, simple, write
+
+
+@pytest.fixture
+def ceph(bridge, context):
+    """A cluster for each test."""
+    return context.cleanup.enter_context(Ceph(context.directory / "ceph", network.CEPH))
+
+
+def set_full(ceph, full):
+    for ratio in ("nearfull", "backfillfull", "full"):
+        ceph.ceph("osd", f"set-{ratio}-ratio", "0.00001" if full else "0.95")
+
+    def flagged():
+        return "full" in ceph.ceph("osd", "dump")["pools"][0]["flags_names"].split(",")
+
+    wait.until("the pool's full flag changes", lambda: flagged() == full, SECONDS, 0.5)
+
+
+def test_long_full_cluster_refuses_writes_and_serves_reads(ceph, group):
+    target, data = group.disk(group.gateways[0]), pattern(MIB)
+    write(group.log_in(group.gateways[0], target), 0, data).good()
+    set_full(ceph, True)
+    for gateway in group.gateways:
+        session = group.log_in(gateway, target)
+        # SPACE ALLOCATION FAILED WRITE PROTECT, as on a thin image.
+        write(session, 16 * MIB // 512, data).check(scsi.DATA_PROTECT, 0x27, 0x07)
+        assert read(session, 0, MIB // 512) == data
+    set_full(ceph, False)
+    attentions(session)
+    write(session, 16 * MIB // 512, data).good()
+    assert group.owner(target) is group.gateways[0]
+
+
+def test_long_frozen_osd_is_a_pause_for_rbd_luns_only(ceph, group, record_property):
+    """The outage lasts as long as Ceph takes to notice a dead OSD host."""
+    owner, outage = group.gateways[0], 22
+    target, local = group.disk(owner), simple("local")
+    owner.add_target(local)
+    session, latencies = group.log_in(owner, local), []
+    with Load(group, target) as load:
+        with ceph.frozen():
+            end = time.monotonic() + outage
+
+            def use_the_file():
+                begin, data = time.monotonic(), pattern(4096)
+                write(session, 0, data).good()
+                assert read(session, 0, 8) == data
+                latencies.append(time.monotonic() - begin)
+                return begin > end
+
+            wait.until("the end of the outage", use_the_file, 2 * outage)
+        load.recover()
+    assert all(host.longest_pause > outage - 1 for host in load.hosts)
+    assert [host.failed_paths for host in load.hosts] == [0, 0]
+    assert max(latencies) < 1
+    record_property("note", f"{load}; longest write and read on the file LUN: {max(latencies) * 1000:.0f} ms")
+
+
+def test_long_takeover_waits_for_the_monitor(ceph, group):
+    owner, other = group.gateways
+    target = group.disk(owner)
+    with Load(group, target) as load:
+        ceph.kill("mon.a")
+        load.progress()
+        session = group.log_in(other, target)
+        owner.kill()
+
+        def not_ready():
+            result = write(session, 8192, pattern(512))
+            assert result.status != scsi.GOOD, "the LUN was taken over without blocklisting its owner"
+            return result.sense and result.sense.key == scsi.NOT_READY
+
+        wait.until("the LUN is not ready", not_ready, SECONDS)
+        ceph.start("mon.a")
+        load.progress()

@@ -1,0 +1,160 @@
+"""One LUN through three gateways: identity, discovery, ALUA, reservations and COMPARE AND WRITE."""
+
+import contextlib
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+import pytest
+
+from ceph.group import Group, on_ceph
+from ceph.load import attentions
+from harness import ports, wait
+from harness.model import MIB
+from harness.server import NoServer
+from initiator import scsi, telling
+from initiator.session import LUN_RESET, discover
+from wire import test_reservation_matrix as matrix
+from wire import test_reservations as reservations
+from wire import test_windows as windows
+from wire.support import options, pattern, read, write
+
+
+@pytest.fixture(scope="module")
+def group(ceph, work_directory):
+    with contextlib.ExitStack() as cleanup:
+        yield Group(ceph, work_directory / ports.unique("group"), cleanup, 3)
+
+
+def page(session, code):
+    return session.run(scsi.inquiry(1024, code), expect_in=1024).good().data
+
+
+def designators(session):
+    """Page 83h, by association and type."""
+    rest, found = page(session, 0x83)[4:], {}
+    while rest:
+        found[rest[1] >> 4 & 3, rest[1] & 15] = rest[4 : 4 + rest[3]]
+        rest = rest[4 + rest[3] :]
+    return found
+
+
+def test_data_and_identity_are_the_same_on_every_path(group):
+    target = group.disk(group.gateways[0])
+    sessions = [group.log_in(gateway, target) for gateway in group.gateways]
+    for writer, size in itertools.product(sessions, (512, MIB)):
+        data = pattern(size)
+        write(writer, 0, data).good()
+        assert all(read(session, 0, size // 512) == data for session in sessions)
+    assert group.ceph.export(target.luns[0].device.name)[:MIB] == data
+    for code in (None, 0x80, 0xB0, 0xB1, 0xB2):
+        assert len({page(session, code) for session in sessions}) == 1, code
+    for cdb in (scsi.read_capacity16(), scsi.report_luns(), scsi.mode_sense6(0x3F)):
+        assert len({session.run(cdb, expect_in=4096).good().data for session in sessions}) == 1, cdb
+    naa, port = ({designators(session)[key] for session in sessions} for key in ((0, 3), (1, 4)))
+    assert (len(naa), len(port)) == (1, 3)
+
+
+def test_send_targets_lists_all_gateways(group):
+    target = group.disk(group.gateways[0])
+    wanted = [f"{gateway.portal},{1 + 1000 * index}" for index, gateway in enumerate(group.gateways)]
+    for gateway, address in zip(group.gateways, wanted, strict=True):
+        assert sorted(discover(gateway.host, gateway.port, options(None))[target.name]) == wanted
+        assert group.log_in(gateway, target).keys["TargetPortalGroupTag"] == address.split(",")[1]
+
+
+def test_alua_follows_the_owner(group):
+    target = group.disk(group.gateways[-1])
+    sessions = {gateway: group.log_in(gateway, target) for gateway in group.gateways}
+    tags = {gateway: int.from_bytes(designators(session)[1, 5], "big") for gateway, session in sessions.items()}
+    assert len(set(tags.values())) == 3
+    for owner in group.gateways:
+        group.move(target, owner)
+        wanted = {tag: telling.ACTIVE if gateway is owner else telling.NON_OPTIMIZED for gateway, tag in tags.items()}
+        for session in sessions.values():
+            assert set(attentions(session)) == {(0x2A, 0x06)}
+            assert page(session, None)[5] >> 4 & 3 == 1, "implicit ALUA only"
+            assert telling.groups(session) == wanted
+            write(session, 0, pattern(512)).good()
+        assert group.owner(target) is owner
+
+
+def test_unit_attentions_reach_every_path(group):
+    target = group.disk(group.gateways[0])
+    sessions = [group.log_in(gateway, target) for gateway in group.gateways]
+    assert sessions[2].manage(LUN_RESET) == 0
+    assert [attentions(session) for session in sessions[:2]] == [[(0x29, 0x03)]] * 2
+    group.gateways[1].cli.grow(target.luns[0].device.name, 64 * MIB)
+    for session in sessions:
+        wait.until("the capacity changes", lambda session=session: (0x2A, 0x09) in attentions(session))
+        write(session, 64 * MIB // 512 - 1, pattern(512)).good()
+
+
+@pytest.mark.parametrize("blocks", [1, 8])
+def test_compare_and_write_counters_are_exact(group, blocks):
+    target, increments = group.disk(group.gateways[0]), 60
+    sessions = [group.log_in(gateway, target) for gateway in group.gateways]
+
+    def counter(value):
+        return value.to_bytes(8, "big") * (64 * blocks)
+
+    def count(session):
+        won, lost = [], 0
+        while len(won) < increments:
+            value = int.from_bytes(read(session, 0, blocks)[:8], "big")
+            result = session.run(scsi.compare_and_write(0, blocks), out=counter(value) + counter(value + 1))
+            if result.status == scsi.GOOD:
+                won.append(value)
+            else:
+                result.check(scsi.MISCOMPARE)
+                lost += 1
+                assert lost <= 2 * increments, "more miscompares than increments by the others"
+        return won, lost
+
+    with ThreadPoolExecutor(3) as pool:
+        won, lost = zip(*pool.map(count, sessions), strict=True)
+    assert sum(lost), "the initiators never competed"
+    assert sorted(itertools.chain(*won)) == list(range(3 * increments))
+    assert all(read(session, 0, blocks) == counter(3 * increments) for session in sessions)
+
+
+class Spread(NoServer):
+    """The group as the server of a wire case: disks are RBD images, and each session uses the next gateway."""
+
+    def __init__(self, group, owner):
+        super().__init__(group.directory, "", 0)
+        self.group, self.owner, self.turn = group, group.gateways[owner], itertools.cycle(group.gateways)
+
+    def endpoint(self):
+        return next(self.turn).endpoint()
+
+    def add_target(self, target):
+        luns = tuple(replace(lun, device=on_ceph(lun.device)) for lun in target.luns)
+        self.group.move(self.group.serve(replace(target, luns=luns)), self.owner)
+
+    def remove_target(self, name):
+        self.group.gateways[0].remove_target(name)
+
+
+CASES = [
+    windows.test_validation_sequence,
+    windows.test_simultaneous_failover,
+    matrix.test_5_13_1_every_command_of_a_disk,
+    matrix.test_7_6_4_6_transport_ids_of_both_formats,
+    reservations.test_types_by_command_and_role,
+]
+
+
+def name(case):
+    return case.function.__name__.removeprefix("test_")
+
+
+@pytest.mark.parametrize("case", CASES, ids=name)
+def test_reservations(group, context, case):
+    case.function(replace(context, server=Spread(group, owner=1)))
+
+
+@pytest.mark.parametrize("owner", [0, 2])
+@pytest.mark.parametrize("case", [*CASES, matrix.test_5_13_7_to_11_every_service_action], ids=name)
+def test_long_reservations(group, context, case, owner):
+    case.function(replace(context, server=Spread(group, owner)))
