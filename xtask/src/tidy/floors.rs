@@ -37,7 +37,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
         &[
             &["atomic-file", "process"],
             &["ring", "trust"],
-            &["net"],
+            &["ceph", "net"],
             &["disk"],
             &["export"],
             &["loadgen"],
@@ -48,6 +48,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
         "services",
         &[
             &["doctor", "trace", "branch", "lun"],
+            &["gateway"],
             &["iscsi-target"],
             &["initiator"],
             &["attach"],

@@ -41,7 +41,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
             source::opening(&sources),
         ),
         (
-            "crates forbid unsafe code, except ring and marked modules of export and disk",
+            "crates forbid unsafe code, except ring and marked modules of ceph, disk and export",
             source::safe(&sources),
         ),
         (

@@ -37,7 +37,11 @@ pub(crate) fn opening(sources: &[Source]) -> Vec<Finding> {
 const UNSAFE: &str = "crates/platform/ring/";
 
 /// Crates that need one file of it: their roots deny it, and that file says why it may.
-const NEARLY_SAFE: [&str; 2] = ["crates/host/export/", "crates/san/disk/"];
+const NEARLY_SAFE: [&str; 3] = [
+    "crates/host/export/",
+    "crates/san/ceph/",
+    "crates/san/disk/",
+];
 
 /// Roots of crates that do not forbid unsafe code.
 pub(crate) fn safe(sources: &[Source]) -> Vec<Finding> {

@@ -428,6 +428,12 @@ impl BesideStore {
             Backing::Block { path, .. } => key::file(data_dir, &key::of_block(path)?),
             Backing::Ram { .. } => key::file(data_dir, &key::of_name("ram", name)),
             Backing::Iso { .. } => key::file(data_dir, &key::of_name("optical", name)),
+            Backing::Rbd { pool, image, .. } => {
+                return Err(DeviceError::Unsupported {
+                    what: format!("RBD image {pool}/{image}"),
+                    verb: "have a sidecar file, because its state is stored in Ceph",
+                });
+            }
         };
         Ok(Self::at(path, Arc::new(Files)))
     }

@@ -324,6 +324,9 @@ pub enum DeviceError {
     /// The document beside the device.
     #[error(transparent)]
     Beside(#[from] BesideError),
+    /// A call to Ceph failed.
+    #[error(transparent)]
+    Ceph(#[from] ceph::Error),
 }
 
 impl DeviceError {

@@ -35,6 +35,9 @@ impl Kind {
         match *backing {
             Backing::Image {
                 size, block_size, ..
+            }
+            | Backing::Rbd {
+                size, block_size, ..
             } => Self {
                 size: Some(size),
                 block_size,
@@ -71,7 +74,9 @@ impl Kind {
 pub fn same_storage(a: &Backing, b: &Backing) -> bool {
     let without_size = |backing: &Backing| {
         let mut same = backing.clone();
-        if let Backing::Image { size, .. } | Backing::Ram { size, .. } = &mut same {
+        if let Backing::Image { size, .. } | Backing::Ram { size, .. } | Backing::Rbd { size, .. } =
+            &mut same
+        {
             *size = 0;
         }
         same

@@ -27,6 +27,7 @@
 //! | [`Features`] | what is told to initiators: what is done, not what was asked |
 //! | [`Wanted`] | who gives a change up and who makes it agree whether it comes about |
 //! | [`RamDisk`] | chunks of memory, made when written, freed by unmap |
+//! | [`RbdDisk`] | a Ceph RBD image that a gateway has opened |
 //! | [`Encrypted`], [`Key`] | a decorator, of any device: what is stored is encrypted |
 //! | [`Fault`], [`Delay`] | decorators of tests: failures and stalls by rule; seeded latency |
 //! | [`Drive`] | of tests, too: under an image, with a cache that a power cut loses, reorders and tears |
@@ -95,6 +96,7 @@ mod maintenance;
 mod open;
 mod qemu_lock;
 mod ram;
+mod rbd;
 mod request;
 mod sysfs;
 #[cfg(test)]
@@ -117,6 +119,7 @@ pub use maintenance::{CacheFigures, FileMaintenance, Space, Stamp};
 pub use open::{open, open_now};
 pub use power::Drive;
 pub use ram::RamDisk;
+pub use rbd::{RbdDisk, RbdWriter};
 pub use request::{
     CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, OpKind, Reply, Request,
 };

@@ -53,6 +53,15 @@ pub const UNMAP_EXTENTS_MAX: usize = 4096;
 /// Bytes of zeros per write when the file system or disk has no native zeroing.
 pub const ZERO_CHUNK: usize = 1 << 20;
 
+/// Bytes of an RBD image that one request to Ceph zeroes or unmaps.
+pub const RBD_ZERO_CHUNK: u64 = 64 << 20;
+
+/// Bytes of an RBD image that one allocation query examines.
+pub const RBD_STATUS_BYTES: u64 = 1 << 30;
+
+/// Concurrent allocation queries of one RBD image. Further queries report their range as mapped.
+pub const RBD_STATUS_CALLS_MAX: usize = 2;
+
 /// Bytes of an image that are allocated together before their first write in write-back mode.
 pub const RESERVE_GRANULE: u64 = 256 << 10;
 

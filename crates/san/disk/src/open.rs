@@ -73,6 +73,12 @@ pub fn open_now(backing: &Backing, mode: CacheMode) -> Result<Arc<dyn Disk>, Dev
         } => opened(block::open(path, *block_size, *read_only, mode)?),
         Backing::Ram { size, block_size } => Arc::new(RamDisk::new(*size, *block_size, mode)?),
         Backing::Iso { path } => Arc::new(iso::open(path, mode)?),
+        Backing::Rbd { pool, image, .. } => {
+            return Err(DeviceError::Unsupported {
+                what: format!("RBD image {pool}/{image}"),
+                verb: "be opened without a gateway",
+            });
+        }
     })
 }
 

@@ -1,0 +1,148 @@
+//! A pool: its OMAP objects and its images.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::calls::{Calls, block_on};
+use crate::error::Error;
+use crate::image::Image;
+use crate::limits::{MAP_KEYS_MAX, MAP_PAGE_KEYS, REMOVE_ATTEMPTS, REMOVE_INTERVAL};
+use crate::sys::{IoContext, OpenImage, ignore_missing};
+
+/// The name of the object that holds the LUN state of the image with this ID.
+pub fn lun_object(image_id: &str) -> String {
+    format!("sanctum.lun.{image_id}")
+}
+
+/// An open pool. All methods block.
+#[derive(Clone, Debug)]
+pub struct Pool {
+    context: Arc<IoContext>,
+    calls: Arc<Calls>,
+    name: Arc<str>,
+}
+
+impl Pool {
+    pub(crate) fn new(context: IoContext, calls: Arc<Calls>, name: &str) -> Self {
+        Self {
+            context: Arc::new(context),
+            calls,
+            name: name.into(),
+        }
+    }
+
+    /// Reads an object's OMAP, atomically up to [`MAP_PAGE_KEYS`] keys. A missing object has no keys.
+    pub fn read_map(&self, object: &str) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+        let (context, name) = (Arc::clone(&self.context), object.to_owned());
+        let reading = self.calls.spawn(move || {
+            let mut map = BTreeMap::new();
+            while ignore_missing(context.read_map_page(&name, MAP_PAGE_KEYS, &mut map))? {
+                if map.len() >= MAP_KEYS_MAX {
+                    return Err(libc::EFBIG);
+                }
+            }
+            Ok(map)
+        });
+        block_on(reading).map_err(|errno| self.object_error("read", object, errno))
+    }
+
+    /// Atomically sets and then removes keys, creating the object if necessary. Returns `false` and changes
+    /// nothing if a key of `expect` has another value. An absent key has the empty value.
+    pub fn update_map(
+        &self,
+        object: &str,
+        expect: &[(String, Vec<u8>)],
+        set: &[(String, Vec<u8>)],
+        remove: &[String],
+    ) -> Result<bool, Error> {
+        let (context, name) = (Arc::clone(&self.context), object.to_owned());
+        let (expect, set, remove) = (expect.to_vec(), set.to_vec(), remove.to_vec());
+        match block_on(
+            self.calls
+                .spawn(move || context.update_map(&name, &expect, &set, &remove)),
+        ) {
+            Ok(()) => Ok(true),
+            Err(libc::ECANCELED) => Ok(false),
+            Err(errno) => Err(self.object_error("update", object, errno)),
+        }
+    }
+
+    /// Removes an object, if it exists.
+    pub fn remove_object(&self, object: &str) -> Result<(), Error> {
+        let (context, name) = (Arc::clone(&self.context), object.to_owned());
+        let outcome = self.calls.run(move || context.remove_object(&name));
+        ignore_missing(outcome).map_err(|errno| self.object_error("delete", object, errno))
+    }
+
+    /// Creates a thin image with layering, exclusive-lock, object-map, fast-diff and deep-flatten.
+    pub fn create_image(&self, name: &str, size: u64) -> Result<(), Error> {
+        let (context, image) = (Arc::clone(&self.context), name.to_owned());
+        let outcome = self.calls.run(move || context.create_image(&image, size));
+        outcome.map_err(|errno| Error::of_image("create", self.spec(name), errno))
+    }
+
+    /// Creates a copy-on-write clone. The snapshot can be removed afterwards, but its image cannot.
+    pub fn clone_image(&self, parent: &str, snapshot: &str, name: &str) -> Result<(), Error> {
+        let context = Arc::clone(&self.context);
+        let [parent, snapshot, image] = [parent, snapshot, name].map(str::to_owned);
+        let outcome = self
+            .calls
+            .run(move || context.clone_image(&parent, &snapshot, &image));
+        outcome.map_err(|errno| Error::of_image("clone the snapshot to", self.spec(name), errno))
+    }
+
+    /// Renames an image.
+    pub fn rename_image(&self, from: &str, to: &str) -> Result<(), Error> {
+        let context = Arc::clone(&self.context);
+        let [old, new] = [from, to].map(str::to_owned);
+        let outcome = self.calls.run(move || context.rename_image(&old, &new));
+        outcome.map_err(|errno| Error::of_image("name", self.spec(to), errno))
+    }
+
+    /// Removes an image and its [`lun_object`]. The image must be closed and have no snapshots.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "Ceph does not report when the last handle closes"
+    )]
+    pub fn remove_image(&self, name: &str) -> Result<(), Error> {
+        let id = self.open_image(name, true)?.id()?;
+        let (context, image) = (Arc::clone(&self.context), name.to_owned());
+        let outcome = block_on(self.calls.spawn(move || {
+            for _ in 1..REMOVE_ATTEMPTS {
+                match context.remove_image(&image) {
+                    Err(libc::EBUSY) => std::thread::sleep(REMOVE_INTERVAL),
+                    outcome => return outcome,
+                }
+            }
+            context.remove_image(&image)
+        }));
+        outcome.map_err(|errno| Error::of_image("delete", self.spec(name), errno))?;
+        self.remove_object(&lun_object(&id))
+    }
+
+    /// Opens an image. A read-only handle cannot lock, and does not see later resizes or snapshots.
+    pub fn open_image(&self, name: &str, read_only: bool) -> Result<Image, Error> {
+        let (context, image) = (Arc::clone(&self.context), name.to_owned());
+        Image::open(&self.calls, self.spec(name), move || {
+            OpenImage::new(context, &image, None, read_only)
+        })
+    }
+
+    /// Opens a snapshot for reading. The handle watches the image, so that reads fail if the snapshot is removed.
+    pub fn open_snapshot(&self, name: &str, snapshot: &str) -> Result<Image, Error> {
+        let spec = format!("{}@{snapshot}", self.spec(name));
+        let context = Arc::clone(&self.context);
+        let [image, snapshot] = [name, snapshot].map(str::to_owned);
+        Image::open(&self.calls, spec, move || {
+            OpenImage::new(context, &image, Some(&snapshot), false)
+        })
+    }
+
+    fn spec(&self, name: &str) -> String {
+        format!("{}/{name}", self.name)
+    }
+
+    fn object_error(&self, verb: &str, object: &str, errno: i32) -> Error {
+        Error::new(format!("{verb} Ceph object {}", self.spec(object)), errno)
+    }
+}
