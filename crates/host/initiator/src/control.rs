@@ -1,12 +1,13 @@
 //! Short sessions of the control plane: which targets a portal has, which LUNs a target has.
 //!
 //! They move little data and end soon, so they run on the runtime that asks, not on a shard. Their
-//! ISID is the consumer's with path number [`PATH`], so that they never reinstate a path's session.
+//! ISID is the consumer's with a path number from [`PATH`] down, so that they never reinstate a path's session.
 
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Instant;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use iscsi::initiator::{
     Cdb, Completion, Connection, Event, LoginStatus, LogoutReason, Request, Settings,
 };
@@ -25,7 +26,10 @@ use crate::service::Initiator;
 /// Path number in the ISID of short sessions: above all paths of an attachment.
 const PATH: u8 = 15;
 
-const _: () = assert!(limits::PATHS_MAX <= PATH as usize);
+/// The lowest such number. Concurrent logins need different ISIDs, or they would reinstate each other.
+const PATH_MIN: u8 = 8;
+
+const _: () = assert!(limits::PATHS_MAX <= PATH_MIN as usize);
 
 /// A portal to be asked for its targets.
 #[derive(Clone, Debug)]
@@ -368,23 +372,36 @@ async fn reserved(session: &mut Session, lun: u64) -> Result<Vec<Registrant>, Tr
     Ok(client::registrants(&keys, holder))
 }
 
-/// A session with the first portal that lets us in.
+/// A session with the first portal that accepts the login. A silent portal delays the next one only briefly.
 async fn reach(login: &Login) -> Result<(SocketAddr, Session), AttachError> {
     let mut last = AttachError::Invalid("at least one portal is required");
-    for portal in login.portals.iter().take(limits::PORTALS_MAX) {
-        let isid = login.isid.of_path(PATH);
-        let mut settings = Settings::new(&login.initiator_name, &login.target_name, isid.0);
-        settings.offer = login.offer();
-        let at = portal.address;
-        let reached = within(at, async {
-            Session::login(at, with_chap(settings, login.chap.as_ref())?).await
-        });
-        last = match reached.await {
-            Ok(session) => return Ok((at, session)),
-            Err(error) => error,
-        };
+    let portals = login.portals.iter().take(limits::PORTALS_MAX);
+    let mut portals = portals.zip((PATH_MIN..=PATH).rev().cycle());
+    let mut logins = FuturesUnordered::new();
+    loop {
+        if let Some((portal, path)) = portals.next() {
+            logins.push(within(portal.address, log_in(login, portal.address, path)));
+        }
+        match tokio::time::timeout(limits::NEXT_PORTAL_AFTER, logins.next()).await {
+            Ok(Some(Ok(reached))) => return Ok(reached),
+            // A refusal explains more than another portal's silence.
+            Ok(Some(Err(error))) if !matches!(last, AttachError::Refused { .. }) => last = error,
+            Ok(None) => return Err(last),
+            _ => {}
+        }
     }
-    Err(last)
+}
+
+async fn log_in(
+    login: &Login,
+    portal: SocketAddr,
+    path: u8,
+) -> Result<(SocketAddr, Session), Trouble> {
+    let isid = login.isid.of_path(path);
+    let mut settings = Settings::new(&login.initiator_name, &login.target_name, isid.0);
+    settings.offer = login.offer();
+    let settings = with_chap(settings, login.chap.as_ref())?;
+    Ok((portal, Session::login(portal, settings).await?))
 }
 
 /// Work of a short session, within its bound.

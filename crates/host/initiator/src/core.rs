@@ -19,6 +19,7 @@
 //! acknowledged by ExpCmdSN. One that was not acknowledged may still lie in a buffer on the way, where no
 //! reset finds it: for those it counts once the loss is [`limits::SETTLED_AFTER`] ago, over a session that
 //! has lived as long. In a session that lives, a command without an answer is ended by ABORT TASK.
+//! Sanctum gateways offer a third proof, RETIRE SESSION over another path, which covers every command at once.
 //!
 //! A caller whose patience ends, or who gives up, is told so, and what it wanted changed becomes a
 //! *ghost*: until its session is proven dead nothing else is changed, so that no old write lands after a
@@ -34,6 +35,7 @@
 
 mod dispatch;
 mod doubt;
+mod gateway;
 mod judge;
 mod path;
 mod probe;
@@ -124,6 +126,8 @@ pub struct Core {
     /// Acknowledged writes were lost: the next flush fails.
     deferred: Option<u16>,
     all_down: bool,
+    /// The LUN does not support RETIRE SESSION.
+    retire_refused: bool,
     closing: Closing,
     /// For what is read.
     pool: Pool,
@@ -186,6 +190,7 @@ impl Core {
             changes: 0,
             has_flushed: false,
             all_down: true,
+            retire_refused: false,
             closing: Closing::No,
             pool: Pool::new(PoolLimits {
                 bytes_max: limits::REQUEST_BYTES_MAX,

@@ -108,6 +108,12 @@ pub const TRIES_MAX: u8 = 8;
 pub const ATTENTIONS_MAX: u16 = 64;
 /// Before a path whose access state forbids its use is asked for it again.
 pub const ACCESS_AGAIN: Duration = Duration::from_secs(1);
+/// The interval of probes and of RETIRE SESSION while a gateway takes over.
+pub const TAKEOVER_POLL: Duration = Duration::from_millis(25);
+/// The time that a lost session has to log in again before it is retired through another gateway.
+pub const RETIRE_AFTER: Duration = Duration::from_millis(50);
+/// How long a control session waits for one portal before it also tries the next.
+pub const NEXT_PORTAL_AFTER: Duration = Duration::from_millis(500);
 /// How long before the next attempt to reset a unit for what is in doubt.
 pub const RESET_AGAIN: Duration = Duration::from_millis(100);
 /// Good answers after which a lowered depth rises by one.

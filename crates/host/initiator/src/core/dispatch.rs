@@ -16,6 +16,7 @@ use crate::facts::{Fence, LunEvent};
 impl Core {
     /// Sends what can be sent.
     pub(super) fn dispatch(&mut self) {
+        self.retire_lost_sessions();
         if self.queue.is_empty() || self.fence.is_some() {
             return;
         }
@@ -38,12 +39,18 @@ impl Core {
                 continue;
             }
             let pinned = request.path();
+            if request.class() == Class::Once && pinned.is_some_and(|path| self.is_stranded(path)) {
+                // The caller reads the state back and continues with the other paths.
+                self.complete(key, Err(OpError::Unknown));
+                continue;
+            }
             let sent = self
                 .choose(pinned)
+                .or_else(|| self.unregistered_path_for(request))
                 .is_some_and(|index| self.send(index, key));
             if !sent {
                 later.push_back(key);
-                if pinned.is_none() {
+                if pinned.is_none() && self.unregistered_path().is_none() {
                     break;
                 }
             }

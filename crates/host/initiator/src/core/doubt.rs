@@ -83,12 +83,16 @@ impl Core {
             why,
             refused,
         });
+        self.report_if_all_down();
+        if self.closing != Closing::No && self.is_settled() {
+            self.shut(index, true);
+        }
+    }
+
+    pub(super) fn report_if_all_down(&mut self) {
         if !self.all_down && !self.paths.iter().any(super::path::Path::is_ready) {
             self.all_down = true;
             self.event(LunEvent::AllPathsDown);
-        }
-        if self.closing != Closing::No && self.is_settled() {
-            self.shut(index, true);
         }
     }
 

@@ -13,6 +13,8 @@ use crate::limits;
 
 /// WRITE ERROR, for acknowledged writes that may be lost although no unit has said so.
 pub(super) const WRITE_ERROR: u16 = 0x0c00;
+/// ASYMMETRIC ACCESS STATE CHANGED.
+const ACCESS_CHANGED: u16 = 0x2a06;
 
 impl Core {
     pub(super) fn judge(&mut self, index: usize, key: usize, completion: &Completion) {
@@ -151,6 +153,10 @@ impl Core {
                 self.complete(key, Err(OpError::Range));
                 self.prove(index);
             }
+            0x6 if code == ACCESS_CHANGED => {
+                self.attention(index, code);
+                self.retry_after_access_change(key);
+            }
             0x6 => {
                 if !self.attention(index, code) {
                     self.attended(key);
@@ -239,6 +245,19 @@ impl Core {
         }
     }
 
+    /// Only the caller's timeout limits these retries. They slow down if the target reports nothing else.
+    fn retry_after_access_change(&mut self, key: usize) {
+        let Some(request) = self.requests.get_mut(key) else {
+            return;
+        };
+        request.access_changes = request.access_changes.saturating_add(1);
+        if request.access_changes > limits::ATTENTIONS_MAX {
+            self.back_off(key);
+        } else {
+            self.again(key, None);
+        }
+    }
+
     /// Sends again after a while what the unit could not take.
     fn back_off(&mut self, key: usize) {
         let Some(request) = self.requests.get_mut(key) else {
@@ -281,6 +300,9 @@ impl Core {
             self.fence_off(fence);
             return true;
         }
+        if let super::path::Stage::Proving { probe, .. } = &mut path.stage {
+            probe.groups_outdated |= code == ACCESS_CHANGED;
+        }
         // Reset, or cleared by another initiator: what was in flight may have ended without a word.
         if code >> 8 == 0x29 || code == 0x2f00 {
             path.swept = Some(self.now);
@@ -291,7 +313,7 @@ impl Core {
         // Mode, access states, capacity, identity, LUNs.
         if matches!(
             code,
-            0x2a01 | 0x2a06 | 0x2a07 | 0x2a09 | 0x3f03 | 0x3f0e | 0x3f05
+            0x2a01 | ACCESS_CHANGED | 0x2a07 | 0x2a09 | 0x3f03 | 0x3f0e | 0x3f05
         ) {
             self.prove(index);
         }

@@ -32,6 +32,8 @@ pub(super) enum Carried {
     Cover { changes: u64 },
     /// A reset of the unit, and when it was asked for.
     Reset { asked: Instant },
+    /// RETIRE SESSION for the session of path `lost` that logged in at `session`.
+    Retire { lost: usize, session: Instant },
 }
 
 /// Tasks of one session by the slot of their tag, with when they were sent.
@@ -140,6 +142,8 @@ pub(super) struct Doubt {
     pub(super) ghosts_untaken: u32,
     /// When the last session that had perhaps not taken one was lost.
     pub(super) untaken_lost: Option<Instant>,
+    /// When to repeat RETIRE SESSION.
+    pub(super) retire_at: Option<Instant>,
 }
 
 impl Doubt {
@@ -219,7 +223,7 @@ pub(super) struct Path {
     /// When it became ready last, and whether that was told of the present session.
     pub(super) ready_since: Instant,
     pub(super) told_ready: bool,
-    /// When to ask for its access state, which forbids its use.
+    /// When to ask for its access state, which forbids its use or may be outdated.
     pub(super) ask_again: Option<Instant>,
     pub(super) failures: u32,
     /// Not to be connected before, by the target's own wish.

@@ -90,6 +90,8 @@ pub(super) struct Probe {
     pub(super) access: Option<GroupState>,
     /// All groups, as the unit reports them.
     pub(super) groups: Vec<client::PortGroup>,
+    /// The access states changed after the groups were requested.
+    pub(super) groups_outdated: bool,
     pub(super) registered: Option<Registered>,
     /// Registrations acknowledged before that was asked.
     pub(super) anchors: u64,

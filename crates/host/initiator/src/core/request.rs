@@ -145,6 +145,8 @@ pub(super) struct Request {
     pub(super) attempt: u64,
     pub(super) tries: u8,
     pub(super) attentions: u16,
+    /// Unit attentions for a changed access state, which never fail the request.
+    pub(super) access_changes: u16,
     pub(super) backoffs: u32,
     pub(super) deadline: Option<Instant>,
     /// Of a flush: acknowledged writes were lost before it was answered (the sense code).
@@ -172,6 +174,7 @@ impl Request {
             attempt: 0,
             tries: 0,
             attentions: 0,
+            access_changes: 0,
             backoffs: 0,
             deadline,
             lost: None,

@@ -9,7 +9,7 @@ use iscsi::initiator::{
     Cdb, Completion, Event, LoginStatus, LogoutReason, Message, RejectReason, Request as Wire,
 };
 use ring::{SendList, SharedBuffer};
-use scsi::client;
+use scsi::client::{self, GroupState};
 
 use super::judge::WRITE_ERROR;
 use super::path::{Carried, Path, Stage};
@@ -194,6 +194,10 @@ impl Core {
             }
             Some(Carried::Probe(question)) => self.answered(index, question, completion),
             Some(Carried::Canary) => self.overhear(index, completion),
+            Some(Carried::Retire { lost, session }) => {
+                self.overhear(index, completion);
+                self.retired(lost, session, completion);
+            }
             Some(Carried::Cover { changes }) => {
                 self.overhear(index, completion);
                 if completion.status == 0 {
@@ -327,6 +331,7 @@ impl Core {
         if question == Question::Registrants {
             probe.anchors = self.anchors;
         }
+        probe.groups_outdated &= question != Question::Groups;
         let (cdb, len) = question.command();
         path.probe_data.clear();
         let wire = Wire::read(lun, Cdb::new(cdb), len);
@@ -398,15 +403,7 @@ impl Core {
             (2, Some(sense)) if sense.key == 5 && sense.code == 0x2500 => {
                 Next::Lose("the LUN does not exist on the target".to_owned(), true)
             }
-            // Standby and unavailable ports answer so; the groups' report tells it as well.
-            (2, Some(sense)) if sense.key == 2 && matches!(sense.code, 0x040b | 0x040c) => {
-                probe.skip();
-                Next::Ask
-            }
-            (2, Some(sense)) if sense.key == 2 => {
-                path.trouble = Some(format!("the LUN is not ready (sense 2/{:04x})", sense.code));
-                Next::Later(limits::RETRY_FIRST * 2)
-            }
+            (2, Some(sense)) if sense.key == 2 => self.probe_not_ready(index, question, sense.code),
             (2, Some(sense)) if question == Question::Flush => {
                 probe.skip();
                 if !sense.reports_lost_writes() && !is_refusal(completion) {
@@ -432,6 +429,38 @@ impl Core {
                 )
             }
         }
+    }
+
+    fn probe_not_ready(&mut self, index: usize, question: Question, code: u16) -> Next {
+        let has_gateways = self.may_have_gateways();
+        let Some(path) = self.paths.get_mut(index) else {
+            return Next::Fenced;
+        };
+        let Stage::Proving { probe, since } = &mut path.stage else {
+            return Next::Fenced;
+        };
+        let wait = match (code, question) {
+            // The report of the port groups shows these states as well.
+            (0x040b, _) | (0x040c, Question::Ready) => {
+                probe.skip();
+                return Next::Ask;
+            }
+            (0x040c, _) => {
+                path.access = Some(GroupState::Unavailable);
+                limits::ACCESS_AGAIN
+            }
+            // A new session would not shorten a takeover or a Ceph outage.
+            (0x040a, _) if has_gateways => {
+                (path.access, *since) = (Some(GroupState::Transitioning), self.now);
+                limits::TAKEOVER_POLL
+            }
+            _ => limits::RETRY_FIRST * 2,
+        };
+        path.trouble = Some(format!("the LUN is not ready (sense 2/{code:04x})"));
+        if has_gateways && matches!(code, 0x040a | 0x040c) {
+            self.report_if_all_down();
+        }
+        Next::Later(wait)
     }
 
     fn proof_ends(&mut self, index: usize) {
@@ -516,6 +545,13 @@ impl Core {
 
     /// What one path is told of the groups holds for the others as well.
     fn learn_access(&mut self, index: usize, groups: &[client::PortGroup]) {
+        if self
+            .paths
+            .get(index)
+            .is_some_and(|path| self.is_cut_off(path))
+        {
+            return;
+        }
         for other in (0..self.paths.len()).filter(|other| *other != index) {
             let Some(path) = self.paths.get(other) else {
                 continue;
@@ -531,9 +567,12 @@ impl Core {
 
     fn ready(&mut self, index: usize) {
         let (now, depth) = (self.now, self.wish.depth.clamp(1, limits::DEPTH_MAX));
+        let poll = self.access_poll(self.paths.get(index).and_then(|path| path.access));
         let Some(path) = self.paths.get_mut(index) else {
             return;
         };
+        let is_outdated =
+            matches!(&path.stage, Stage::Proving { probe, .. } if probe.groups_outdated);
         path.stage = Stage::Ready;
         (path.proven, path.refused, path.ready_since) = (true, false, now);
         (path.redirects, path.redirect) = (0, None);
@@ -545,9 +584,9 @@ impl Core {
             path.home_wait = (path.home_wait * 2).min(limits::HOME_AFTER_MAX);
         }
         let portal = path.address;
-        let again = path.rank().is_none().then(|| now + limits::ACCESS_AGAIN);
+        let again = (is_outdated || path.rank().is_none()).then(|| now + poll);
         path.ask_again = again;
-        let told = std::mem::replace(&mut path.told_ready, true);
+        let told = std::mem::replace(&mut path.told_ready, true) && !self.all_down;
         self.all_down = false;
         if let Some(at) = again {
             self.wake_at(at);

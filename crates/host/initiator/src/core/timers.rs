@@ -258,7 +258,7 @@ impl Core {
             return;
         };
         match path.ask_again {
-            _ if path.rank().is_some() => path.ask_again = None,
+            None if path.rank().is_some() => {}
             Some(at) if self.now < at => self.wake_at(at),
             // It may have been another path that was told of the state.
             _ => self.prove(index),
