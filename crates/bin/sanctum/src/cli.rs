@@ -17,7 +17,7 @@ use crate::commands::{
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
     status, target, token, trace, user,
 };
-use crate::commands::{backup, capacity, health, schedule, snapshot};
+use crate::commands::{backup, capacity, gateway, health, schedule, snapshot};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
@@ -143,6 +143,9 @@ enum Noun {
     /// Register portals and targets with an iSNS server
     #[command(subcommand)]
     Isns(isns::Command),
+    /// Serve Ceph RBD devices through several hosts
+    #[command(subcommand)]
+    Gateway(gateway::Command),
     /// List and disconnect iSCSI sessions
     #[command(subcommand)]
     Session(session::Command),
@@ -303,6 +306,7 @@ impl Cli {
             Noun::Disk(command) => Box::pin(command.run(&context)).await,
             Noun::Discovery(command) => command.run(&context).await,
             Noun::Isns(command) => command.run(&context).await,
+            Noun::Gateway(command) => Box::pin(command.run(&context)).await,
             Noun::Access(command) => command.run(&context).await,
             Noun::Session(command) => command.run(&context).await,
             Noun::Cluster(command) => Box::pin(command.run(&context)).await,

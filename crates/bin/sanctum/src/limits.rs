@@ -138,3 +138,6 @@ pub(crate) const CACHE_BYTES_MIN: u64 = 16 << 20;
 
 /// Characters in one line of an error about a role file.
 pub(crate) const ROLE_ERROR_CHARS_MAX: usize = 400;
+
+/// Size of a Ceph keyring file.
+pub(crate) const KEYRING_BYTES_MAX: u64 = 32 * 1024;

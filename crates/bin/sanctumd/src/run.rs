@@ -396,6 +396,8 @@ fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let sampling = monitoring::history::follow(usage, Admin::clone(app), cluster);
     monitors.spawn_on(sampling, runtime);
     monitors.spawn_on(server::follow_health(app.clone()), runtime);
+    monitors.spawn_on(server::follow_shared_settings(app.clone()), runtime);
+    monitors.spawn_on(server::follow_gateway_hosts(app.clone()), runtime);
     monitors.spawn_on(server::follow_schedules(app.clone()), runtime);
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);

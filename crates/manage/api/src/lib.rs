@@ -39,6 +39,7 @@ pub mod branch;
 pub mod client;
 pub mod cluster;
 pub mod creation;
+pub mod gateway;
 pub mod health;
 pub mod history;
 pub mod initiator;

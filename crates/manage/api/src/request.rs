@@ -239,6 +239,8 @@ pub enum NewBacking {
         /// Path of the ISO file.
         path: PathBuf,
     },
+    /// An RBD image in a Ceph cluster.
+    Rbd(crate::gateway::NewRbd),
 }
 
 /// A new or existing image file.

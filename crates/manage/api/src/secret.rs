@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroize;
 
 /// A secret, such as a password, token or CHAP secret, as a plain string.
-#[derive(Clone, JsonSchema, Serialize)]
+#[derive(Clone, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(transparent)]
 #[schemars(extend("format" = "password"))]
 pub struct Secret(String);

@@ -15,11 +15,13 @@
 //! ends between activation and commit, the next start serves the new settings, although the change was not acknowledged.
 
 mod audit;
+mod ceph_calls;
 mod disk_claim;
 mod keys;
 mod policy;
 mod reconcile;
 mod scheduling;
+mod sharing;
 mod snapshot_locks;
 pub mod testing;
 mod transaction;
@@ -72,6 +74,7 @@ impl std::fmt::Debug for Admin {
 struct Inner {
     parts: Parts,
     tasks: Tasks,
+    ceph: ceph_calls::CephCalls,
     clock: snapshot_locks::ClockWatch,
     changed: watch::Sender<()>,
     /// Held along a change.
@@ -197,6 +200,7 @@ impl Admin {
         Self(Arc::new(Box::new(Inner {
             parts,
             tasks: Tasks::default(),
+            ceph: ceph_calls::CephCalls::default(),
             clock: snapshot_locks::ClockWatch::new(),
             changing: Arc::default(),
             waiting: Semaphore::new(limits::CHANGES_WAITING_MAX),
@@ -367,6 +371,16 @@ impl Admin {
         what: &str,
         edit: impl FnOnce(&mut Document) -> Result<(T, NewSecrets), Problem> + Send + 'static,
     ) -> Result<Changed<T>, Problem> {
+        self.with_shared(Box::pin(self.edit_current(by, what, edit)))
+            .await
+    }
+
+    async fn edit_current<T: Send + 'static>(
+        &self,
+        by: &By,
+        what: &str,
+        edit: impl FnOnce(&mut Document) -> Result<(T, NewSecrets), Problem> + Send + 'static,
+    ) -> Result<Changed<T>, Problem> {
         self.expected(by)?;
         // Looks at files, and at every line of the document.
         let looked = self.look(|admin| {
@@ -394,9 +408,12 @@ impl Admin {
         plan: impl FnOnce(&Self) -> Result<(Plan, NewSecrets), Problem> + Send + 'static,
     ) -> Result<Changed<()>, Problem> {
         let changed = self.alone(move |admin| async move {
-            admin.expected(&by)?;
-            let (plan, secrets) = admin.look(plan).await?;
-            Box::pin(admin.change(&by, &what, plan, secrets)).await
+            let change = async {
+                admin.expected(&by)?;
+                let (plan, secrets) = admin.look(plan).await?;
+                Box::pin(admin.change(&by, &what, plan, secrets)).await
+            };
+            admin.with_shared(Box::pin(change)).await
         });
         changed.await?.settled()
     }

@@ -36,6 +36,7 @@ pub fn service(error: &ServiceError) -> Problem {
             "list the reservation holders with `sanctum device show {device}`; release the reservations on those \
              initiators, or run `sanctum device clear-reservations {device}`"
         )),
+ServiceError::Gateway { .. } => Problem::new(Code::Refused, text).next("check `sanctum gateway status`"),
         ServiceError::Gate { device, refusal } => gate(text, device, refusal),
         ServiceError::Listen { portal, .. } => Problem::new(Code::Refused, text)
             .causes(error)
@@ -59,6 +60,33 @@ pub fn service(error: &ServiceError) -> Problem {
             .causes(error)
             .next("see the service log on this host"),
     }
+}
+
+/// A failed call to Ceph. The last sentence of its message is the next step.
+#[expect(clippy::needless_pass_by_value, reason = "an argument of `map_err`")]
+pub fn ceph(error: ceph::Error) -> Problem {
+    use ceph::Error;
+    let code = match error {
+        Error::NoPool { .. } | Error::NoImage { .. } => Code::NotFound,
+        Error::ImageExists { .. } => Code::AlreadyExists,
+        Error::Locked { .. } | Error::InUse { .. } => Code::InUse,
+        Error::Unreachable { .. } => Code::TimedOut,
+        Error::Fenced => Code::Busy,
+        Error::Full { .. } => Code::NoSpace,
+        _ => Code::Refused,
+    };
+    let text = error.to_string();
+    let (what, next) = text
+        .rsplit_once(". ")
+        .unwrap_or((&text, "check `ceph status`"));
+    let (first, rest) = next.split_at_checked(1).unwrap_or(("", next));
+    Problem::new(code, what).next(first.to_lowercase() + rest)
+}
+
+/// The host has no Ceph settings.
+pub fn no_ceph() -> Problem {
+    Problem::new(Code::NotFound, "this host does not use Ceph")
+        .next("run `sanctum device create rbd`, `sanctum gateway create` or `sanctum gateway join`")
 }
 
 /// As [`service`], but names the portal of the `active` settings that holds the port of another portal.

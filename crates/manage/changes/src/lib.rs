@@ -9,9 +9,12 @@ pub mod host_backup;
 pub mod limits;
 pub mod path_probe;
 pub mod removals;
+mod secret_names;
+pub mod shared;
 pub mod warnings;
 
 pub use admin::{
     Admin, AuditEntry, By, Changed, DiskClaim, Keys, NewSecrets, Parts, StopBounds, check,
     check_new, handed_over, new_key, testing,
 };
+pub use secret_names::free_secret_name;

@@ -63,3 +63,27 @@ const _: () = assert!(CHANGES_WAITING_MAX + LOOKING_MAX < OTHERS_CONNECTIONS_MAX
 
 /// A larger step of the system clock, in seconds, suspends the expiry of snapshots, backups and locks.
 pub const CLOCK_JUMP_SECONDS: i64 = 3600;
+
+/// Concurrent Ceph calls of management requests, including those that have timed out.
+pub(crate) const CEPH_CALLS_MAX: usize = 64;
+
+/// Size of the shared settings of a gateway group, as JSON.
+pub(crate) const SHARED_BYTES_MAX: usize = 4 << 20;
+
+/// Interval between checks while a request waits for Ceph or another gateway.
+pub const CEPH_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Timeout for reading or writing the shared settings.
+pub(crate) const SHARED_CALL_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// Interval between checks for new shared settings.
+pub(crate) const SHARED_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Interval between attempts to apply shared settings after a failure.
+pub(crate) const SHARED_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time after which another gateway takes over the lock on the shared settings.
+pub(crate) const SHARED_LOCK_TIME: Duration = Duration::from_secs(5);
+
+/// Longest wait for the lock on the shared settings while other gateways keep taking it.
+pub(crate) const SHARED_LOCK_WAIT_MAX: Duration = Duration::from_secs(20);

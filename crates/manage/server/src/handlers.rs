@@ -12,6 +12,7 @@ mod discovery;
 mod disks;
 mod events;
 mod folder;
+mod gateways;
 mod health;
 mod history;
 mod host;
@@ -67,6 +68,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(discovery::routes())
         .merge(disks::routes())
         .merge(events::routes())
+        .merge(gateways::routes())
         .merge(health::routes())
         .merge(history::routes())
         .merge(initiator::routes())

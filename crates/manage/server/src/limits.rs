@@ -133,3 +133,24 @@ pub(crate) const CHANGED_EXTENTS_MAX: usize = 4096;
 
 /// How often a SAN reports the progress of a VM snapshot to the node.
 pub(crate) const VM_SNAPSHOT_POLL: Duration = Duration::from_millis(500);
+
+/// The interval at which a gateway reads the hosts of its group from Ceph, and the time that it waits for them.
+pub(crate) const GATEWAY_HOSTS_POLL: Duration = Duration::from_secs(2);
+
+/// Timeout for connecting to Ceph, and for creating or inspecting an RBD image.
+pub(crate) const CEPH_CALL_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Time for a gateway or a new RBD device to become ready.
+pub(crate) const GATEWAY_READY_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Time that a joining host waits for the eviction of a dead gateway with the same name.
+pub(crate) const GATEWAY_EVICTION_WAIT: Duration = Duration::from_secs(8);
+
+/// Time that a new RBD device may be locked or report an error before its creation fails.
+pub(crate) const RBD_ERROR_TIME: Duration = Duration::from_secs(3);
+
+/// Time for all gateways to close a deleted device's image. Ceph forgets a dead client after 30 s.
+pub(crate) const RBD_CLOSE_TIME_MAX: Duration = Duration::from_secs(40);
+
+/// Time that a request waits for the deletion of an RBD image, which then continues in the background.
+pub(crate) const RBD_DELETE_TIME_MAX: Duration = Duration::from_secs(70);

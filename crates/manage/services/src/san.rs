@@ -171,6 +171,11 @@ impl San {
         self.running().map(Service::portals).unwrap_or_default()
     }
 
+    /// Status of the gateway group, if this host uses Ceph.
+    pub fn gateways(&self) -> Option<san_config::GroupInfo> {
+        self.running()?.gateways()
+    }
+
     /// State of the iSNS registration, if one is configured.
     pub fn isns(&self) -> Option<IsnsInfo> {
         self.running()?.isns()

@@ -115,7 +115,7 @@ pub(crate) enum Command {
         /// Device name
         #[arg(value_name = "DEVICE")]
         name: String,
-        /// Also delete the image file and all data in it
+        /// Also delete the image file or RBD image and all data in it
         #[arg(long)]
         delete_file: bool,
         #[command(flatten)]
@@ -316,6 +316,9 @@ async fn remove(
     let view = context.client.device(name).await?;
     let lost = match &view.device.backing {
         Backing::Image { path, .. } if delete_file => Some(path.display().to_string()),
+        Backing::Rbd { pool, image, .. } if delete_file => {
+            Some(format!("RBD image {pool}/{image}"))
+        }
         Backing::Ram { .. } => Some(format!("RAM disk {name}")),
         _ => None,
     };
@@ -331,9 +334,12 @@ async fn remove(
     }
     let how = DeviceRemoval { delete_file };
     let applied = context.client.remove_device(name, &how).await?;
-    let file = if delete_file {
+    let is_rbd = view.device.backing.is_rbd();
+    let file = if delete_file && is_rbd {
+        ", including its RBD image"
+    } else if delete_file {
         ", including its image file"
-    } else if view.device.backing.path().is_some() {
+    } else if is_rbd || view.device.backing.path().is_some() {
         "; its data is kept"
     } else {
         ""

@@ -407,7 +407,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
 fn show(view: &TargetView) -> String {
     let target = &view.target;
     let authentication = &target.authentication;
-    let mut text = output::block(vec![
+    let mut fields = vec![
         ("name", target.name.clone()),
         ("alias", target.alias.clone().unwrap_or_default()),
         ("multiple initiators", yes_no(target.allow_multiple)),
@@ -430,7 +430,11 @@ fn show(view: &TargetView) -> String {
         ("mutual required", yes_no(authentication.mutual_required)),
         ("algorithms", hashes(&authentication.algorithms)),
         ("sessions", view.sessions.to_string()),
-    ]);
+    ];
+    if target.shared {
+        fields.push(("shared", "yes (all gateways)".to_owned()));
+    }
+    let mut text = output::block(fields);
     let luns = target
         .luns
         .iter()

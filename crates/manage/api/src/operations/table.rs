@@ -14,6 +14,7 @@
 
 pub mod alerts;
 pub mod backups;
+pub mod gateways;
 pub mod health;
 pub mod history;
 pub mod maintenance;
@@ -69,6 +70,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     ALL,
     alerts::ALL,
     backups::ALL,
+    gateways::ALL,
     health::ALL,
     history::ALL,
     maintenance::ALL,

@@ -101,17 +101,7 @@ impl Admin {
         };
         let (of, dir) = (device.clone(), self.data_dir().path().to_owned());
         let secrets = handed_over(self.secrets().iter());
-        // A clone and its source have equal keys, and each needs a secret of its own.
-        let current = self.current()?;
-        let devices = current.document.iscsi.devices.iter();
-        let used: HashSet<&str> = devices
-            .filter_map(|other| other.encryption.as_deref())
-            .collect();
-        let unused = handed_over(
-            self.secrets()
-                .iter()
-                .filter(|(name, _)| !used.contains(*name)),
-        );
+        let unused = self.unused_secrets()?;
         let look = move |_: &std::path::Path| {
             provision::key_of(&of, &unused, &dir)
                 .or_else(|_| provision::key_of(&of, &secrets, &dir))
@@ -122,6 +112,27 @@ impl Admin {
             // What else is wrong is told when it is opened.
             found => Ok(found.unwrap_or_default()),
         }
+    }
+
+    /// Like [`Self::key_of`], for an RBD image. Waits for Ceph.
+    pub fn rbd_key_of(&self, pool: &ceph::Pool, image_id: &str) -> Result<Option<String>, Problem> {
+        iscsi_target::rbd_key_of(pool, image_id, &self.unused_secrets()?)
+            .map_err(|error| errors::service(&error))
+    }
+
+    /// The secrets that no device uses. A clone and its source have equal keys, and each needs a secret of its own.
+    fn unused_secrets(&self) -> Result<iscsi_target::Secrets, Problem> {
+        let current = self.current()?;
+        let devices = current.document.iscsi.devices.iter();
+        let used: HashSet<&str> = devices
+            .filter_map(|other| other.encryption.as_deref())
+            .collect();
+        let unused = handed_over(
+            self.secrets()
+                .iter()
+                .filter(|(name, _)| !used.contains(*name)),
+        );
+        Ok(unused)
     }
 
     /// Puts a new key in the place of an old one, within a turn. No generation of the settings is made of it: whoever may erase a

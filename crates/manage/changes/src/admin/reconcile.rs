@@ -35,7 +35,7 @@ impl Admin {
     }
 }
 
-/// Names of the secrets that a document's accounts, devices, alerts, backup repositories and SMB server have.
+/// Names of the secrets that a document's accounts, devices, Ceph settings, alerts, repositories and SMB server have.
 pub(super) fn secrets_named(document: &Document) -> HashSet<String> {
     let initiators = document
         .iscsi
@@ -48,11 +48,13 @@ pub(super) fn secrets_named(document: &Document) -> HashSet<String> {
         contents.flat_map(|content| content.accounts.iter().map(|account| &account.secret));
     let keys = document.iscsi.devices.iter();
     let alerts = document.alerts.iter().flat_map(settings::Alert::secrets);
+    let ceph = document.iscsi.ceph.iter();
     let all = initiators
         .chain(keys.filter_map(|device| device.encryption.as_ref()))
         .chain(ours.iter().map(|account| &account.secret))
         .chain(alerts.map(|(_, name)| name))
         .chain(&document.branch.smb.keytab)
+        .chain(ceph.flat_map(|ceph| ceph.key.iter().chain([&ceph.secret])))
         .chain(visitors);
     let repositories = document.repositories.iter().flat_map(Repository::secrets);
     all.cloned().chain(repositories).collect()

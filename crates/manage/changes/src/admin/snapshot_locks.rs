@@ -113,11 +113,7 @@ impl Admin {
     }
 
     /// Refuses a change that would take a locked snapshot out of this service's protection.
-    pub(super) fn check_locks(
-        &self,
-        document: &Document,
-        active: &Document,
-    ) -> Result<(), CheckError> {
+    pub fn check_locks(&self, document: &Document, active: &Document) -> Result<(), CheckError> {
         for snapshot in self.snapshots() {
             let SnapshotInfo {
                 device,
@@ -153,10 +149,14 @@ impl Admin {
     }
 }
 
-/// The path and the key name of a device.
-fn storage<'a>(document: &'a Document, name: &str) -> Option<(Option<&'a Path>, Option<&'a str>)> {
+/// The path or RBD image, and the key name of a device.
+fn storage<'a>(document: &'a Document, name: &str) -> Option<impl Eq + use<'a>> {
     let device = document.iscsi.device(name)?;
-    Some((device.backing.path(), device.encryption.as_deref()))
+    let image = match &device.backing {
+        san_config::Backing::Rbd { pool, image, .. } => Some((pool, image)),
+        _ => None,
+    };
+    Some((device.backing.path(), image, device.encryption.as_deref()))
 }
 
 /// Refuses a sidecar file or a snapshot file as the path of a device, through which it could be changed or deleted.

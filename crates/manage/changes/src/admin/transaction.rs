@@ -10,6 +10,7 @@ use settings::{ActivateError, Document, Plan, Staged, StagedSecrets};
 use tasks::blocking;
 
 use super::audit::later;
+use super::sharing::Update;
 use super::{Admin, By, Changed, NewSecrets, handed_over, keys, reconcile};
 use crate::errors;
 
@@ -28,6 +29,15 @@ impl SecretsChange {
     }
 }
 
+/// Where a change comes from.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Origin {
+    /// A request to this host. Its shared part is written to Ceph.
+    Local,
+    /// The gateway group, which already has it.
+    Group,
+}
+
 /// A change on disk that is not in force yet.
 struct Pending {
     settings: Staged,
@@ -35,13 +45,25 @@ struct Pending {
 }
 
 impl Admin {
-    /// Stages, applies, activates.
+    /// Carries out a change that was requested on this host.
     pub(super) async fn change(
         &self,
         by: &By,
         what: &str,
         plan: Plan,
         secrets: NewSecrets,
+    ) -> Result<Changed<()>, Problem> {
+        Box::pin(self.transact(by, what, plan, secrets, Origin::Local)).await
+    }
+
+    /// Stages, prepares, shares, activates and commits.
+    pub(super) async fn transact(
+        &self,
+        by: &By,
+        what: &str,
+        plan: Plan,
+        secrets: NewSecrets,
+        origin: Origin,
     ) -> Result<Changed<()>, Problem> {
         let before = self.current()?;
         self.accepted(&plan, &secrets)?;
@@ -61,6 +83,8 @@ impl Admin {
         }
         changed.secrets_removed.clone_from(&secrets.dropped);
         let document = plan.document.clone();
+        let update = self.shared_update(&before.document, &document, &secrets.set);
+        let update = update.filter(|_| origin == Origin::Local);
         // Before: what a kill left after the device of this name had been removed.
         self.forget(&document, &before.document).await?;
         let pending = self.stage(by, what, plan, secrets).await?;
@@ -77,9 +101,7 @@ impl Admin {
             self.discard(pending).await;
             return Err(self.give_up(prepared, problem).await);
         }
-        let activated = self.activate(pending, notes).await;
-        let activated =
-            activated.and_then(|activated| activated.map_err(|error| errors::activate(&error)));
+        let activated = Box::pin(self.share_and_activate(update, pending, notes)).await;
         let generation = match activated {
             Ok(generation) => generation,
             Err(problem) => {
@@ -103,6 +125,27 @@ impl Admin {
         self.tell(by, what, &changed, &later);
         changed.notes.extend(later);
         Ok(changed)
+    }
+
+    /// The write to Ceph decides a shared change. If this host fails afterwards, its next pull applies the change.
+    async fn share_and_activate(
+        &self,
+        update: Option<Update>,
+        pending: Pending,
+        notes: &mut Vec<String>,
+    ) -> Result<settings::Generation, Problem> {
+        let is_shared = update.is_some();
+        if let Err(problem) = self.publish_shared(update).await {
+            self.discard(pending).await;
+            return Err(problem);
+        }
+        self.activate(pending, notes)
+            .await?
+            .map_err(|error| match is_shared {
+                true => errors::activate(&error)
+                    .detail("the other gateways apply the change, and this gateway keeps trying"),
+                false => errors::activate(&error),
+            })
     }
 
     /// What a plan with these secrets would make.

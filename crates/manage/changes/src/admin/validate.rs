@@ -12,6 +12,7 @@ use settings::{CheckError, Document, Ring};
 use super::{Admin, NewSecrets};
 use crate::data_dir::DataDir;
 use crate::removals::Removals;
+use crate::shared::membership;
 
 impl Admin {
     /// Whether the data path could serve a document.
@@ -36,6 +37,7 @@ impl Admin {
         let now = now.as_ref().map(|loaded| &loaded.document);
         check_group(document, now)?;
         check_name(document, now)?;
+        check_membership(document, now)?;
         self.check_ring(document, now)?;
         now.map_or(Ok(()), |now| self.check_locks(document, now))?;
         let known = now.map_or(&[][..], |now| &now.iscsi.devices);
@@ -333,6 +335,28 @@ fn check_name(document: &Document, now: Option<&Document>) -> Result<(), CheckEr
         Some(now) if now.attachments.iter().any(|at| stays(&at.id)) => {
             let reason = "cannot be changed while LUNs are attached; disconnect them first with `sanctum initiator disconnect`";
             Err(CheckError::new("initiator.name", reason))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Only `sanctum gateway leave` ends or changes a membership, which the other gateways rely on.
+fn check_membership(document: &Document, now: Option<&Document>) -> Result<(), CheckError> {
+    let identity = |document| {
+        membership(document).map(|ceph| {
+            (
+                &ceph.group,
+                &ceph.pool,
+                &ceph.secret,
+                &ceph.name,
+                ceph.number,
+            )
+        })
+    };
+    match now.and_then(identity) {
+        Some(active) if identity(document) != Some(active) => {
+            let reason = "cannot remove this host from its gateway group, or change its group, pool, secret, name or number; first run `sanctum gateway leave`";
+            Err(CheckError::new("ceph", reason))
         }
         _ => Ok(()),
     }

@@ -172,13 +172,6 @@ fn used_by(document: &Document, user: &str) -> Vec<String> {
 
 /// A name for a secret: what it is for where that can be one, with a number where it is taken.
 pub(super) fn free_name(document: &Document, user: &str, stored: impl Fn(&str) -> bool) -> String {
-    const LONGEST: usize = settings::limits::SECRET_NAME_BYTES - 8;
-    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.:@".contains(c);
-    let base: String = user
-        .chars()
-        .take(LONGEST)
-        .map(|c| if fits(c) { c } else { '_' })
-        .collect();
     let taken = |name: &str| {
         stored(name)
             || document
@@ -192,11 +185,7 @@ pub(super) fn free_name(document: &Document, user: &str, stored: impl Fn(&str) -
                 .iter()
                 .any(|device| device.encryption.as_deref() == Some(name))
     };
-    let numbered = (2..=settings::limits::SECRETS + 1).map(|n| format!("{base}-{n}"));
-    std::iter::once(base.clone())
-        .chain(numbered)
-        .find(|name| !taken(name))
-        .unwrap_or(base)
+    changes::free_secret_name(user, taken)
 }
 
 #[cfg(test)]

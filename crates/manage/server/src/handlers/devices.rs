@@ -2,6 +2,7 @@
 
 pub(super) mod clone;
 mod deletion;
+mod rbd;
 pub(super) mod restore;
 
 use std::collections::HashMap;
@@ -112,6 +113,12 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answ
     let admin = Admin::clone(&app);
     // An image takes a while, and is not made for a change that will be refused.
     admin.expected(&by)?;
+    if let NewBacking::Rbd(image) = &new.backing {
+        let device = completed(&admin, &new)?;
+        return Ok(Json(
+            Box::pin(rbd::add(admin, by, device, image, new.encrypt)).await?,
+        ));
+    }
     if names_a_path(&new.backing) {
         // The service may read and write what they may not, and they would see it through a LUN.
         let next = "omit the path to create the image in the service's image directory, or ask an administrator";
@@ -172,7 +179,7 @@ const fn names_a_path(backing: &NewBacking) -> bool {
     match backing {
         NewBacking::Image(image) => image.path.is_some(),
         NewBacking::Block { .. } | NewBacking::Iso { .. } => true,
-        NewBacking::Ram { .. } => false,
+        NewBacking::Ram { .. } | NewBacking::Rbd(_) => false,
     }
 }
 
@@ -246,6 +253,14 @@ fn completed(admin: &Admin, new: &NewDevice) -> Result<Device, Problem> {
         NewBacking::Ram { size, block_size } => Backing::Ram {
             size,
             block_size: block_size.unwrap_or(BLOCK_SIZE_DEFAULT),
+        },
+        NewBacking::Rbd(rbd) => Backing::Rbd {
+            pool: rbd.pool,
+            image: rbd.image.unwrap_or_else(|| new.name.clone()),
+            // The caller replaces this with the size of an existing image.
+            size: rbd.size.unwrap_or(1 << 20),
+            block_size: rbd.block_size.unwrap_or(BLOCK_SIZE_DEFAULT),
+            read_only: rbd.read_only,
         },
         NewBacking::Iso { path } => Backing::Iso { path },
     };
@@ -352,6 +367,17 @@ async fn remove(
     by: By,
     Params(DeviceRemoval { delete_file }): Params<DeviceRemoval>,
 ) -> Answer<Applied> {
+    let image = admin
+        .current()?
+        .document
+        .iscsi
+        .device(&name)
+        .and_then(rbd::ImageName::of);
+    if let (Some(image), true) = (image, delete_file) {
+        // Continues if the client disconnects.
+        let removed = tokio::spawn(rbd::remove_with_image(admin, by, name, image)).await;
+        return Ok(Json(removed.map_err(|error| tasks::internal(&error))??));
+    }
     if delete_file && !is_ours(&admin, &name)? {
         // An administrator has chosen it.
         let next = "delete the device without --delete-file, or ask an administrator";

@@ -50,7 +50,11 @@ async fn add(
                     .next("a device can back only one LUN; first remove that LUN with `sanctum lun remove`"));
             }
         }
-        insert(find(document, &target)?, lun)
+        let device = document.iscsi.device(&lun.device);
+        let is_rbd = device.is_some_and(|device| device.backing.is_rbd());
+        let target = find(document, &target)?;
+        target.shared |= is_rbd && target.luns.is_empty();
+        insert(target, lun)
     });
     let changed = changed.await?;
     Ok(Json(LunAdded {

@@ -42,6 +42,7 @@ fn kind(path: &[String], arg: &Arg) -> Option<Kind> {
         "snapshot",
         "schedule",
         "backup",
+        "gateway",
     ]
     .contains(&noun);
     let is_cluster = ["cluster", "vm"].contains(&noun);

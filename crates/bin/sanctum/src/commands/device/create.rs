@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use api::config::{CacheMode, Naa, Provisioning, ReservationsBy};
+use api::gateway::NewRbd;
 use api::request::{NewBacking, NewDevice, NewImage};
 use clap::{ArgAction, Args, Subcommand};
 
 use super::{Mode, Owner, Space, depth};
+use crate::commands::gateway::CephFlags;
 use crate::failure::Failure;
 use crate::size;
 
@@ -61,6 +63,36 @@ pub(crate) enum Create {
         #[arg(long)]
         path: PathBuf,
     },
+    /// Create a device backed by a new or existing RBD image in a Ceph cluster
+    #[command(after_help = "Examples:\n  \
+        sanctum device create rbd disk1 --pool rbd --size 100G --keyring /etc/ceph/ceph.client.sanctum.keyring\n  \
+        sanctum device create rbd old --pool rbd --image vm-100-disk-0")]
+    Rbd(Box<Rbd>),
+}
+
+/// An RBD image.
+#[derive(Args, Debug)]
+pub(crate) struct Rbd {
+    /// Name of the new device
+    name: String,
+    /// Ceph pool of the image
+    #[arg(long)]
+    pool: String,
+    /// Image name (default: NAME)
+    #[arg(long)]
+    image: Option<String>,
+    /// Create the image with this size, such as 100G; omit it to use an existing image
+    #[arg(long, value_parser = size::positive)]
+    size: Option<u64>,
+    #[command(flatten)]
+    ceph: CephFlags,
+    #[arg(long, value_parser = block_size, help = block_size_help())]
+    block_size: Option<u32>,
+    /// Reject writes
+    #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
+    read_only: bool,
+    #[command(flatten)]
+    common: Common,
 }
 
 /// An image file.
@@ -158,6 +190,7 @@ impl Create {
     pub(super) fn into_device(self) -> Result<NewDevice, Failure> {
         match self {
             Self::Image(image) => image.into_device(),
+            Self::Rbd(rbd) => rbd.into_device(),
             Self::Block {
                 name,
                 path,
@@ -208,6 +241,20 @@ impl Image {
             force_raw: self.force_raw,
             ..self.common.device(self.name, NewBacking::Image(image))
         })
+    }
+}
+
+impl Rbd {
+    fn into_device(self) -> Result<NewDevice, Failure> {
+        let rbd = NewRbd {
+            pool: self.pool,
+            image: self.image,
+            size: self.size,
+            block_size: self.block_size,
+            read_only: self.read_only,
+            ceph: self.ceph.read()?,
+        };
+        Ok(self.common.device(self.name, NewBacking::Rbd(rbd)))
     }
 }
 

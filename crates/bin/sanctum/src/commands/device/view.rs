@@ -89,11 +89,15 @@ pub(super) fn show(context: &Context, view: &DeviceView) -> Result<(), Failure> 
         "1 (synchronous)".to_owned()
     };
     let path = device.backing.path().map(|path| path.display().to_string());
+    let storage = match &device.backing {
+        Backing::Rbd { pool, image, .. } => ("image", format!("{pool}/{image}")),
+        _ => ("path", path.unwrap_or_default()),
+    };
     let mut fields = vec![
         ("name", device.name.clone()),
         ("type", kind(&device.backing).to_owned()),
         ("state", state(view)),
-        ("path", path.unwrap_or_default()),
+        storage,
         ("size", bytes(view)),
         ("cache", device.cache.to_string()),
         ("queue depth", queue),

@@ -1,0 +1,130 @@
+//! Runs blocking Ceph calls with a timeout. A call that times out keeps its thread and may still take effect.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::{Code, Problem, Secret};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+
+use super::Admin;
+use crate::shared::Object;
+use crate::{errors, limits};
+
+#[derive(Debug)]
+pub(super) struct CephCalls {
+    threads: Arc<Semaphore>,
+    /// The last call on the shared object that timed out.
+    stalled: Mutex<Option<AbortHandle>>,
+    disconnected_since: Mutex<Option<Instant>>,
+}
+
+impl Default for CephCalls {
+    fn default() -> Self {
+        Self {
+            threads: Arc::new(Semaphore::new(limits::CEPH_CALLS_MAX)),
+            stalled: Mutex::default(),
+            disconnected_since: Mutex::default(),
+        }
+    }
+}
+
+impl CephCalls {
+    async fn run<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+        on_timeout: impl FnOnce(AbortHandle),
+    ) -> Result<T, Problem> {
+        let permit = Arc::clone(&self.threads).try_acquire_owned();
+        let permit = permit.map_err(|_| unavailable("too many requests are waiting for it"))?;
+        let mut call = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        });
+        let Ok(done) = timeout(limit, &mut call).await else {
+            on_timeout(call.abort_handle());
+            return Err(Problem {
+                code: Code::TimedOut,
+                ..unavailable(&format!("no response within {} s", limit.as_secs()))
+            });
+        };
+        done.map_err(|error| tasks::internal(&error))?
+    }
+}
+
+impl Admin {
+    /// Runs blocking Ceph calls for at most `limit`.
+    pub async fn call_ceph<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        self.0.ceph.run(limit, work, drop).await
+    }
+
+    /// The gateway's connection to Ceph. Waits briefly for a gateway that is starting, and fails at once if Ceph is
+    /// known not to respond.
+    pub async fn ceph_client(&self) -> Result<ceph::Client, Problem> {
+        if self
+            .0
+            .ceph
+            .stalled
+            .lock()
+            .as_ref()
+            .is_some_and(|call| !call.is_finished())
+        {
+            return Err(unavailable("it does not respond"));
+        }
+        let service = self.san().running().ok_or_else(errors::no_ceph)?;
+        let mut ticks = tasks::ticks(limits::CEPH_RETRY_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let mut since = self.0.ceph.disconnected_since.lock();
+            if let Ok(client) = service.ceph() {
+                *since = None;
+                return Ok(client);
+            }
+            let now = tasks::now();
+            if now - *since.get_or_insert(now) > limits::SHARED_CALL_TIME_MAX {
+                let error = service.gateways().ok_or_else(errors::no_ceph)?.ceph_error;
+                return Err(unavailable(
+                    error.as_deref().unwrap_or("this gateway is not connected"),
+                ));
+            }
+        }
+    }
+
+    /// Runs blocking calls on the shared object of this host's group.
+    pub async fn call_shared<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Object) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let settings = self
+            .current()?
+            .document
+            .iscsi
+            .ceph
+            .clone()
+            .ok_or_else(errors::no_ceph)?;
+        let secret = Secret::new(
+            self.secret_of(&settings.secret)
+                .ok_or_else(errors::no_ceph)?,
+        );
+        let client = self.ceph_client().await?;
+        let work = move || work(&Object::open(&client, &settings, &secret)?);
+        let calls = &self.0.ceph;
+        calls
+            .run(limits::SHARED_CALL_TIME_MAX, work, |call| {
+                *calls.stalled.lock() = Some(call)
+            })
+            .await
+    }
+}
+
+fn unavailable(reason: &str) -> Problem {
+    Problem::new(Code::Busy, format!("Ceph is unavailable: {reason}"))
+        .next("check `ceph status` and `sanctum gateway status`, then try again")
+}

@@ -1,0 +1,137 @@
+//! A gateway's local names. The other gateways use them to refuse a change that this gateway could not apply.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::{Code, Problem};
+use aws_lc_rs::digest::{SHA256, digest};
+use san_config::Target;
+use san_config::info::hex;
+use serde::{Deserialize, Serialize};
+use settings::Document;
+
+use super::SecretLookup;
+use super::settings::Shared;
+
+/// A gateway's entry in the shared object. It also reserves the gateway's number.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Member {
+    /// Gateway name.
+    pub name: String,
+    devices: BTreeSet<String>,
+    targets: BTreeSet<String>,
+    /// Hashes of the secrets of the local CHAP accounts, by user name.
+    accounts: BTreeMap<String, String>,
+    portals: BTreeSet<String>,
+    /// The devices that a schedule uses.
+    scheduled: BTreeSet<String>,
+}
+
+impl Member {
+    /// The entry for the gateway with these settings.
+    pub fn of(name: &str, document: &Document, secret: SecretLookup<'_>) -> Self {
+        let config = &document.iscsi;
+        let shared = Shared::of(config, secret);
+        let devices = config
+            .devices
+            .iter()
+            .filter(|device| !device.backing.is_rbd());
+        let targets = config.targets.iter().filter(|target| !target.shared);
+        let accounts = config
+            .accounts
+            .iter()
+            .filter(|account| !shared.accounts.contains_key(&account.user));
+        Self {
+            name: name.to_owned(),
+            devices: devices.map(|device| device.name.clone()).collect(),
+            targets: targets.map(|target| target.name.clone()).collect(),
+            accounts: accounts
+                .filter_map(|account| Some((account.user.clone(), hash(&secret(&account.secret)?))))
+                .collect(),
+            portals: config
+                .portals
+                .iter()
+                .map(|portal| portal.name.clone())
+                .collect(),
+            scheduled: document
+                .schedules
+                .iter()
+                .flat_map(|schedule| schedule.devices.clone())
+                .collect(),
+        }
+    }
+
+    /// Refuses a change of the shared settings that conflicts with this gateway's local settings.
+    pub fn check(&self, old: &Shared, new: &Shared) -> Result<(), Problem> {
+        let gateway = &self.name;
+        let differs = |user: &&String| {
+            self.accounts
+                .get(*user)
+                .is_some_and(|local| *local != hash(new.accounts[*user].expose()))
+        };
+        for (kind, name) in [
+            (
+                "device",
+                added(&old.devices, &new.devices).find(|name| self.devices.contains(*name)),
+            ),
+            (
+                "target",
+                added(&old.targets, &new.targets).find(|name| self.targets.contains(*name)),
+            ),
+            (
+                "CHAP account",
+                added(&old.accounts, &new.accounts).find(differs),
+            ),
+        ] {
+            if let Some(name) = name {
+                let what = format!(
+                    "cannot share {kind} {name}: gateway {gateway} has a local {kind} with that name"
+                );
+                return Err(Problem::new(Code::AlreadyExists, what).next(format!(
+                    "choose another name, or delete the {kind} on {gateway}"
+                )));
+            }
+        }
+        if let Some(name) =
+            added(&new.devices, &old.devices).find(|name| self.scheduled.contains(*name))
+        {
+            let what =
+                format!("cannot delete device {name}: a schedule on gateway {gateway} uses it");
+            return Err(Problem::new(Code::InUse, what)
+                .next(format!("change or delete the schedule on {gateway}")));
+        }
+        for (name, target) in &new.targets {
+            if old.targets.get(name) != Some(target)
+                && let Some(portal) = portals(target).find(|portal| !self.portals.contains(*portal))
+            {
+                let what = format!(
+                    "shared target {name} refers to portal {portal}, which does not exist on gateway {gateway}"
+                );
+                return Err(Problem::new(Code::Refused, what).next(format!(
+                    "create a portal with that name on {gateway} with `sanctum portal create`"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn hash(secret: &str) -> String {
+    hex(digest(&SHA256, secret.as_bytes()).as_ref())
+}
+
+fn added<'a, T>(
+    old: &BTreeMap<String, T>,
+    new: &'a BTreeMap<String, T>,
+) -> impl Iterator<Item = &'a String> {
+    new.keys().filter(|name| !old.contains_key(*name))
+}
+
+fn portals(target: &Target) -> impl Iterator<Item = &String> {
+    let rules = target.access.iter().filter_map(|rule| rule.portal.as_ref());
+    let redirects = target
+        .redirects
+        .iter()
+        .filter_map(|redirect| redirect.portal.as_ref());
+    target.portals.iter().chain(rules).chain(redirects)
+}

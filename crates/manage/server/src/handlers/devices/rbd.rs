@@ -1,0 +1,403 @@
+//! Creates RBD devices, and deletes their images.
+
+use api::gateway::{CephAccess, NewRbd};
+use api::health::DeviceTask;
+use api::people::UserRole;
+use api::view::{Applied, DeviceState};
+use api::{Code, Problem};
+use changes::shared::{Shared, membership};
+use changes::{Admin, By, errors, new_key};
+use san_config::{Backing, Device};
+use settings::Document;
+
+use super::{find, free_name, insert, needs, take};
+use crate::ceph_access::{Access, retry};
+use crate::{limits, snapshots};
+
+/// The location of an RBD image.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct ImageName {
+    pool: String,
+    image: String,
+}
+
+impl ImageName {
+    pub(super) fn of(device: &Device) -> Option<Self> {
+        let Backing::Rbd { pool, image, .. } = device.backing.clone() else {
+            return None;
+        };
+        Some(Self { pool, image })
+    }
+
+    /// Deletes the image as soon as all gateways have closed it.
+    async fn delete(&self, admin: &Admin, client: &ceph::Client) -> Result<(), Problem> {
+        let deleted = retry(Code::InUse, limits::RBD_CLOSE_TIME_MAX, || async {
+            // A device that was created meanwhile may not have opened the image yet.
+            let current = admin.current()?;
+            if let Some(user) = current
+                .document
+                .iscsi
+                .devices
+                .iter()
+                .find(|device| Self::of(device).as_ref() == Some(self))
+            {
+                return Err(Problem::new(
+                    Code::Refused,
+                    format!("device {} uses it", user.name),
+                ));
+            }
+            let (client, Self { pool, image }) = (client.clone(), self.clone());
+            let remove = move || match client
+                .pool(&pool)
+                .and_then(|pool| pool.remove_image(&image))
+            {
+                Err(ceph::Error::NoImage { .. } | ceph::Error::NoPool { .. }) => Ok(()),
+                removed => removed.map_err(errors::ceph),
+            };
+            admin.call_ceph(limits::RBD_DELETE_TIME_MAX, remove).await
+        });
+        let Self { pool, image } = self;
+        deleted.await.map_err(|problem| {
+            Problem::new(
+                problem.code,
+                format!(
+                    "the deletion of RBD image {pool}/{image} has not completed: {}",
+                    problem.what
+                ),
+            )
+            .next(format!(
+                "if `rbd ls {pool}` keeps listing the image, delete it with `rbd rm {pool}/{image}`"
+            ))
+        })
+    }
+}
+
+/// Deletes a device, then its image, and then this host's copy of its encryption key.
+pub(super) async fn remove_with_image(
+    admin: Admin,
+    by: By,
+    name: String,
+    image: ImageName,
+) -> Result<Applied, Problem> {
+    needs(
+        &by,
+        UserRole::Administrator,
+        "delete an RBD image",
+        "delete the device without --delete-file, or ask an administrator",
+    )?;
+    admin.expected(&by)?;
+    let edit = {
+        let (admin, name, image) = (admin.clone(), name.clone(), image.clone());
+        move |document: &mut Document| {
+            let device = find(document, &name)?.clone();
+            if ImageName::of(&device) != Some(image) {
+                return Err(Problem::new(
+                    Code::GenerationConflict,
+                    format!("device {name} was replaced by another request"),
+                )
+                .next("check the device, then try again"));
+            }
+            snapshots::check_device_removal(&admin, &name, true)?;
+            take(admin.paths(), document, &name, false)?;
+            Ok(device.encryption)
+        }
+    };
+    // A request that will be refused must not remove the snapshots that backups are based on.
+    let (dry_run, device) = (edit.clone(), name.clone());
+    admin
+        .look(|admin| dry_run(&mut admin.current()?.document.clone()))
+        .await?;
+    let client = admin.ceph_client().await?;
+    snapshots::call(&admin, |service| async move {
+        service.prepare_image_removal(&device).await
+    })
+    .await?;
+    let changed = admin
+        .edit(by, format!("delete device {name} and its RBD image"), edit)
+        .await?;
+    image
+        .delete(&admin, &client)
+        .await
+        .map_err(|problem| problem.detail(format!("device {name} was deleted")))?;
+    let applied = changed.applied();
+    if let Some(key) = changed.value {
+        let dropped = admin.alone_at_last(|admin| async move {
+            let current = admin.current()?;
+            if current
+                .document
+                .iscsi
+                .devices
+                .iter()
+                .all(|device| device.encryption.as_ref() != Some(&key))
+            {
+                admin.drop_key(&name, key).await;
+            }
+            Ok(())
+        });
+        dropped.await?;
+    }
+    Ok(applied)
+}
+
+/// Waits until a gateway serves a new device.
+pub(super) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<(), Problem> {
+    let ready = || async {
+        let live = admin
+            .san()
+            .devices()
+            .into_iter()
+            .find(|live| live.name == name);
+        let Some(DeviceState::NotReady { reason }) = live.map(|live| live.state) else {
+            return Ok(());
+        };
+        let luns = admin.san().gateways().unwrap_or_default().luns;
+        let error = luns
+            .into_iter()
+            .find(|lun| lun.device == name)
+            .and_then(|lun| lun.error);
+        let code = if error.is_some() {
+            Code::Refused
+        } else {
+            Code::Busy
+        };
+        Err(Problem::new(
+            code,
+            format!("cannot serve device {name}: {}", error.unwrap_or(reason)),
+        )
+        .next("check `sanctum gateway status`, then try again"))
+    };
+    retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, || {
+        retry(Code::Refused, limits::RBD_ERROR_TIME, ready)
+    })
+    .await
+}
+
+/// A device creation whose request has passed all checks.
+struct Creation {
+    admin: Admin,
+    by: By,
+    access: Access,
+    client: ceph::Client,
+    device: Device,
+    name: ImageName,
+    /// Size of the image to create; `None` for an existing image.
+    size: Option<u64>,
+    encrypt: bool,
+}
+
+/// Checks the request against the settings and Ceph, then adds the device in a task.
+pub(super) async fn add(
+    admin: Admin,
+    by: By,
+    device: Device,
+    new: &NewRbd,
+    encrypt: bool,
+) -> Result<DeviceTask, Problem> {
+    let access = Access::resolve(&admin, &new.ceph, &new.pool)?;
+    if new.size.is_none() || new.ceph != CephAccess::default() || access.previous.is_none() {
+        needs(
+            &by,
+            UserRole::Administrator,
+            "set up Ceph or use an existing RBD image",
+            "ask an administrator",
+        )?;
+    }
+    if let (Some(ceph), false) = (&access.previous, access.is_current) {
+        let what = format!(
+            "the Ceph configuration file, user or key differs from this host's settings ({}, client.{})",
+            ceph.conf.display(),
+            ceph.user
+        );
+        return Err(Problem::new(Code::Refused, what).next("a host uses one Ceph cluster: omit --ceph-conf, --ceph-user and --keyring, or change them with `sanctum gateway set`"));
+    }
+    let (planned, added) = (access.clone(), device.clone());
+    let checked = admin.look(move |admin| {
+        let mut document = admin.current()?.document.clone();
+        let secrets = planned.store(&mut document)?;
+        insert(&mut document, added)?;
+        admin
+            .check_with(&document, &secrets)
+            .map_err(|error| errors::settings_refused(&[format!("iscsi.{error}")]))
+    });
+    checked.await?;
+    let client = access.connect(&admin).await?;
+    let name = ImageName {
+        pool: new.pool.clone(),
+        image: new.image.clone().unwrap_or_else(|| device.name.clone()),
+    };
+    let (running, task) = admin
+        .tasks()
+        .begin(format!("create device {}", device.name), 0)?;
+    let creation = Creation {
+        admin,
+        by,
+        access,
+        client,
+        device,
+        name,
+        size: new.size,
+        encrypt,
+    };
+    tokio::spawn(async move { running.end(Box::pin(creation.run()).await) });
+    Ok(DeviceTask {
+        task,
+        warning: None,
+    })
+}
+
+impl Creation {
+    /// Returns the settings revision. A failure removes the device and a new image again.
+    async fn run(mut self) -> Result<u64, Problem> {
+        match self.size {
+            Some(size) => self.create_image(size).await?,
+            // The owner of a device that was just deleted holds the lock for a moment.
+            None => {
+                self.device =
+                    retry(Code::InUse, limits::RBD_ERROR_TIME, || self.inspect_image()).await?
+            }
+        }
+        let (problem, is_added) = match self.add_device().await {
+            Ok(generation) => match wait_until_ready(&self.admin, &self.device.name).await {
+                Ok(()) => return Ok(generation),
+                Err(problem) => (problem, true),
+            },
+            Err(problem) => (problem, false),
+        };
+        Err(match self.undo(is_added).await {
+            Ok(()) => problem,
+            Err(left) => problem.detail(format!("the device or its image may remain; check `sanctum device list` and `rbd ls {}`: {left}", self.name.pool)),
+        })
+    }
+
+    async fn create_image(&self, size: u64) -> Result<(), Problem> {
+        let (client, ImageName { pool, image }) = (self.client.clone(), self.name.clone());
+        let create = move || {
+            client
+                .pool(&pool)
+                .and_then(|pool| pool.create_image(&image, size))
+                .map_err(errors::ceph)
+        };
+        let created = self
+            .admin
+            .call_ceph(limits::CEPH_CALL_TIME_MAX, create)
+            .await;
+        created.map_err(|problem| match problem.code {
+            Code::AlreadyExists => problem
+                .next("omit --size to use the existing image, or choose another name with --image"),
+            Code::TimedOut => problem.detail("Ceph may still create the empty image"),
+            _ => problem,
+        })
+    }
+
+    /// Returns the device with the size and the encryption key of the existing image.
+    async fn inspect_image(&self) -> Result<Device, Problem> {
+        let (admin, client, name, mut device) = (
+            self.admin.clone(),
+            self.client.clone(),
+            self.name.clone(),
+            self.device.clone(),
+        );
+        let inspect = move || {
+            let pool = client.pool(&name.pool).map_err(errors::ceph)?;
+            let image = pool
+                .open_image(&name.image, true)
+                .map_err(|error| match error {
+                    ceph::Error::NoImage { .. } => errors::ceph(error).next(format!(
+                        "give --size to create the image, or check the name with `rbd ls {}`",
+                        name.pool
+                    )),
+                    _ => errors::ceph(error),
+                })?;
+            if let Some(owner) = image.lock_owner().map_err(errors::ceph)? {
+                let image = format!("{}/{}", name.pool, name.image);
+                return Err(errors::ceph(ceph::Error::Locked { image, owner }));
+            }
+            if let Backing::Rbd { size, .. } = &mut device.backing {
+                *size = image.size().map_err(errors::ceph)?;
+            }
+            device.encryption = admin.rbd_key_of(&pool, &image.id().map_err(errors::ceph)?)?;
+            Ok(device)
+        };
+        let device: Device = self
+            .admin
+            .call_ceph(limits::CEPH_CALL_TIME_MAX, inspect)
+            .await?;
+        if self.encrypt && device.encryption.is_none() {
+            return Err(Problem::new(
+                Code::Refused,
+                "cannot encrypt an existing RBD image: its data would become unreadable",
+            )
+            .next("create a new image with --size and --encrypt, and copy the data to it"));
+        }
+        Ok(device)
+    }
+
+    async fn add_device(&self) -> Result<u64, Problem> {
+        let (stored, access, mut device) =
+            (self.admin.clone(), self.access.clone(), self.device.clone());
+        let needs_key = self.encrypt && device.encryption.is_none();
+        let what = format!("create device {}", device.name);
+        let edit = move |document: &mut Document| {
+            let mut secrets = access.store(document)?;
+            if needs_key {
+                let name = free_name(document, &format!("disk-key.{}", device.name), |name| {
+                    stored.has_secret(name)
+                });
+                secrets.push((name.clone(), new_key()?));
+                device.encryption = Some(name);
+            }
+            Ok((insert(document, device)?, secrets))
+        };
+        Ok(self
+            .admin
+            .edit_with_secrets(self.by.clone(), what, edit)
+            .await?
+            .generation)
+    }
+
+    async fn undo(&self, is_added: bool) -> Result<(), Problem> {
+        if is_added {
+            let (name, is_first) = (self.device.name.clone(), self.access.previous.is_none());
+            let by = By {
+                expect: None,
+                ..self.by.clone()
+            };
+            let removed = self.admin.edit(
+                by,
+                format!("undo the creation of device {name}"),
+                move |document| {
+                    let devices = &mut document.iscsi.devices;
+                    devices.retain(|device| device.name != name);
+                    if is_first && !devices.iter().any(|device| device.backing.is_rbd()) {
+                        document.iscsi.ceph = None;
+                    }
+                    Ok(())
+                },
+            );
+            removed.await?;
+        }
+        if self.size.is_none() {
+            return Ok(());
+        }
+        // A change that failed on this host may have reached Ceph.
+        let shared = self
+            .admin
+            .call_shared(|object| object.settings(&object.read()?));
+        let shared = if membership(&self.admin.current()?.document).is_some() {
+            shared.await?
+        } else {
+            None
+        };
+        if shared
+            .iter()
+            .flat_map(Shared::devices)
+            .any(|device| ImageName::of(device).as_ref() == Some(&self.name))
+        {
+            return Err(Problem::new(
+                Code::InUse,
+                "the shared settings contain the device",
+            ));
+        }
+        self.name.delete(&self.admin, &self.client).await
+    }
+}

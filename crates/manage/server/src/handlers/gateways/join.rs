@@ -1,0 +1,249 @@
+//! The join token, and joining a gateway group with it.
+
+use std::collections::BTreeMap;
+
+use api::gateway::{GatewayToken, JoinGatewayGroup};
+use api::view::Applied;
+use api::{Code, Problem, Secret};
+use axum::Json;
+use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use changes::shared::{Member, Object, Shared, membership};
+use changes::{Admin, By, errors};
+use san_config::Ceph;
+use san_config::limits::GATEWAYS_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::entry;
+use super::membership::{no_group, refuse_member, set_addresses, wait_until_up};
+use crate::ceph_access::{Access, retry};
+use crate::extract::Body;
+use crate::handlers::settings::traced;
+use crate::limits;
+use crate::response::Answer;
+
+const TOKEN_PREFIX: &str = "gateway1.";
+
+#[derive(Deserialize, Serialize)]
+struct Token {
+    group: String,
+    pool: String,
+    secret: Secret,
+}
+
+impl Token {
+    fn parse(text: &str) -> Option<Self> {
+        let text: String = user_text::trim(text).split_whitespace().collect();
+        serde_json::from_slice(
+            &URL_SAFE_NO_PAD
+                .decode(text.strip_prefix(TOKEN_PREFIX)?)
+                .ok()?,
+        )
+        .ok()
+    }
+}
+
+pub(super) async fn token(State(admin): State<Admin>, by: By) -> Answer<GatewayToken> {
+    admin.expected(&by)?;
+    let Ceph {
+        group,
+        pool,
+        secret,
+        ..
+    } = membership(&admin.current()?.document)
+        .ok_or_else(no_group)?
+        .clone();
+    let secret = Secret::new(admin.secret_of(&secret).ok_or_else(no_group)?);
+    let entry = entry(
+        "gateway-token-shown",
+        &group,
+        "read the join token of the gateway group".to_owned(),
+    );
+    admin.audit(&by, &entry, None);
+    traced(&admin, &entry).await?;
+    let json = serde_json::to_vec(&Token {
+        group,
+        pool,
+        secret,
+    })
+    .map_err(|error| tasks::internal(&error))?;
+    let token = Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)));
+    Ok(Json(GatewayToken { token }))
+}
+
+pub(super) async fn join(
+    State(admin): State<Admin>,
+    by: By,
+    Body(request): Body<JoinGatewayGroup>,
+) -> Answer<Applied> {
+    let token = Token::parse(request.token.expose()).ok_or_else(|| {
+        Problem::new(Code::InvalidRequest, "invalid join token")
+            .next("copy the whole output of `sanctum gateway token` from a gateway of the group")
+    })?;
+    let current = admin.current()?;
+    refuse_member(&current.document)?;
+    if current.document.iscsi.ceph.is_some() {
+        return Err(Problem::new(Code::Refused, "cannot join the group: this host already uses Ceph on its own")
+            .next("delete its RBD devices (the images are kept), run `sanctum gateway leave`, join, and add the images again").into());
+    }
+    let mut access = Access::resolve(&admin, &request.ceph, &token.pool)?;
+    (access.settings.group, access.group_secret) = (token.group, token.secret);
+    access.settings.name = request.name.unwrap_or(access.settings.name);
+    set_addresses(&mut access, request.addresses)?;
+    let client = access.connect(&admin).await?;
+    wait_until_down(&admin, &client, &access.settings).await?;
+
+    let joining = Joining { client, access };
+    let member = Member::of(&joining.access.settings.name, &current.document, &|name| {
+        admin.secret_of(name)
+    });
+    let reserved = retry(Code::GenerationConflict, limits::CEPH_CALL_TIME_MAX, || {
+        let (joining, member) = (joining.clone(), member.clone());
+        admin.call_ceph(limits::CEPH_CALL_TIME_MAX, move || joining.reserve(&member))
+    });
+    let Reservation {
+        number,
+        is_new,
+        shared,
+    } = reserved.await?;
+    let (mut access, stored) = (joining.access.clone(), admin.clone());
+    access.settings.number = number;
+    let what = format!("join a gateway group as {}", member.name);
+    let changed = admin.edit_with_secrets(by, what, move |document| {
+        let mut secrets = access.store(document)?;
+        secrets.extend(shared.merge_into(&mut document.iscsi, &|name| stored.secret_of(name))?);
+        Ok(((), secrets))
+    });
+    let changed = changed.await;
+    if changed.is_err() && is_new {
+        // If this fails, the next join with this name reuses the entry.
+        let release = move || joining.object()?.remove_member(&member.name);
+        let _ = admin.call_ceph(limits::CEPH_CALL_TIME_MAX, release).await;
+    }
+    let applied = changed?.applied();
+    wait_until_up(&admin).await?;
+    Ok(Json(applied))
+}
+
+/// Refuses the name of a running gateway. A dead gateway keeps its heartbeat record until another gateway evicts it.
+/// If all gateways are dead, the records stay, but the group's object does not change.
+async fn wait_until_down(
+    admin: &Admin,
+    client: &ceph::Client,
+    settings: &Ceph,
+) -> Result<(), Problem> {
+    let read = || {
+        let (
+            client,
+            Ceph {
+                pool, group, name, ..
+            },
+        ) = (client.clone(), settings.clone());
+        admin.call_ceph(limits::CEPH_CALL_TIME_MAX, move || {
+            let pool = client.pool(&pool).map_err(errors::ceph)?;
+            let gateways = iscsi_target::gateway_numbers(&pool, &group)
+                .map_err(|error| errors::service(&error))?;
+            let has_heartbeat = gateways
+                .iter()
+                .any(|(other, _, heartbeat)| *other == name && *heartbeat);
+            let records = has_heartbeat.then(|| pool.read_map(&format!("sanctum.group.{group}")));
+            records.transpose().map_err(errors::ceph)
+        })
+    };
+    let first = read().await?;
+    let evicted = retry(
+        Code::AlreadyExists,
+        limits::GATEWAY_EVICTION_WAIT,
+        || async {
+            match read().await? {
+                None => Ok(()),
+                Some(_) => Err(Problem::new(
+                    Code::AlreadyExists,
+                    format!(
+                        "cannot join as {}: a gateway with that name is running",
+                        settings.name
+                    ),
+                )
+                .next("choose another name with --name")),
+            }
+        },
+    );
+    match evicted.await {
+        Err(problem) if problem.code == Code::AlreadyExists && read().await? == first => Ok(()),
+        evicted => evicted,
+    }
+}
+
+#[derive(Clone)]
+struct Joining {
+    client: ceph::Client,
+    access: Access,
+}
+
+struct Reservation {
+    number: u16,
+    /// False if the host replaces a gateway with the same name.
+    is_new: bool,
+    shared: Shared,
+}
+
+impl Joining {
+    fn object(&self) -> Result<Object, Problem> {
+        Object::open(
+            &self.client,
+            &self.access.settings,
+            &self.access.group_secret,
+        )
+    }
+
+    /// Reserves a gateway number and reads the shared settings. Blocks.
+    fn reserve(&self, member: &Member) -> Result<Reservation, Problem> {
+        let Ceph { pool, group, .. } = &self.access.settings;
+        let object = self.object()?;
+        let seen = object.read()?;
+        let shared = object.settings(&seen)?.ok_or_else(|| {
+            Problem::new(
+                Code::NotFound,
+                format!("gateway group {group} does not exist in pool {pool}"),
+            )
+            .next("check that --ceph-conf names the group's Ceph cluster")
+        })?;
+        let pool = self.client.pool(pool).map_err(errors::ceph)?;
+        let gateways =
+            iscsi_target::gateway_numbers(&pool, group).map_err(|error| errors::service(&error))?;
+        let mut names: BTreeMap<_, _> = gateways
+            .into_iter()
+            .map(|(name, number, _)| (number, name))
+            .collect();
+        names.extend(
+            object
+                .members(&seen)?
+                .into_iter()
+                .map(|(number, member)| (number, member.name)),
+        );
+        let find = |name| (1..=GATEWAYS_MAX).find(|number| names.get(number) == name);
+        let earlier = find(Some(&member.name));
+        let number = earlier.or_else(|| find(None)).ok_or_else(|| {
+            Problem::new(
+                Code::Refused,
+                format!(
+                    "cannot join the group: it has reached the limit of {GATEWAYS_MAX} gateways"
+                ),
+            )
+            .next("remove a gateway with `sanctum gateway remove`")
+        })?;
+        if earlier.is_none() && !object.set_member(&seen, number, member)? {
+            return Err(Problem::new(
+                Code::GenerationConflict,
+                "another host is joining the group",
+            )
+            .next("try again"));
+        }
+        Ok(Reservation {
+            number,
+            is_new: earlier.is_none(),
+            shared,
+        })
+    }
+}
