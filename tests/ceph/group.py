@@ -10,7 +10,7 @@ from typing import Any
 
 from ceph import cluster, network
 from ceph.cluster import POOL, Ceph
-from harness import ports, programs, wait
+from harness import isolation, ports, programs, wait
 from harness.model import MIB, Device, Lun, Target
 from harness.sanctum import SanctumServer
 from initiator.session import Session
@@ -42,8 +42,9 @@ class Gateway(SanctumServer):
     def __repr__(self) -> str:
         return self.name
 
-    def command(self) -> list[str]:
-        return self.node.words(super().command()) if self.node else super().command()
+    def start(self, seconds: float = SECONDS) -> None:
+        with isolation.named_network(self.node.namespace) if self.node else contextlib.nullcontext():
+            super().start(seconds)
 
     @property
     def portal(self) -> str:
@@ -102,7 +103,7 @@ class Group:
     def join(self, gateway: Gateway) -> None:
         """Starts a host with an empty data directory and makes it a member."""
         members = self.running()
-        gateway.start(SECONDS)
+        gateway.start()
         verb = ["join", members[0].cli.run("gateway", "token")["token"]] if members else ["create", "--pool", POOL]
         gateway.cli.run("gateway", *verb, "--name", gateway.name, "--address", gateway.link, *self.ceph.flags)
 

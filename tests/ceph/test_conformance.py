@@ -29,8 +29,6 @@ class Bench(conformance.Bench):
 
 
 def expected(test):
-    if test.startswith("WriteAtomic16."):
-        return "skipped"  # An rbd device does not offer WRITE ATOMIC.
     return "impossible" if test in IMPOSSIBLE else "passed"
 
 

@@ -12,6 +12,7 @@ from ceph.load import attentions
 from harness import ports, wait
 from harness.model import MIB
 from harness.server import NoServer
+from initiator import reservations as pr
 from initiator import scsi, telling
 from initiator.session import LUN_RESET, discover
 from wire import test_reservation_matrix as matrix
@@ -118,6 +119,21 @@ def test_compare_and_write_counters_are_exact(group, blocks):
     assert all(read(session, 0, blocks) == counter(3 * increments) for session in sessions)
 
 
+def test_registrations_name_the_ports_of_other_gateways(group):
+    """ALL_TG_PT and REGISTER AND MOVE."""
+    target = group.disk(group.gateways[0])
+    first, heir = (group.log_in(gateway, target) for gateway in group.gateways[1:])
+    first.run(pr.out_cdb(pr.REGISTER, 0, 24), out=pr.out_list(0, 5, flags=4)).good()
+    pr.reserve(first, 5, pr.WRITE_EXCLUSIVE_REGISTRANTS).good()
+    for gateway in group.gateways[::2]:
+        write(group.log_in(gateway, target, first.options.initiator, isid=first.options.isid), 0, pattern(512)).good()
+    write(heir, 0, pattern(512)).conflict()
+    port = int.from_bytes(designators(heir)[1, 4], "big")
+    pr.register_and_move(first, 5, 6, port, pr.transport_id(heir.options.initiator, heir.options.isid)).good()
+    write(heir, 0, pattern(512)).good()
+    assert [(each.key, each.port) for each in pr.read_full_status(first) if each.holder] == [(6, port)]
+
+
 class Spread(NoServer):
     """The group as the server of a wire case: disks are RBD images, and each session uses the next gateway."""
 
@@ -140,7 +156,6 @@ CASES = [
     windows.test_validation_sequence,
     windows.test_simultaneous_failover,
     matrix.test_5_13_1_every_command_of_a_disk,
-    matrix.test_7_6_4_6_transport_ids_of_both_formats,
     reservations.test_types_by_command_and_role,
 ]
 

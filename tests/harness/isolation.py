@@ -51,6 +51,13 @@ def private_network() -> contextlib.AbstractContextManager[None]:
 
 
 @contextlib.contextmanager
+def named_network(name: str) -> Iterator[None]:
+    """Runs the block in a namespace of `ip netns`."""
+    with open(f"/run/netns/{name}", "rb") as namespace, _network(namespace.fileno()):
+        yield
+
+
+@contextlib.contextmanager
 def downloading(cache: Path) -> Iterator[None]:
     """Runs the block in the host's network, as the only process that fills the directory `cache`."""
     cache.parent.mkdir(parents=True, exist_ok=True)

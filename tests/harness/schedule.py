@@ -23,6 +23,8 @@ LONG = (
     "cluster/test_failover.py::*",
     "cluster/test_faults.py::test_networks_are_cut",
     "cluster/test_faults.py::test_services_are_killed",
+    "cluster/test_gateways.py::test_long_*",
+    "hostile/test_gateways.py::test_long_*",
     "cluster/test_guest_disks.py::*",
     "cluster/test_machines.py::test_a_machine_goes_on_from_its_memory",
     "cluster/test_machines.py::test_a_paused_machine_moves",
