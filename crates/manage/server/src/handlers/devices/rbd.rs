@@ -300,7 +300,7 @@ impl Creation {
         let inspect = move || {
             let pool = client.pool(&name.pool).map_err(errors::ceph)?;
             let image = pool
-                .open_image(&name.image, true)
+                .open_image(&name.image, false)
                 .map_err(|error| match error {
                     ceph::Error::NoImage { .. } => errors::ceph(error).next(format!(
                         "give --size to create the image, or check the name with `rbd ls {}`",
