@@ -88,7 +88,8 @@ class Ceph:
         self.directory, self.host, self.osds, self.store = directory, host, osds, store
         self.prefix = list(prefix)
         self.conf = directory / "ceph.conf"
-        #: The key of `USER`. The configuration does not name this file.
+        self.user = USER
+        #: The key of `user`. The configuration does not name this file.
         self.keyring = directory / f"{USER}.keyring"
         #: By name: `mon.a`, `osd.0`, ...
         self.daemons: dict[str, subprocess.Popen[bytes]] = {}
@@ -134,7 +135,7 @@ class Ceph:
     @property
     def flags(self) -> list[str]:
         """The flags with which `sanctum` commands name this cluster and its user."""
-        return ["--ceph-conf", str(self.conf), "--ceph-user", USER, "--keyring", str(self.keyring)]
+        return ["--ceph-conf", str(self.conf), "--ceph-user", self.user, "--keyring", str(self.keyring)]
 
     def run(self, program: str, *words: str) -> bytes:
         """Runs a Ceph tool, such as `rbd` or `rados`, as the administrator and returns its output."""

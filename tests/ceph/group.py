@@ -157,8 +157,9 @@ class Group:
         return target
 
     def move(self, target: Target, owner: Gateway) -> None:
-        """Pins a target's first LUN to a gateway."""
-        owner.cli.run("gateway", "move", target.luns[0].device.name, owner.name)
+        """Pins a target's LUNs to a gateway."""
+        for lun in target.luns:
+            owner.cli.run("gateway", "move", lun.device.name, owner.name)
         self.settle()
 
     def owner(self, target: Target, other_than: Gateway | None = None) -> Gateway:

@@ -91,10 +91,12 @@ class Host:
             (self._unavailable if retryable(result) else self.sessions)[gateway] = session
 
     def _run(self, commands: Sequence[tuple[bytes, bytes]], write: bool) -> list[scsi.Result]:
-        begin = time.monotonic()
+        begin, paths = time.monotonic(), self._writes if write else self._reads
+        # The first retries stay on the same path, unless it has failed.
+        choices = itertools.chain([next(paths)] * 3, paths)
 
         def attempt() -> list[scsi.Result] | None:
-            gateway = next(self._writes if write else self._reads)
+            gateway = next(choices)
             if not (session := self.sessions.get(gateway)):
                 return None
             try:

@@ -5,12 +5,15 @@ import time
 import pytest
 
 from ceph import network
-from ceph.cluster import Ceph
-from ceph.group import SECONDS
+from ceph.cluster import POOL, Ceph
+from ceph.group import SECONDS, Group
 from ceph.load import Load, attentions
 from harness import wait
+from harness.cli import CommandFailed
 from harness.model import MIB
 from initiator import scsi
+from initiator.connection import Silent
+from initiator.session import ABORT_TASK, LUN_RESET
 from wire.support import pattern, read, simple, write
 
 
@@ -87,3 +90,41 @@ def test_long_takeover_waits_for_the_monitor(ceph, group):
         wait.until("the LUN is not ready", not_ready, SECONDS)
         ceph.start("mon.a")
         load.progress()
+
+
+@pytest.mark.parametrize("function", [ABORT_TASK, LUN_RESET], ids=["abort_task", "lun_reset"])
+def test_long_forwarded_write_does_not_land_after_its_abort(ceph, group, function):
+    target = group.disk(group.gateways[0])
+    direct, forwarded = (group.log_in(gateway, target) for gateway in group.gateways)
+    data = pattern(512)
+    with ceph.frozen():
+        task = forwarded.start(scsi.write10(0, 1), out=pattern(512))
+        with pytest.raises(Silent):
+            forwarded.wait(task, 0.5)
+        abort = forwarded.start_manage(function, task=task if function == ABORT_TASK else None)
+        # The write is in the OSD's queue, so the abort cannot complete.
+        with pytest.raises(Silent):
+            forwarded.await_answer(abort, 0.5)
+    assert forwarded.await_answer(abort).bhs[2] == 0
+    for session in (direct, forwarded):
+        attentions(session)
+    write(direct, 0, data).good()
+    assert read(forwarded, 0, 1) == data
+    assert task.result is None
+
+
+def test_long_lun_leaves_a_gateway_that_cannot_open_it(ceph, context):
+    """The second gateway's key has no access to the images' pool."""
+    ceph.create_pool("images")
+    group = Group(ceph, context.directory, context.cleanup, 1)
+    targets = [group.disk(more={"pool": "images"}) for _ in range(2)]
+    caps = ["mon", "profile rbd", "osd", f"profile rbd pool={POOL}"]
+    ceph.keyring.write_bytes(ceph.run("ceph", "auth", "get-or-create", "client.limited", *caps))
+    ceph.user = "limited"
+    first, limited = group.gateways[0], group.add()
+    session = group.log_in(first, targets[0])
+    with pytest.raises(CommandFailed):
+        first.cli.run("gateway", "move", targets[0].luns[0].device.name, limited.name)
+    attentions(session)
+    write(session, 0, pattern(512)).good()
+    assert all(group.owner(target) is first for target in targets)

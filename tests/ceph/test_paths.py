@@ -7,18 +7,14 @@ from dataclasses import replace
 
 import pytest
 
-from ceph.group import Group, on_ceph
+from ceph.group import Group, rbd_device
 from ceph.load import attentions
 from harness import ports, wait
-from harness.model import MIB
-from harness.server import NoServer
+from harness.model import MIB, Lun, Target
+from initiator import copying, scsi, telling
 from initiator import reservations as pr
-from initiator import scsi, telling
-from initiator.session import LUN_RESET, discover
-from wire import test_reservation_matrix as matrix
-from wire import test_reservations as reservations
-from wire import test_windows as windows
-from wire.support import options, pattern, read, write
+from initiator.session import CLEAR_TASK_SET, LUN_RESET, Session, discover
+from wire.support import calm, options, pattern, read, write
 
 
 @pytest.fixture(scope="module")
@@ -134,42 +130,53 @@ def test_registrations_name_the_ports_of_other_gateways(group):
     assert [(each.key, each.port) for each in pr.read_full_status(first) if each.holder] == [(6, port)]
 
 
-class Spread(NoServer):
-    """The group as the server of a wire case: disks are RBD images, and each session uses the next gateway."""
-
-    def __init__(self, group, owner):
-        super().__init__(group.directory, "", 0)
-        self.group, self.owner, self.turn = group, group.gateways[owner], itertools.cycle(group.gateways)
-
-    def endpoint(self):
-        return next(self.turn).endpoint()
-
-    def add_target(self, target):
-        luns = tuple(replace(lun, device=on_ceph(lun.device)) for lun in target.luns)
-        self.group.move(self.group.serve(replace(target, luns=luns)), self.owner)
-
-    def remove_target(self, name):
-        self.group.gateways[0].remove_target(name)
+def test_single_initiator_target_serves_one_host_in_the_group(group):
+    target = group.serve(Target(ports.iqn("single"), (Lun(1, rbd_device()),), allow_multiple=False))
+    name = ports.iqn("host")
+    sessions = [group.log_in(gateway, target, name) for gateway in group.gateways[:2]]
+    other = Session(group.gateways[2].host, group.gateways[2].port, options(target.name))
+    group.cleanup.callback(other.connection.close)
+    for session in sessions:
+        attentions(other)
+        write(other, 0, pattern(512)).conflict()
+        write(session, 0, pattern(512)).good()
+        session.logout()
+    wait.until("the other initiator may write", lambda: write(other, 0, pattern(512)).status == scsi.GOOD)
 
 
-CASES = [
-    windows.test_validation_sequence,
-    windows.test_simultaneous_failover,
-    matrix.test_5_13_1_every_command_of_a_disk,
-    reservations.test_types_by_command_and_role,
-]
+def test_copy_between_owners_is_refused(group):
+    target = group.serve(Target(ports.iqn("copy"), (Lun(1, rbd_device()), Lun(2, rbd_device()))))
+    for number, owner in enumerate(group.gateways[:2]):
+        group.move(replace(target, luns=target.luns[number:]), owner)
+    session = group.log_in(group.gateways[2], target)
+    calm(session, 2)
+    write(session, 0, pattern(512)).good()
+    devices = [copying.device(copying.name_of(session, lun), 512) for lun in (1, 2)]
+    copying.copy(session, devices, [copying.blocks(0, 0, 1, 0, 1)]).check(copying.COPY_ABORTED)
+    assert read(session, 0, 1, 2) == bytes(512)
 
 
-def name(case):
-    return case.function.__name__.removeprefix("test_")
+@pytest.mark.parametrize("function", [LUN_RESET, CLEAR_TASK_SET], ids=["lun_reset", "clear_task_set"])
+def test_abort_ends_a_write_that_waits_for_data_on_another_gateway(group, function):
+    target = group.disk(group.gateways[0])
+    manager = group.log_in(group.gateways[1], target)
+    writer = group.log_in(group.gateways[2], target, keys={"InitialR2T": "Yes", "ImmediateData": "No"})
+    task = writer.start(scsi.write10(0, 1), out=pattern(512), hold=True)
+    while not task.held:
+        writer.pump()
+    assert manager.manage(function) == 0
+    attentions(writer)
+    writer.supply(task, task.held[0])
+    write(writer, 8, pattern(512)).good()
+    assert read(writer, 0, 1) == bytes(512)
 
 
-@pytest.mark.parametrize("case", CASES, ids=name)
-def test_reservations(group, context, case):
-    case.function(replace(context, server=Spread(group, owner=1)))
+def test_every_gateway_shows_the_holder_of_reserve6(group):
+    target = group.disk(group.gateways[0])
+    session, device = group.log_in(group.gateways[1], target), target.luns[0].device.name
+    session.run(scsi.reserve6()).good()
 
+    def holders():
+        return {gateway.cli.device(device)["live"]["reservations"]["holder"] for gateway in group.gateways}
 
-@pytest.mark.parametrize("owner", [0, 2])
-@pytest.mark.parametrize("case", [*CASES, matrix.test_5_13_7_to_11_every_service_action], ids=name)
-def test_long_reservations(group, context, case, owner):
-    case.function(replace(context, server=Spread(group, owner)))
+    wait.until("all show the holder", lambda: holders() == {session.options.initiator})

@@ -162,8 +162,8 @@ class Server(abc.ABC):
         finally:
             self.remove_target(target.name)
 
-    def endpoint(self) -> tuple[str, int]:
-        """The host and port for a new session."""
+    def endpoint(self, initiator: str) -> tuple[str, int]:
+        """The host and port at which an initiator logs in."""
         return self.host, self.port
 
     def url(self, target: str, lun: int, credentials: str = "", port: int | None = None) -> str:

@@ -58,7 +58,7 @@ def raw_session(
     context: Context, wanted: Options, port: int | None = None, host: str | None = None, source: str | None = None
 ) -> Session:
     """A session that closes when the case ends; unit attentions are left pending."""
-    default_host, default_port = context.server.endpoint()
+    default_host, default_port = context.server.endpoint(wanted.initiator)
     session = Session(host or default_host, port or default_port, wanted, source=source)
     context.cleanup.callback(session.connection.close)
     return session
