@@ -2,5 +2,6 @@
 
 pub(crate) mod cluster;
 pub(crate) mod devices;
+pub(crate) mod gateways;
 pub(crate) mod host;
 pub(crate) mod protection;

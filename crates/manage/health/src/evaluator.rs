@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use crate::capacity::{self, Image, Storage};
 use crate::checks::cluster::Cluster;
 use crate::checks::devices::Devices;
-use crate::checks::host;
 use crate::checks::protection::Protection;
+use crate::checks::{gateways, host};
 use crate::monitor::{Monitor, Snapshot};
 use crate::peers::{HostReport, Peer, Probes};
 use crate::probe::Sweeper;
@@ -262,7 +262,7 @@ impl Evaluator {
         findings: &mut Findings,
     ) -> StorageCapacity {
         let san = self.sources.admin.san();
-        let (config, live) = (san.config(), san.devices());
+        let (config, mut live) = (san.config(), san.devices());
         let measured = self.monitor.measured.lock();
         let previous = &self.previous.report.file_systems;
         let storage = Storage {
@@ -311,6 +311,10 @@ impl Evaluator {
                 .is_some_and(|place| unusable.contains(place))
         });
         let explained = explained.map(|device| device.name.as_str()).collect();
+        if let Some(group) = san.gateways() {
+            let unserved = gateways::check(&group, findings);
+            live.retain(|device| !unserved.contains(&device.name));
+        }
         self.devices.check(
             &live,
             &explained,

@@ -21,6 +21,8 @@ pub const REQUEST_PROBES_MAX: usize = 8;
 pub const REQUEST_PROBE_TIME: Duration = Duration::from_secs(2);
 /// How long a disk error keeps its device's check failing.
 pub const ERROR_MEMORY: Duration = Duration::from_secs(300);
+/// Duration of a heartbeat write to Ceph that is a warning.
+pub const CEPH_SLOW: Duration = Duration::from_millis(250);
 /// How long a resource failure keeps its role's check failing, in milliseconds.
 pub const FAILURE_MEMORY_MS: u64 = 10_000;
 
@@ -90,6 +92,9 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "network-down" | "path-lost" | "storage-unreachable" => (7, 3),
         "attachment-down" | "file-system-error" | "clock-skew" | "role-blocked" => (5, 3),
         "role-failed" => (5, 9),
+        "ceph-slow" | "lun-unavailable" => (11, 3),
+        "gateway-unlinked" | "gateway-settings" => (7, 3),
+        "ceph-unreachable" | "gateway-down" => (3, 3),
         "node-down" | "witness-lost" | "device-failed" | "portal-down" | "branch-cache" => (1, 3),
         "file-system-space" | "snapshot-space" | "link-down" => (0, 3),
         _ => (0, 0),

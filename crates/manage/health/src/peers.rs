@@ -101,7 +101,7 @@ fn targets(state: &State) -> (Vec<(String, Place)>, BTreeSet<SocketAddr>) {
     let sans: BTreeSet<_> = state
         .disks
         .values()
-        .filter_map(|disk| disk.gate.as_ref())
+        .flat_map(cluster::model::Disk::sans)
         .collect();
     let nodes = state
         .nodes

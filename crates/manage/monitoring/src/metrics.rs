@@ -2,6 +2,7 @@
 
 mod branch;
 mod checks;
+mod gateways;
 mod protection;
 
 use std::collections::{HashMap, HashSet};
@@ -59,6 +60,7 @@ struct Metrics {
     devices: Vec<(Labels, DeviceInfo)>,
     sessions: Vec<SessionInfo>,
     portals: Vec<PortalInfo>,
+    gateways: Option<san_config::GroupInfo>,
     cluster: Option<ClusterView>,
     health: Option<Arc<Snapshot>>,
     branch: Option<api::branch::Status>,
@@ -87,6 +89,7 @@ impl Metrics {
                 .collect(),
             sessions: service.sessions(),
             portals: service.portals(),
+            gateways: service.gateways(),
             cluster,
             health,
             branch: admin
@@ -282,6 +285,9 @@ impl Collector for Metrics {
             &generation,
         )?;
         self.san(&mut to)?;
+        if let Some(group) = &self.gateways {
+            gateways::write(group, &mut to)?;
+        }
         if let Some(snapshot) = &self.health {
             checks::write(snapshot, &mut to)?;
             protection::write(&snapshot.protection, &mut to)?;

@@ -214,6 +214,8 @@ impl Cluster<'_> {
             if is_cut_off || note.is_some_and(|note| note.number == Code::DiskWaits.number()) {
                 sans.insert(disk.san.clone().unwrap_or_else(|| first.to_string()));
                 explained.extend(disk.portals.iter().copied());
+                let gateways = disk.gateways.iter();
+                unknown.extend(gateways.map(|name| Group::subject("host-unreachable", name)));
                 unknown.extend(
                     disk.role
                         .iter()
