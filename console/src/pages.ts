@@ -48,6 +48,13 @@ export const pages: Record<string, Page[]> = {
     { path: "/chap", title: "CHAP accounts", help: "san", view: lazy(() => import("./pages/chap")), of: DISKS },
     { path: "/network", title: "Network", help: "san", view: lazy(() => import("./pages/network")), of: DISKS },
     { path: "/sessions", title: "Sessions", help: "san", view: lazy(() => import("./pages/sessions")), of: DISKS },
+    {
+      path: "/gateways",
+      title: "Ceph gateways",
+      help: "ceph",
+      view: lazy(() => import("./pages/gateways")),
+      of: DISKS,
+    },
   ],
   "Data protection": [
     {

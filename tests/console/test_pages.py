@@ -26,6 +26,7 @@ PAGES = {
     "/chap": "Used by",
     "/network": "Interfaces",
     "/sessions": "No sessions",
+    "/gateways": "This host does not use Ceph",
     "/snapshots": "No snapshots",
     "/backups": "No repositories",
     "/disks": "Disks on this host",
@@ -267,7 +268,8 @@ def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, tuple[str
             faults += [f"{path}: {each}" for each in window.barriers()]
             if path in pictures and not dark:
                 window.picture(*pictures[path])
-        faults += window.complaints
+        # The browser logs the 404 of a host without Ceph.
+        faults += window.unforeseen("/api/v1/gateways")
     narrow = people.window("anna", width=400)
     title = ""
     for path in pages:

@@ -301,7 +301,7 @@ function Disks({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
         { title: "Target and LUN", cell: (disk) => <span className="exact">{disk.unit}</span> },
         { title: "Owner", cell: (disk) => disk.owner ?? "None" },
         { title: "Role", cell: (disk) => disk.role ?? "None" },
-        { title: "SAN", cell: (disk) => disk.san ?? "Third-party" },
+        { title: "SAN", cell: (disk) => disk.gateways?.join(", ") || disk.san || "Third-party" },
       ]}
       actions={(disk) =>
         administrator ? [{ title: "Remove", isDanger: true, onClick: () => ask(removal(disk.name)) }] : []

@@ -15,6 +15,7 @@ import { useCapacity } from "../parts/space";
 import {
   CacheFields,
   deviceOf,
+  hasCacheMode,
   KindFields,
   OptionFields,
   PlaceFields,
@@ -56,7 +57,7 @@ function All() {
   return (
     <View
       title="Devices"
-      about="A device is the storage behind a LUN: an image file, a physical disk, a RAM disk or an ISO image."
+      about="A device is the storage behind a LUN: an image file, a physical disk, a Ceph RBD image, a RAM disk or an ISO image."
       actions={operator && <Button onClick={() => setAdding(true)}>Create device</Button>}
     >
       <Answered of={devices}>
@@ -75,7 +76,9 @@ function All() {
               {
                 title: "Size",
                 by: (device) => device.live?.size ?? 0,
-                cell: (device) => <Size device={device} space={spaces.get(device.name)} />,
+                cell: (device) => (
+                  <Size device={device} space={device.kind === "rbd" ? undefined : spaces.get(device.name)} />
+                ),
               },
               {
                 title: "Status",
@@ -142,7 +145,7 @@ function Add({ onClose }: { onClose: () => void }) {
       {storage.type === "disk" && <KindFields {...fields} />}
       <PlaceFields {...fields} />
       <OptionFields {...fields} />
-      {storage.type === "disk" && <CacheFields {...fields} />}
+      {hasCacheMode(storage) && <CacheFields {...fields} />}
       {task && <TaskProgress task={task} />}
     </FormDialog>
   );

@@ -10,6 +10,7 @@ const CONTENTS = {
   Guides: [
     ["install", "Installation", "packages, ports, upgrades and sizing"],
     ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
+    ["ceph", "Ceph gateways", "highly available LUNs on RBD images"],
     ["snapshots", "Snapshots and clones", "rollback, schedules, locks and changed-block tracking"],
     ["backup", "LUN backup", "repositories, verification and restore"],
     ["initiators", "Initiators", "connecting Windows, Linux and hypervisors"],

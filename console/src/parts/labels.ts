@@ -19,6 +19,7 @@ const VALUES = new Map([
   ["partly", "Degraded"],
   ["preallocated", "Thick"],
   ["ram", "RAM disk"],
+  ["rbd", "Ceph RBD"],
   ["read-only", "Read-only"],
   ["sata", "SATA"],
   ["stuck", "Stop failed"],

@@ -5,14 +5,15 @@ import { useState } from "react";
 import { api, problemOf, type Schemas } from "../api/client";
 import { contentsOf } from "./contents";
 import { CheckField, ChoiceField, SelectField, TextField } from "./fields";
+import { type Rbd, RbdFields, rbdBacking, rbdDefaults } from "./rbd";
 import { useMay } from "./session";
 import { SpaceNote } from "./space";
 import { Answered, Trouble } from "./trouble";
 import { bytes, sizeOf } from "./words";
 
-export interface Storage {
+export interface Storage extends Rbd {
   type: "disk" | "optical";
-  kind: "image" | "block" | "ram";
+  kind: "image" | "block" | "ram" | "rbd";
   existing: boolean;
   path: string;
   size: string;
@@ -26,6 +27,7 @@ export interface Storage {
 
 /** The same defaults as `sanctum device create image`. */
 export const storageAtFirst: Storage = {
+  ...rbdDefaults,
   type: "disk",
   kind: "image",
   existing: false,
@@ -39,6 +41,14 @@ export const storageAtFirst: Storage = {
   cacheLimit: "",
 };
 
+export const isRbd = ({ type, kind }: Storage) => type === "disk" && kind === "rbd";
+
+export const hasCacheMode = ({ type, kind }: Storage) => type === "disk" && kind !== "rbd";
+
+/** Whether the device gets a new image file or RBD image. */
+export const createsImage = ({ type, kind, existing }: Storage) =>
+  type === "disk" && (kind === "image" || kind === "rbd") && !existing;
+
 const WHOLE_PATH = "Enter an absolute path, starting with /.";
 
 /** What is wrong with location and sizes; nothing where all is well. */
@@ -48,8 +58,9 @@ export function wrongPlace(storage: Storage): { path?: string; size?: string; ca
     storage.type === "optical" || storage.kind === "block" || (storage.kind === "image" && storage.existing);
   if (needsPath && !storage.path) wrong.path = "Enter a path.";
   if (storage.path && !storage.path.startsWith("/")) wrong.path = WHOLE_PATH;
-  const needsSize =
-    storage.type === "disk" && (storage.kind === "ram" || (storage.kind === "image" && !storage.existing));
+  if (isRbd(storage) && (!storage.pool.trim() || (storage.existing && !storage.image.trim())))
+    wrong.path = "Enter the pool and the image name.";
+  const needsSize = createsImage(storage) || (storage.type === "disk" && storage.kind === "ram");
   if (needsSize) {
     const size = sizeOf(storage.size);
     if (size === undefined) wrong.size = "Enter a size, such as 20 GiB.";
@@ -70,6 +81,7 @@ export function deviceOf(name: string, storage: Storage): Schemas["NewDevice"] {
   if (storage.kind === "block") return { name, backing: { kind: "block", path }, asynchronous, ...more };
   const size = sizeOf(storage.size) ?? 0;
   if (storage.kind === "ram") return { name, backing: { kind: "ram", size, block_size }, asynchronous, ...more };
+  if (storage.kind === "rbd") return { name, backing: rbdBacking(storage, size, block_size), asynchronous, ...more };
   const provisioning = storage.preallocated ? "preallocated" : "thin";
   const place = path ? { path } : {};
   const image = existing ? { existing, block_size } : { size, existing, provisioning, block_size };
@@ -108,12 +120,13 @@ export function KindFields({ storage, change }: Props) {
     ["image", "Image file", "A file on this host. It can be expanded later."],
     ["block", "Physical disk", "A disk, partition or logical volume on this host."],
     ["ram", "RAM disk", "Stored in memory. All data is lost when the service restarts."],
+    ["rbd", "Ceph RBD", "An image in a Ceph cluster. All gateways of the group serve it."],
   ] as const;
   return (
     <ChoiceField
       label="Device type"
       value={storage.kind}
-      onChange={(kind) => change({ kind, path: "" })}
+      onChange={(kind) => change({ kind, path: "", ...(kind === "rbd" && { cache: "none" }) })}
       options={all.filter(([kind]) => administrator || kind !== "block")}
     />
   );
@@ -136,6 +149,7 @@ export function PlaceFields({ storage, change }: Props) {
     />
   );
   if (storage.kind === "ram") return size;
+  if (storage.kind === "rbd") return <RbdFields rbd={storage} change={change} size={size} />;
   return (
     <>
       {administrator && (

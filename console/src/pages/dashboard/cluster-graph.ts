@@ -77,28 +77,30 @@ const networkBox = ({ subnet, state, role, silent }: Network): Box => ({
 
 /** A third-party SAN is named by its first portal, as in the health checks. */
 function sanBoxes(cluster: Cluster, fails: Fails): Box[] {
-  return grouped(cluster.disks, (disk) => disk.san ?? disk.portals?.[0] ?? disk.unit).map(([name, disks]) => {
-    const portals = [...new Set(disks.flatMap((disk) => disk.portals ?? []))];
-    const isCutOff = fails("storage-unreachable", name);
-    // A failed network has one health check, and its paths have none of their own.
-    const lost = portals.filter(
-      (portal) => isCutOff || fails("path-lost", portal) || networkOf(cluster, portal)?.silent.length,
-    );
-    return {
-      name,
-      state: isCutOff ? "Unreachable" : lost.length ? "Degraded" : "Reachable",
-      tone: isCutOff ? "critical" : lost.length ? "warning" : "ok",
-      notes: [
-        some(disks.length, "cluster disk"),
-        some(portals.length, "path"),
-        lost.length > 0 && `${lost.length} failing`,
-      ],
-      links: portals.map((portal) => ({
-        to: networkOf(cluster, portal)?.subnet ?? portal,
-        tone: toneOf(lost.includes(portal) ? "down" : "up"),
-      })),
-    };
-  });
+  return grouped(cluster.disks, (disk) => disk.gateways?.join(", ") ?? disk.san ?? disk.portals?.[0] ?? disk.unit).map(
+    ([name, disks]) => {
+      const portals = [...new Set(disks.flatMap((disk) => disk.portals ?? []))];
+      const isCutOff = disks.some((disk) => fails("storage-unreachable", disk.san ?? name));
+      // A failed network has one health check, and its paths have none of their own.
+      const lost = portals.filter(
+        (portal) => isCutOff || fails("path-lost", portal) || networkOf(cluster, portal)?.silent.length,
+      );
+      return {
+        name,
+        state: isCutOff ? "Unreachable" : lost.length ? "Degraded" : "Reachable",
+        tone: isCutOff ? "critical" : lost.length ? "warning" : "ok",
+        notes: [
+          some(disks.length, "cluster disk"),
+          some(portals.length, "path"),
+          lost.length > 0 && `${lost.length} failing`,
+        ],
+        links: portals.map((portal) => ({
+          to: networkOf(cluster, portal)?.subnet ?? portal,
+          tone: toneOf(lost.includes(portal) ? "down" : "up"),
+        })),
+      };
+    },
+  );
 }
 
 function witnessBoxes(cluster: Cluster, fails: Fails): Box[] {

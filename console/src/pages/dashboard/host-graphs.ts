@@ -56,9 +56,13 @@ function portalState({ enabled, drain, listening }: Schemas["PortalView"]): Stat
 
 function storageState({ host, capacity, checks }: San, mountPoint: string, devices: Set<string>): State {
   const space = capacity.file_systems.find((space) => space.host === host && space.mount_point === mountPoint);
-  const failed = checks.filter((check) => check.name === "device-failed" && devices.has(check.subject));
+  const failed = checks.filter(
+    (check) => ["device-failed", "lun-unavailable"].includes(check.name) && devices.has(check.subject),
+  );
   if (checks.some((check) => check.name === "file-system-hung" && check.subject === mountPoint))
     return { state: "Not responding", tone: "critical" };
+  if (!space && checks.some((check) => check.name === "ceph-unreachable"))
+    return { state: "Ceph unreachable", tone: "critical" };
   if (space?.status === "critical") return { state: "Full", tone: "critical" };
   if (failed[0]) return { state: `${failed.length} failed`, tone: failed[0].severity };
   if (space?.status === "warning") return { state: "Low on space", tone: "warning" };

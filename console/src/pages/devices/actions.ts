@@ -37,21 +37,28 @@ export function useActions(
     }
     const remove = (delete_file: boolean) => () =>
       answerOf(client.DELETE("/api/v1/devices/{device}", { params: { path, query: { delete_file } } })).then(onDeleted);
+    const rbd = device.kind === "rbd";
     const question = (file: boolean): Question => ({
-      title: file ? `Delete device ${device.name} and its file?` : `Delete device ${device.name}?`,
+      title: file
+        ? `Delete device ${device.name} and its ${rbd ? "RBD image" : "file"}?`
+        : `Delete device ${device.name}?`,
       lost: file
         ? "All data on the device is permanently lost."
         : device.kind === "ram"
           ? "All data on the RAM disk is lost."
-          : "The file or disk keeps its data and can be used for a new device.",
+          : `The ${rbd ? "RBD image" : "file or disk"} keeps its data and can be used for a new device.`,
       act: file ? "Delete device and data" : "Delete",
       done: `Device ${device.name} deleted`,
       type: file ? device.name : undefined,
       work: remove(file),
     });
     actions.push({ title: "Delete", isDanger: true, onClick: () => ask(question(false)) });
-    if (device.kind === "image") {
-      actions.push({ title: "Delete with image file", isDanger: true, onClick: () => ask(question(true)) });
+    if (device.kind === "image" || rbd) {
+      actions.push({
+        title: rbd ? "Delete with RBD image" : "Delete with image file",
+        isDanger: true,
+        onClick: () => ask(question(true)),
+      });
     }
     return actions;
   };

@@ -14,7 +14,7 @@ import { bytes, sizeOf } from "../../parts/words";
 type Device = Schemas["DeviceView"];
 
 export function Change({ device, onClose }: { device: Device; onClose: () => void }) {
-  const grows = device.kind === "image" || device.kind === "ram";
+  const grows = device.kind === "image" || device.kind === "ram" || device.kind === "rbd";
   const settable = (device: Device) => ({
     cache: device.cache,
     cache_limit: device.cache_limit,
@@ -78,7 +78,7 @@ export function Change({ device, onClose }: { device: Device; onClose: () => voi
           thick={device.provisioning === "preallocated"}
         />
       )}
-      {device.kind !== "iso" && (
+      {device.kind !== "iso" && device.kind !== "rbd" && (
         <ChoiceField
           label="Cache mode"
           value={values.cache}

@@ -4,6 +4,7 @@ import { Alert, Label, Stack } from "@patternfly/react-core";
 import { useState } from "react";
 import { Link, useLocation } from "wouter";
 import { api, type Schemas } from "../../api/client";
+import { withCode } from "../../parts/code";
 import { Ask, type Question } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
 import { labelOf, yesNo } from "../../parts/labels";
@@ -69,7 +70,11 @@ export function DevicePage({ name }: { name: string }) {
               <Summary device={device} />
             </Part>
             <Part title="Capacity">
-              <Space name={name} />
+              {device.kind === "rbd" ? (
+                withCode("Ceph reports the used and free space: see `rbd du` and `ceph df`.")
+              ) : (
+                <Space name={name} />
+              )}
             </Part>
             <Part title="Cache">
               <Cache device={device} />
@@ -95,6 +100,7 @@ function Summary({ device }: { device: Device }) {
         ["Type", labelOf(device.kind)],
         ["Size", live && bytes(live.size)],
         ["Path", "path" in device && exact(device.path)],
+        ["RBD image", device.kind === "rbd" && exact(`${device.pool}/${device.image}`)],
         ["Serial number", exact(live?.serial)],
         ["NAA identifier", exact(live?.naa)],
         ["Mapped as", <LunOf key="lun" device={device} />],

@@ -15,7 +15,7 @@ export const useDeviceNames = () =>
     "/api/v1/devices",
     {},
     {
-      select: (all) => all.filter(({ kind }) => kind === "image" || kind === "block").map(({ name }) => name),
+      select: (all) => all.filter(({ kind }) => ["image", "block", "rbd"].includes(kind)).map(({ name }) => name),
     },
   );
 
@@ -36,7 +36,7 @@ export function DevicesField({ value, onChange }: { value: string[]; onChange: (
           ))
         }
       </Answered>
-      {devices.data?.length === 0 && "This host has no image files or physical disks."}
+      {devices.data?.length === 0 && "This host has no image files, physical disks or RBD images."}
     </FormGroup>
   );
 }
@@ -57,7 +57,7 @@ export function useCost(devices: string[]) {
     const device = devices[index];
     if (error) return <Trouble key={device} error={error} />;
     if (!data) return <p key={device}>{`Estimating the cost for ${device}…`}</p>;
-    if (data.method === "reflink")
+    if (data.method !== "copy")
       return (
         <Alert
           key={device}

@@ -173,6 +173,13 @@ function Paths({ target }: { target: Target }) {
   const answers = ({ name }: { name: string }) => !target.portals?.length || target.portals.includes(name);
   const portals = (api.useQuery("get", "/api/v1/portals").data ?? []).filter(answers);
   const tags = [...new Set(portals.map((portal) => portal.group))].sort((a, b) => a - b);
+  if (target.shared)
+    return (
+      <p>
+        All <Link href="~/gateways">Ceph gateways</Link> serve this target. The path states follow the owner of each
+        LUN.
+      </p>
+    );
   if (tags.length < 2) return null;
   const groups = tags.map((tag): Group => {
     const said = target.group?.find((group) => group.tag === tag);
@@ -366,7 +373,7 @@ function Change({ target, onClose }: { target: Target; onClose: () => void }) {
           />
         ))}
       <RedirectField value={values.redirects} onChange={(redirects) => setValues({ ...values, redirects })} />
-      {portals.length > 1 && (
+      {!target.shared && portals.length > 1 && (
         <CheckField
           label="Allow initiators to change path states (explicit ALUA)"
           value={values.explicit_alua}

@@ -12,7 +12,10 @@ import { useReview } from "../../parts/review";
 import { generateSecret, SecretFields, ShownOnce, wrongSecret } from "../../parts/secret";
 import {
   CacheFields,
+  createsImage,
   deviceOf,
+  hasCacheMode,
+  isRbd,
   KindFields,
   NewImageSpace,
   OptionFields,
@@ -178,7 +181,7 @@ function Fields(known: Known) {
         </>,
         false,
       )}
-      {step("cache", "Cache", <CacheFields {...fields} />, Boolean(place.cacheLimit), wish.type === "optical")}
+      {step("cache", "Cache", <CacheFields {...fields} />, Boolean(place.cacheLimit), !hasCacheMode(wish))}
       {step(
         "access",
         "Access",
@@ -287,9 +290,11 @@ function summary(wish: Wish, name: string): [string, string][] {
     ["IQN", name],
     ["Device type", labelOf(wish.type === "optical" ? "iso" : wish.kind)],
     ["Path", wish.path || (created && "Default image directory")],
+    ["Pool", isRbd(wish) && wish.pool],
+    ["Image name", isRbd(wish) && wish.image],
     ["Size", wish.type === "disk" && wish.kind !== "block" && !wish.existing && wish.size],
     ["Provisioning", created && (wish.preallocated ? "Thick" : "Thin")],
-    ["Cache mode", wish.type === "disk" && labelOf(wish.cache)],
+    ["Cache mode", hasCacheMode(wish) && labelOf(wish.cache)],
     ["Encrypted", wish.type === "disk" && yesNo(wish.encrypt)],
     ["Allowed initiators", listOf(wish.initiator).join(", ") || "Any"],
     ["Allowed network", wish.network || "Any"],
@@ -319,7 +324,7 @@ async function make(
     const device = free(short(wish), devices);
     const begun = await once((headers) => client.POST("/api/v1/devices", { body: deviceOf(device, wish), headers }));
     await followed(begun, tell);
-    const delete_file = wish.type === "disk" && wish.kind === "image" && !wish.existing;
+    const delete_file = createsImage(wish);
     undo.push(() =>
       client.DELETE("/api/v1/devices/{device}", { params: { path: { device }, query: { delete_file } } }),
     );
@@ -327,6 +332,7 @@ async function make(
       name,
       alias: wish.alias.trim(),
       allow_multiple: wish.multiple,
+      ...(isRbd(wish) && { shared: true }),
       authentication: { accounts: user ? [user] : [] },
       lun: [{ number: 0, device }],
       access: (initiators.length ? initiators : ["*"]).map((initiator) => ({
