@@ -171,3 +171,22 @@ def test_long_load_detects_a_late_write(group):
         load.progress()
         write(session, 0, earlier).good()
         load.progress()
+
+
+def test_long_commands_with_unknown_outcome_lose_their_connection(group):
+    """A status that asks for a retry could make the initiator apply them twice."""
+    owner, other = group.gateways
+    target = group.disk(owner)
+    comparing, registering = (group.log_in(other, target) for _ in range(2))
+    with owner.frozen():
+        tasks = {
+            comparing: comparing.start(scsi.compare_and_write(0, 1), out=bytes(512) + pattern(512)),
+            registering: registering.start(pr.out_cdb(pr.REGISTER, 0, 24), out=pr.out_list(0, 1)),
+        }
+        for session, task in tasks.items():
+            with pytest.raises(Closed):
+                session.wait(task)
+        group.owner(target, other_than=owner)
+    group.settle()
+    session = group.log_in(owner, target)
+    assert (read(session, 0, 1), pr.read_keys(session)[1]) == (bytes(512), [])

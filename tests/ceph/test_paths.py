@@ -132,6 +132,7 @@ def test_registrations_name_the_ports_of_other_gateways(group):
 
 def test_single_initiator_target_serves_one_host_in_the_group(group):
     target = group.serve(Target(ports.iqn("single"), (Lun(1, rbd_device()),), allow_multiple=False))
+    group.move(target, group.gateways[0])
     name = ports.iqn("host")
     sessions = [group.log_in(gateway, target, name) for gateway in group.gateways[:2]]
     other = Session(group.gateways[2].host, group.gateways[2].port, options(target.name))

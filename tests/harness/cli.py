@@ -106,7 +106,8 @@ class Cli:
             return
         if device.path is not None:
             words += ["--path", str(device.path)]
-        if device.kind != "block":
+        # An rbd device without a size uses an existing image.
+        if device.kind != "block" and (device.size or device.kind != "rbd"):
             words += ["--size", str(device.size)]
         words += ["--block-size", str(device.block_size), "--cache", device.cache]
         if device.kind == "image" and not device.thin:

@@ -67,7 +67,7 @@ def _serve(group: Group) -> dict[str, tuple[Place | None, list[int]]]:
     for image in ("fio", "tgt", "sanctum"):
         ceph.rbd("create", "--size", f"{_SIZE // MIB}M", image)
         _fio(ceph, image, "--rw=write", "--bs=4M", "--iodepth=4")
-    ours = group.disk(owner, size=_SIZE, more={"image": "sanctum"})
+    ours = group.disk(owner, size=0, more={"image": "sanctum"})
     tgt = TgtServer(group.directory / "tgt")
     group.cleanup.callback(tgt.stop)
     tgt.start()

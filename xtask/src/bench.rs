@@ -166,7 +166,7 @@ const CEPH: Needs = Needs {
         "tgt",
         "tgt-rbd",
     ],
-    ..SAN
+    build: &["-p", "loadgen", "-p", "initiator", "--example", "lun"],
 };
 
 impl Bench {
