@@ -155,7 +155,9 @@ fn connect(
     cluster
         .read_configuration(conf)
         .map_err(|errno| match errno {
-            libc::EINVAL => invalid("it has a syntax error".to_owned()),
+            libc::EINVAL => {
+                invalid("it has a syntax error, or does not end with a newline".to_owned())
+            }
             _ => invalid(io::Error::from_raw_os_error(errno).to_string()),
         })?;
     let set = |option: &str, value: &[u8]| {

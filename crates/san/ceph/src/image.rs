@@ -12,6 +12,7 @@ use crate::calls::{Calls, Pending, block_on};
 use crate::error::Error;
 use crate::limits::{CALL_TIMEOUT, LOCK_TIMEOUT, PROGRESS_INTERVAL};
 use crate::sys::{OpenImage, Outcome, Transfer, ignore_missing};
+use crate::undo_log::{UndoLog, undo_object};
 
 /// Options that a pool or image can override, with the values that keep writes out of client caches.
 const UNCACHED: [(&str, &str); 2] = [
@@ -115,6 +116,20 @@ impl Image {
         self.run("read the size of", OpenImage::size)
     }
 
+    /// An aligned range of this many bytes lies in one RADOS object.
+    pub fn stripe_unit(&self) -> Result<u64, Error> {
+        self.run("inspect", OpenImage::stripe_unit)
+    }
+
+    /// The image's undo log.
+    pub fn undo_log(&self) -> Result<UndoLog, Error> {
+        Ok(UndoLog {
+            context: Arc::clone(&self.0.open.context),
+            calls: Arc::clone(&self.0.calls),
+            object: undo_object(&self.id()?),
+        })
+    }
+
     /// Enlarges the image. Needs the lock.
     pub fn grow(&self, size: u64) -> Result<(), Error> {
         let outcome = self.change(move |open| open.grow(size)).wait(CALL_TIMEOUT);
@@ -194,25 +209,26 @@ impl Image {
         })
     }
 
-    async fn transfer(
+    /// Submits at once, not at the first poll.
+    fn transfer(
         &self,
-        verb: &str,
+        verb: &'static str,
         transfer: Transfer,
         offset: u64,
         len: usize,
         buffer: Buffer,
-    ) -> Result<Buffer, Error> {
-        if self.is_fenced() {
-            return Err(Error::Fenced);
-        }
+    ) -> impl Future<Output = Result<Buffer, Error>> {
         let pending = self.0.calls.start(|slot| {
+            if self.is_fenced() {
+                return Err(libc::EROFS);
+            }
             self.0
                 .open
                 .submit(transfer, offset, len, buffer, move |outcome| {
                     slot.fill(outcome)
                 })
         });
-        pending.await.map_err(|errno| self.error(verb, errno))
+        async move { pending.await.map_err(|errno| self.error(verb, errno)) }
     }
 
     /// Fills `buffer[..len]`.
@@ -227,8 +243,13 @@ impl Image {
             .await
     }
 
-    /// Makes a range of any alignment read as zeros. `unmap` also frees its space.
-    pub async fn zero(&self, offset: u64, len: usize, unmap: bool) -> Result<(), Error> {
+    /// Makes a range of any alignment read as zeros. `unmap` also frees its space. Starts at once, without blocking.
+    pub fn zero(
+        &self,
+        offset: u64,
+        len: usize,
+        unmap: bool,
+    ) -> impl Future<Output = Result<(), Error>> {
         let zeroing = self.transfer(
             "write to",
             Transfer::Zero { unmap },
@@ -236,7 +257,7 @@ impl Image {
             len,
             Buffer::zeroed(0),
         );
-        zeroing.await.map(drop)
+        async { zeroing.await.map(drop) }
     }
 
     /// The sorted, disjoint parts of `range` that changed after the snapshot `since`.

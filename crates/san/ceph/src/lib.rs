@@ -25,9 +25,12 @@ mod image;
 mod pool;
 #[expect(unsafe_code, reason = "calls the C interface of librados and librbd")]
 mod sys;
+mod undo_log;
 
 pub use calls::block_on;
 pub use client::{Client, library_version};
 pub use error::Error;
 pub use image::{Image, Precision};
 pub use pool::{Pool, lun_object};
+pub use sys::exit;
+pub use undo_log::UndoLog;

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::calls::{Calls, block_on};
 use crate::error::Error;
 use crate::image::Image;
-use crate::limits::{MAP_KEYS_MAX, MAP_PAGE_KEYS, REMOVE_ATTEMPTS, REMOVE_INTERVAL};
+use crate::limits::{REMOVE_ATTEMPTS, REMOVE_INTERVAL};
 use crate::sys::{IoContext, OpenImage, ignore_missing};
+use crate::undo_log::undo_object;
 
 /// The name of the object that holds the LUN state of the image with this ID.
 pub fn lun_object(image_id: &str) -> String {
@@ -31,18 +32,10 @@ impl Pool {
         }
     }
 
-    /// Reads an object's OMAP, atomically up to [`MAP_PAGE_KEYS`] keys. A missing object has no keys.
+    /// Reads an object's OMAP, atomically up to [`crate::limits::MAP_PAGE_KEYS`] keys. A missing object has no keys.
     pub fn read_map(&self, object: &str) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         let (context, name) = (Arc::clone(&self.context), object.to_owned());
-        let reading = self.calls.spawn(move || {
-            let mut map = BTreeMap::new();
-            while ignore_missing(context.read_map_page(&name, MAP_PAGE_KEYS, &mut map))? {
-                if map.len() >= MAP_KEYS_MAX {
-                    return Err(libc::EFBIG);
-                }
-            }
-            Ok(map)
-        });
+        let reading = self.calls.spawn(move || context.read_map(&name));
         block_on(reading).map_err(|errno| self.object_error("read", object, errno))
     }
 
@@ -99,7 +92,7 @@ impl Pool {
         outcome.map_err(|errno| Error::of_image("name", self.spec(to), errno))
     }
 
-    /// Removes an image and its [`lun_object`]. The image must be closed and have no snapshots.
+    /// Removes an image, its undo log and its [`lun_object`]. The image must be closed and have no snapshots.
     #[expect(
         clippy::disallowed_methods,
         reason = "Ceph does not report when the last handle closes"
@@ -117,10 +110,11 @@ impl Pool {
             context.remove_image(&image)
         }));
         outcome.map_err(|errno| Error::of_image("delete", self.spec(name), errno))?;
+        self.remove_object(&undo_object(&id))?;
         self.remove_object(&lun_object(&id))
     }
 
-    /// Opens an image. A read-only handle cannot lock, and does not see later resizes or snapshots.
+    /// Opens an image. A read-only handle cannot take or inspect the lock, and sees no later resize or snapshot.
     pub fn open_image(&self, name: &str, read_only: bool) -> Result<Image, Error> {
         let (context, image) = (Arc::clone(&self.context), name.to_owned());
         Image::open(&self.calls, self.spec(name), move || {

@@ -7,6 +7,7 @@ mod rados;
 mod rbd;
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::io::{self, Write};
 use std::mem::ManuallyDrop;
 use std::{ptr, thread};
 
@@ -56,6 +57,14 @@ unsafe fn copy_string(text: *const c_char) -> String {
     unsafe { CStr::from_ptr(text) }
         .to_string_lossy()
         .into_owned()
+}
+
+/// Ends a process that may have used Ceph. A normal exit runs the static destructors of Ceph's libraries, which
+/// can abort the process while their threads still run.
+pub fn exit(code: u8) -> ! {
+    let _ = io::stdout().flush();
+    // SAFETY: `_exit` has no preconditions.
+    unsafe { libc::_exit(code.into()) }
 }
 
 /// Closing waits for the cluster. If no thread can start, the handle and its parents are leaked.

@@ -54,7 +54,10 @@ pub const UNMAP_EXTENTS_MAX: usize = 4096;
 pub const ZERO_CHUNK: usize = 1 << 20;
 
 /// Bytes of an RBD image that one request to Ceph zeroes or unmaps.
-pub const RBD_ZERO_CHUNK: u64 = 64 << 20;
+pub const RBD_ZERO_CHUNK: u64 = 32 << 20;
+
+/// Concurrent requests to Ceph for one command that zeroes or unmaps.
+pub const RBD_ZERO_REQUESTS_MAX: usize = 16;
 
 /// Bytes of an RBD image that one allocation query examines.
 pub const RBD_STATUS_BYTES: u64 = 1 << 30;

@@ -1,5 +1,7 @@
 //! A Ceph RBD image. Every write is durable when it completes, so there is nothing to flush.
 
+mod atomic;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,11 +10,13 @@ use ceph::{Image, Precision, block_on};
 use ring::{Buffer, Io};
 use rustix::io::Errno;
 
+use self::atomic::AtomicWrites;
 use crate::encrypted::Key;
 use crate::encrypted::xts::{UNIT, Xts};
 use crate::error::DeviceError;
 use crate::limits::{
-    BLANK_LOOK, BLANK_LOOKS, BLOCK_SIZE_MAX, RBD_STATUS_BYTES, RBD_STATUS_CALLS_MAX, RBD_ZERO_CHUNK,
+    ATOMIC_BYTES_MAX, BLANK_LOOK, BLANK_LOOKS, BLOCK_SIZE_MAX, RBD_STATUS_BYTES,
+    RBD_STATUS_CALLS_MAX, RBD_ZERO_CHUNK, RBD_ZERO_REQUESTS_MAX,
 };
 use crate::open::{check_block_size, check_device_size};
 use crate::request::{
@@ -30,6 +34,7 @@ pub struct RbdDisk(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     image: Image,
+    atomic: AtomicWrites,
     block_size: u32,
     read_only: bool,
     blocks: AtomicU64,
@@ -38,7 +43,7 @@ struct Shared {
 }
 
 impl RbdDisk {
-    /// Serves all whole blocks of an image. The caller manages the image's lock. Blocks.
+    /// Serves all whole blocks of an image. The handle must hold the image's lock. Blocks.
     ///
     /// # Errors
     /// [`DeviceError::BlockSize`], [`DeviceError::Size`] and [`DeviceError::Ceph`].
@@ -47,6 +52,7 @@ impl RbdDisk {
         let blocks = image.size()? / u64::from(block_size);
         check_device_size(blocks * u64::from(block_size), block_size)?;
         Ok(Self(Arc::new(Shared {
+            atomic: AtomicWrites::recover(&image)?,
             image,
             block_size,
             read_only,
@@ -73,6 +79,19 @@ impl From<ceph::Error> for DiskError {
     }
 }
 
+/// Offsets and lengths. Aligned chunks split no object, so RBD can delete whole objects.
+fn zero_chunks(Extent { mut offset, len }: Extent) -> impl Iterator<Item = (u64, usize)> {
+    let end = offset + len;
+    std::iter::from_fn(move || {
+        let start = offset;
+        offset = end.min((start + 1).next_multiple_of(RBD_ZERO_CHUNK));
+        usize::try_from(offset - start)
+            .ok()
+            .filter(|len| *len > 0)
+            .map(|len| (start, len))
+    })
+}
+
 impl Shared {
     fn geometry(&self) -> Geometry {
         Geometry {
@@ -82,10 +101,19 @@ impl Shared {
         }
     }
 
+    fn broken(&self) -> Option<DiskError> {
+        self.atomic
+            .is_torn()
+            .then_some(DiskError::Medium { offset: 0 })
+    }
+
     async fn run(self: Arc<Self>, request: Request) -> Result<Reply, DiskError> {
         self.geometry().check(&request)?;
         if self.image.is_fenced() {
             return Err(DiskError::Busy);
+        }
+        if let Some(error) = self.broken() {
+            return Err(error);
         }
         match request {
             Request::Read {
@@ -96,31 +124,54 @@ impl Shared {
             Request::Status { offset } => self.status(offset).await,
             Request::Flush => Ok(Reply::Done),
             _ if self.read_only => Err(DiskError::ReadOnly),
-            Request::Write { atomic: true, .. } => Err(DiskError::Unsupported),
+            Request::Write {
+                atomic: true, len, ..
+            } if len > ATOMIC_BYTES_MAX as usize => Err(DiskError::Unsupported),
+            Request::Write {
+                atomic: true,
+                offset,
+                len,
+                buffer,
+                ..
+            } => Ok(Reply::Written(
+                Box::pin(self.atomic.write(offset, len, buffer)).await?,
+            )),
             Request::Write {
                 offset,
                 len,
                 buffer,
                 ..
             } => Ok(Reply::Written(self.image.write(offset, len, buffer).await?)),
-            Request::Unmap { extents } => self.zero(&extents, true).await,
+            Request::Unmap { extents } => self.zero(extents, true).await,
             Request::Zero {
                 offset, len, unmap, ..
-            } => self.zero(&[Extent { offset, len }], unmap).await,
+            } => self.zero(vec![Extent { offset, len }], unmap).await,
         }
     }
 
-    async fn zero(&self, extents: &[Extent], unmap: bool) -> Result<Reply, DiskError> {
-        for extent in extents {
-            let (mut offset, end) = (extent.offset, extent.offset + extent.len);
-            while offset < end {
-                // Aligned chunks split no object, so RBD can delete whole objects.
-                let next = end.min((offset + 1).next_multiple_of(RBD_ZERO_CHUNK));
-                let len = usize::try_from(next - offset).map_err(|_| DiskError::OutOfRange)?;
-                self.image.zero(offset, len, unmap).await?;
-                offset = next;
+    async fn zero(&self, mut extents: Vec<Extent>, unmap: bool) -> Result<Reply, DiskError> {
+        extents.dedup_by(|next, last| {
+            let follows = next.offset == last.offset + last.len;
+            if follows {
+                last.len += next.len;
+            }
+            follows
+        });
+        let (mut chunks, mut result) =
+            (extents.into_iter().flat_map(zero_chunks).peekable(), Ok(()));
+        while result.is_ok() && chunks.peek().is_some() {
+            let batch = chunks.by_ref().take(RBD_ZERO_REQUESTS_MAX);
+            // All requests must end before the response, also after a failure.
+            for running in
+                Vec::from_iter(batch.map(|(offset, len)| self.image.zero(offset, len, unmap)))
+            {
+                let ended = running.await;
+                if result != Err(ceph::Error::Fenced) {
+                    result = ended.and(result);
+                }
             }
         }
+        result?;
         Ok(Reply::Done)
     }
 
@@ -162,7 +213,7 @@ impl Disk for RbdDisk {
             read_only: self.0.read_only,
             rotational: false,
             volatile_cache: false,
-            atomic: 0,
+            atomic: ATOMIC_BYTES_MAX,
         }
     }
 
@@ -172,6 +223,10 @@ impl Disk for RbdDisk {
 
     fn execute(&self, _io: &Io, request: Request) -> Execution {
         Box::pin(Arc::clone(&self.0).run(request))
+    }
+
+    fn broken(&self) -> Option<DiskError> {
+        self.0.broken()
     }
 
     fn set_cache_mode(&self, mode: CacheMode, wanted: &Wanted) -> Result<(), DeviceError> {

@@ -92,6 +92,7 @@ functions! {
     rbd_close(Handle) -> c_int;
     rbd_get_id(Handle, *mut c_char, usize) -> c_int;
     rbd_get_size(Handle, &mut u64) -> c_int;
+    rbd_get_stripe_unit(Handle, &mut u64) -> c_int;
     rbd_get_features(Handle, &mut u64) -> c_int;
     rbd_config_image_list(Handle, *mut ConfigOption, &mut c_int) -> c_int;
     rbd_config_image_list_cleanup(*mut ConfigOption, c_int);

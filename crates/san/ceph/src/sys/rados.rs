@@ -9,7 +9,10 @@ use std::{ptr, slice};
 
 use zeroize::Zeroizing;
 
-use super::{Handle, Library, Outcome, c_string, check, close_in_background, copy_string};
+use super::{
+    Handle, Library, Outcome, c_string, check, close_in_background, copy_string, ignore_missing,
+};
+use crate::limits::{MAP_KEYS_MAX, MAP_PAGE_KEYS};
 
 const CREATE_IDEMPOTENT: c_int = 0;
 const COMPARE_EQUAL: u8 = 1;
@@ -157,8 +160,18 @@ impl IoContext {
         check(unsafe { (self.library.rados_remove)(self.handle, object.as_ptr()) })
     }
 
+    pub(crate) fn read_map(&self, object: &str) -> Outcome<BTreeMap<String, Vec<u8>>> {
+        let mut map = BTreeMap::new();
+        while ignore_missing(self.read_map_page(object, MAP_PAGE_KEYS, &mut map))? {
+            if map.len() >= MAP_KEYS_MAX {
+                return Err(libc::EFBIG);
+            }
+        }
+        Ok(map)
+    }
+
     /// Adds the keys that follow the last key of `map`. Returns whether more keys follow.
-    pub(crate) fn read_map_page(
+    fn read_map_page(
         &self,
         object: &str,
         keys: u64,

@@ -88,7 +88,7 @@ impl IoContext {
 pub(crate) struct OpenImage {
     library: &'static Library,
     handle: Handle,
-    context: Arc<IoContext>,
+    pub(crate) context: Arc<IoContext>,
 }
 
 impl Drop for OpenImage {
@@ -165,6 +165,10 @@ impl OpenImage {
 
     pub(crate) fn size(&self) -> Outcome<u64> {
         self.get(self.library.rbd_get_size)
+    }
+
+    pub(crate) fn stripe_unit(&self) -> Outcome<u64> {
+        self.get(self.library.rbd_get_stripe_unit)
     }
 
     pub(crate) fn is_lockable(&self) -> Outcome<bool> {
