@@ -148,6 +148,10 @@ pub struct RestoreBackup {
     /// default image directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<PathBuf>,
+    /// Restore into a new RBD image in this Ceph pool. Default without `path`: the pool of the original device, if it
+    /// exists and is an RBD device.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
     /// Encrypt the new device with a new key. Default: true if the original device was encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypt: Option<bool>,

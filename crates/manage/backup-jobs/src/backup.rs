@@ -121,7 +121,9 @@ impl Run<'_> {
         }
     }
 
-    async fn one(&self, device: &str, snapshot: Opened) -> Result<(), Problem> {
+    async fn one(&self, device: &str, mut snapshot: Opened) -> Result<(), Problem> {
+        // An RBD snapshot must outlive its reader to become the next base.
+        let lease = snapshot.lease.take();
         let operation = Operation::Backup(self.parameters(device, &snapshot)?);
         let (checkpoint, base) = (snapshot.checkpoint.clone(), Arc::new(OnceLock::new()));
         let (service, name) = (self.service.clone(), device.to_owned());
@@ -145,6 +147,9 @@ impl Run<'_> {
         let updated = update_base(service, name, holder, checkpoint, base.get().cloned());
         if let Err(error) = self.job.admin.ask(Box::pin(updated)).await {
             tracing::warn!(%error, device, "cannot update the checkpoints; the next backup may read the whole device");
+        }
+        if let Some(lease) = lease {
+            lease.end().await;
         }
         if let Some(offset) = mismatch {
             self.raise_mismatch(device, offset).await;

@@ -1,4 +1,4 @@
-//! Restores a backup into a new image file.
+//! Restores a backup into a new image file or RBD image.
 
 use std::io;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use api::backup::{BackupInfo, RestoreBackup};
 use api::{Code, Problem};
 use backup_protocol::{Handler, Operation, Outcome};
 use changes::errors;
-use disk::{FileId, ImageWriter, Key};
+use disk::{FileId, Key};
 use san_config::schedule::Schedule;
 use san_config::{Backing, Device, Provisioning};
 use secrecy::{ExposeSecret, SecretString};
@@ -27,6 +27,7 @@ pub struct Restore {
     pub device: Device,
     /// The new encryption key.
     pub key: Option<SecretString>,
+    /// The image file, or `POOL/IMAGE`.
     path: PathBuf,
     notes: Vec<String>,
     vm_definition: Option<String>,
@@ -45,12 +46,12 @@ impl Job {
         let suffix = if original.is_some() { "-restored" } else { "" };
         let name = request
             .name
+            .clone()
             .unwrap_or_else(|| format!("{}{suffix}", backup.device));
-        let path = match request.path {
-            Some(path) => path,
-            None => self.default_path(&name, original, &backup).await?,
-        };
-        let mut device = new_device(name, &path, backup.size, &details);
+        let (backing, path) = self
+            .new_backing(&request, &name, original, &backup, details.block_size)
+            .await?;
+        let mut device = new_device(name, backing, &details);
         if request.keep_identity {
             if let Some(live) = self
                 .admin
@@ -95,6 +96,55 @@ impl Job {
         })
     }
 
+    /// The storage of the new device, and its location.
+    async fn new_backing(
+        &self,
+        request: &RestoreBackup,
+        name: &str,
+        original: Option<&Device>,
+        backup: &BackupInfo,
+        block_size: u32,
+    ) -> Result<(Backing, PathBuf), Problem> {
+        let (size, read_only) = (backup.size, false);
+        let path = match (
+            &request.path,
+            &request.pool,
+            original.map(|device| &device.backing),
+        ) {
+            (Some(_), Some(_), _) => {
+                return Err(Problem::new(
+                    Code::InvalidRequest,
+                    "give either a path or a pool",
+                ));
+            }
+            (None, Some(pool), _) | (None, None, Some(Backing::Rbd { pool, .. })) => {
+                let (pool, image) = (pool.clone(), name.to_owned());
+                let location = Path::new(&pool).join(name);
+                return Ok((
+                    Backing::Rbd {
+                        pool,
+                        image,
+                        id: None,
+                        size,
+                        block_size,
+                        read_only,
+                    },
+                    location,
+                ));
+            }
+            (Some(path), None, _) => path.clone(),
+            (None, None, _) => self.default_path(name, original, backup).await?,
+        };
+        let backing = Backing::Image {
+            path: path.clone(),
+            size,
+            provisioning: Provisioning::Thin,
+            block_size,
+            read_only,
+        };
+        Ok((backing, path))
+    }
+
     /// `NAME.img`, or `NAME-ID.img` if a deleted device has left its image or sidecar file there.
     async fn default_path(
         &self,
@@ -137,8 +187,8 @@ impl Job {
         })
     }
 
-    /// Writes the image. The file exists only if this succeeds.
-    pub async fn restore(&self, restore: &Restore) -> Result<FileId, Problem> {
+    /// Writes the image. It exists only if this succeeds. Returns `None` for an RBD image.
+    pub async fn restore(&self, restore: &Restore) -> Result<Option<FileId>, Problem> {
         let (path, size, id) = (
             restore.path.clone(),
             restore.backup.size,
@@ -149,22 +199,40 @@ impl Job {
             .as_ref()
             .map(|key| Key::from_text(key.expose_secret().as_bytes()));
         let key = key.transpose().map_err(|error| tasks::internal(&error))?;
+        let (backing, service) = (
+            restore.device.backing.clone(),
+            self.admin.san().running().cloned(),
+        );
         let restored = self.worker.start(move |session| {
             let mut result = Ok(());
-            let file = disk::write_image(&path, size, key.as_ref(), |writer| {
-                let mut image = Image { writer, covered: 0 };
+            let fill = |write: WriteAt<'_>| {
+                let mut image = Image { write, covered: 0 };
                 result = match session.serve(Operation::Restore { id, test: false }, &mut image) {
                     Ok(Outcome::Restored { .. }) if image.covered == size => Ok(()),
                     Ok(_) => Err(unexpected()),
                     Err(problem) => Err(problem),
                 };
                 result.is_ok()
-            });
-            result?;
-            file.map_err(|error| {
-                errors::provision(&error.into())
-                    .next("give another device name, or another image file with --path")
-            })
+            };
+            let file = if let Backing::Rbd { pool, image, .. } = backing {
+                let service = service.ok_or_else(errors::no_ceph)?;
+                let written =
+                    service.write_rbd_image(&pool, &image, size, key.as_ref(), |writer| {
+                        fill(&mut |offset, data| writer.write_at(offset, data))
+                    });
+                written
+                    .map(|()| None)
+                    .map_err(|error| errors::snapshot(&error))
+            } else {
+                let written = disk::write_image(&path, size, key.as_ref(), |writer| {
+                    fill(&mut |offset, data| writer.write_at(offset, data))
+                });
+                written.map(Some).map_err(|error| {
+                    errors::provision(&error.into())
+                        .next("give another device name, or another image file with --path")
+                })
+            };
+            result.and(file)
         });
         restored.await
     }
@@ -189,20 +257,13 @@ impl Job {
     }
 }
 
-fn new_device(name: String, path: &Path, size: u64, details: &Details) -> Device {
-    let backing = Backing::Image {
-        path: path.into(),
-        size,
-        provisioning: Provisioning::Thin,
-        block_size: details.block_size,
-        read_only: false,
-    };
+fn new_device(name: String, backing: Backing, details: &Details) -> Device {
     Device {
         physical_blocks: details.physical_blocks,
         spc3: details.spc3,
         reservations_by: details.reservations_by,
         // An initiator can have written data that looks like the header of another image format.
-        force_raw: true,
+        force_raw: !backing.is_rbd(),
         ..Device::new(name, backing)
     }
 }
@@ -240,15 +301,17 @@ fn group_notes(backups: &[BackupInfo], backup: &BackupInfo, members: &[String]) 
         .collect()
 }
 
+type WriteAt<'a> = &'a mut dyn FnMut(u64, &[u8]) -> io::Result<()>;
+
 /// Receives the worker's data, and counts the bytes that were written or are zero.
 struct Image<'a> {
-    writer: &'a mut ImageWriter,
+    write: WriteAt<'a>,
     covered: u64,
 }
 
 impl Handler for Image<'_> {
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.writer.write_at(offset, data)?;
+        (self.write)(offset, data)?;
         self.covered = self.covered.saturating_add(data.len() as u64);
         Ok(())
     }

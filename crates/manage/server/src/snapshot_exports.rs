@@ -13,7 +13,7 @@ use changes::Admin;
 use export::limits::{NBD_BITMAPS_MAX, NBD_SHUTDOWN_TIME_MAX};
 use export::nbd::wire::{BASE_ALLOCATION, DIRTY_BITMAP};
 use export::{Image, ReadOnly, nbd};
-use iscsi_target::snapshot::{Changes, Reader};
+use iscsi_target::snapshot::{Changes, Lease, Reader};
 use san_config::snapshot::{SnapshotInfo, SnapshotState};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
@@ -28,6 +28,7 @@ pub(crate) struct Exports(Mutex<BTreeMap<(String, String), Export>>);
 struct Export {
     view: SnapshotExport,
     server: nbd::Handle,
+    lease: Option<Lease>,
     released: oneshot::Receiver<()>,
 }
 
@@ -61,7 +62,7 @@ impl Exports {
             )
         };
         let context = |bitmap: &String| format!("{DIRTY_BITMAP}{bitmap}");
-        let bitmaps = bitmaps(admin, snapshot, since.clone())?;
+        let bitmaps = bitmaps(admin, snapshot, since.clone()).await?;
         let names = key.clone();
         let opened = call(admin, |service| async move {
             service.open_snapshot(&names.0, &names.1).await
@@ -115,6 +116,7 @@ impl Exports {
                 view: view.clone(),
                 server,
                 released,
+                lease: opened.lease,
             },
         );
         Ok(view)
@@ -131,6 +133,9 @@ impl Exports {
         export.server.shutdown();
         drop(export.server);
         let _ = timeout(2 * NBD_SHUTDOWN_TIME_MAX, export.released).await;
+        if let Some(lease) = export.lease {
+            lease.end().await;
+        }
         let _ = std::fs::remove_file(export.view.socket.with_added_extension("lock"));
         Ok(())
     }
@@ -198,7 +203,7 @@ fn earlier(admin: &Admin, snapshot: &SnapshotInfo) -> Result<Vec<String>, Proble
         .collect())
 }
 
-fn bitmaps(
+async fn bitmaps(
     admin: &Admin,
     snapshot: &SnapshotInfo,
     mut since: Vec<String>,
@@ -215,14 +220,18 @@ fn bitmaps(
         since = earlier(admin, snapshot)?;
         since.drain(..since.len().saturating_sub(NBD_BITMAPS_MAX));
     }
-    let bitmap = |name: String| changes(admin, snapshot, &name).map(|changes| (name, changes));
-    since.into_iter().map(bitmap).collect()
+    let mut bitmaps = Vec::new();
+    for name in since {
+        let changes = changes(admin, snapshot, &name).await?;
+        bitmaps.push((name, changes));
+    }
+    Ok(bitmaps)
 }
 
 /// The blocks of `snapshot` that changed since an earlier snapshot or a checkpoint.
 ///
 /// Checkpoints expire, so an unknown ID means that everything changed. An unknown snapshot name is an error.
-pub(crate) fn changes(
+pub(crate) async fn changes(
     admin: &Admin,
     snapshot: &SnapshotInfo,
     since: &str,
@@ -246,9 +255,10 @@ pub(crate) fn changes(
         return Err(Problem::new(Code::InvalidRequest, what).next(list));
     }
     // The snapshot's name could be mistaken for a checkpoint ID.
-    let until = snapshot.checkpoint.as_deref().unwrap_or_default();
-    let changes = service(admin)?
-        .changes(device, since, Some(until))
+    let until = snapshot.checkpoint.clone().unwrap_or_default();
+    let (service, device, since) = (service(admin)?.clone(), device.clone(), since.to_owned());
+    let changes = tasks::blocking(move || service.changes(&device, &since, Some(&until)))
+        .await?
         .map_err(|error| problem(&error))?;
     // The device may have grown since the snapshot.
     Ok(if changes.is_everything() {

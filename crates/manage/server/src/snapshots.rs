@@ -228,7 +228,11 @@ pub(crate) fn check_device_removal(
         )));
     }
     let backing = document.iscsi.device(device).map(|device| &device.backing);
-    let image_stays = !delete_file && matches!(backing, Some(san_config::Backing::Image { .. }));
+    let image_stays = !delete_file
+        && matches!(
+            backing,
+            Some(san_config::Backing::Image { .. } | san_config::Backing::Rbd { .. })
+        );
     if snapshots.is_empty() || image_stays {
         return Ok(());
     }

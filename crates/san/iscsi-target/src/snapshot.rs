@@ -12,6 +12,7 @@ mod clone;
 mod create;
 mod error;
 mod guards;
+mod rbd;
 mod rollback;
 mod space;
 mod tracking;
@@ -23,6 +24,7 @@ use jiff::Timestamp;
 use lun::LogicalUnit;
 use lun::snapshot::Decrypt;
 pub use lun::snapshot::Reader;
+use lun::snapshot::rbd::Change;
 pub use lun::tracking::Changes;
 use san_config::snapshot::SnapshotInfo;
 use san_config::{Backing, Device};
@@ -35,6 +37,7 @@ pub use self::create::NewSnapshot;
 pub use self::error::{ErrorKind, SnapshotError};
 use self::error::{Result, refuse};
 pub(crate) use self::guards::in_use;
+pub use self::rbd::Lease;
 pub(crate) use self::space::{Measured, inspect, make_room_for};
 use crate::apply::{blocking, device_error};
 use crate::limits;
@@ -52,6 +55,8 @@ pub struct Opened {
     pub checkpoint: String,
     /// Time of the cut.
     pub created: Timestamp,
+    /// Present for an RBD snapshot. Keep it for as long as the reader.
+    pub lease: Option<Lease>,
 }
 
 impl Opened {
@@ -60,6 +65,7 @@ impl Opened {
             checkpoint: reader.checkpoint().to_string(),
             reader,
             created,
+            lease: None,
         }
     }
 }
@@ -107,6 +113,10 @@ impl Service {
     /// The snapshot does not exist, is locked or is in use.
     pub async fn delete_snapshot(&self, device: &str, name: &str) -> Result<()> {
         let (service, name) = (self.clone(), name.to_owned());
+        if self.is_rbd(device) {
+            self.protect_safety_snapshot(&*self.unit(device)?, &name)?;
+            return self.change_rbd(device, Change::Delete { name }).await;
+        }
         self.update(device, move |unit| {
             service.protect_safety_snapshot(unit, &name)?;
             space::with_reserve(unit, || unit.snapshots.delete(&name, Timestamp::now()))?;
@@ -126,6 +136,14 @@ impl Service {
         name: &str,
         until: Timestamp,
     ) -> Result<SnapshotInfo> {
+        if self.is_rbd(device) {
+            let lock = Change::Lock {
+                name: name.to_owned(),
+                until,
+            };
+            self.change_rbd(device, lock).await?;
+            return self.snapshot(device, name);
+        }
         let name = name.to_owned();
         self.update(device, move |unit| {
             space::with_reserve(unit, || unit.snapshots.lock(&name, until))
@@ -139,6 +157,9 @@ impl Service {
     /// The snapshot is not complete, or the sidecar file cannot be saved.
     pub async fn mark_frozen(&self, device: &str, name: &str) -> Result<()> {
         let name = name.to_owned();
+        if self.is_rbd(device) {
+            return self.change_rbd(device, Change::MarkFrozen { name }).await;
+        }
         self.update(device, move |unit| {
             space::with_reserve(unit, || unit.snapshots.mark_frozen(&name))
         })
@@ -150,6 +171,9 @@ impl Service {
     /// # Errors
     /// The snapshot is not complete, or its file cannot be opened.
     pub async fn open_snapshot(&self, device: &str, name: &str) -> Result<Opened> {
+        if self.is_rbd(device) {
+            return self.open_rbd_snapshot(device, name).await;
+        }
         let (service, name) = (self.clone(), name.to_owned());
         self.update(device, move |unit| {
             let reader = unit.snapshots.reader(&name, service.decrypter(unit)?)?;

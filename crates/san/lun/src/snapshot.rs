@@ -1,4 +1,4 @@
-//! Snapshots of a running LUN, as plain raw files.
+//! Snapshots of a running LUN, as plain raw files. RBD images use [`rbd`] instead.
 //!
 //! 1. [`Group::begin`] records "filling" and creates a sparse file for each device.
 //! 2. [`Group::cut`] runs while the units are quiesced. From then on, a change to a 1 MiB piece waits
@@ -24,6 +24,7 @@ mod catalogue;
 mod create;
 mod error;
 mod layer;
+pub mod rbd;
 mod reader;
 mod rollback;
 mod snapshots;
@@ -33,6 +34,7 @@ pub use catalogue::{Catalogue, CatalogueStore};
 pub use create::{Group, New, settle_groups};
 pub use error::{Error, ErrorKind};
 pub use layer::LAYER;
+pub use rbd::rbd_rollback_pending;
 pub use reader::{Decrypt, Reader, Temporary};
 pub use snapshots::{Image, Snapshots};
 pub use transfer::{PIECE_BYTES, Progress};

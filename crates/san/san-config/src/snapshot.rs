@@ -67,6 +67,8 @@ pub enum SnapshotMethod {
     Reflink,
     /// The snapshot is a full sparse copy (ext4, block devices).
     Copy,
+    /// The snapshot is an RBD snapshot in Ceph.
+    Rbd,
 }
 
 impl fmt::Display for SnapshotMethod {
@@ -74,6 +76,7 @@ impl fmt::Display for SnapshotMethod {
         f.pad(match self {
             Self::Reflink => "reflink",
             Self::Copy => "copy",
+            Self::Rbd => "rbd",
         })
     }
 }
@@ -131,9 +134,9 @@ pub struct SnapshotInfo {
     pub created: Timestamp,
     /// Size of the device at that time, in bytes.
     pub size: u64,
-    /// Reflink or copy.
+    /// Reflink, copy or RBD.
     pub method: SnapshotMethod,
-    /// Path of the raw snapshot file.
+    /// Path of the raw snapshot file, or `POOL/IMAGE@SNAPSHOT` for RBD.
     pub path: PathBuf,
     /// Identifier of the snapshot's checkpoint for changed-block tracking.
     pub checkpoint: Option<String>,
@@ -174,7 +177,7 @@ impl SnapshotSpace {
 pub struct SnapshotEstimate {
     /// Device name.
     pub device: String,
-    /// Reflink or copy.
+    /// Reflink, copy or RBD.
     pub method: SnapshotMethod,
     /// Bytes to copy; 0 for a reflink.
     pub bytes: u64,
@@ -182,7 +185,7 @@ pub struct SnapshotEstimate {
     pub seconds: u64,
     /// Directory for the snapshot files.
     pub directory: PathBuf,
-    /// Space in that directory's file system.
+    /// Space in that directory's file system. Zero for RBD.
     pub space: SnapshotSpace,
 }
 

@@ -111,6 +111,9 @@ pub(crate) struct Restore {
     /// New image file (default: beside the original image, or in the service's image directory)
     #[arg(long, value_name = "FILE")]
     path: Option<PathBuf>,
+    /// Restore into a new RBD image in this Ceph pool (default for an existing RBD device: its pool)
+    #[arg(long, conflicts_with = "path")]
+    pool: Option<String>,
     /// Encrypt the new device (default if the original was encrypted)
     #[arg(long)]
     encrypt: bool,
@@ -284,6 +287,7 @@ impl Restore {
             backup: self.backup,
             name: self.new,
             path: self.path.as_deref().map(absolute).transpose()?,
+            pool: self.pool,
             encrypt: (self.encrypt || self.no_encrypt).then_some(self.encrypt),
             keep_identity: self.keep_identity,
         };

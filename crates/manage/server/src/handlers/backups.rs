@@ -233,7 +233,7 @@ fn check_devices(app: &App, request: &NewBackup) -> Result<(), Problem> {
             _ if devices[..index].contains(name) => "it is listed twice",
             _ if !matches!(
                 device.backing,
-                Backing::Image { .. } | Backing::Block { .. }
+                Backing::Image { .. } | Backing::Block { .. } | Backing::Rbd { .. }
             ) =>
             {
                 "it is neither an image file nor a block device"

@@ -62,7 +62,7 @@ async fn changed_extents(
     Params(query): Params<ChangedExtentsQuery>,
 ) -> Answer<ChangedExtents> {
     let snapshot = find(&app, &device, &name)?;
-    let changes = snapshot_exports::changes(&app, &snapshot, &query.since)?;
+    let changes = snapshot_exports::changes(&app, &snapshot, &query.since).await?;
     let extents = changes.extents(query.offset.min(snapshot.size));
     let mut extents = extents.map(|extent| ByteExtent {
         offset: extent.offset,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::rbd::Pauses;
+
 /// A snapshot operation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Operation {
@@ -45,7 +47,11 @@ impl Operation {
 
 /// The running operations of all devices.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Claims(Arc<Mutex<Vec<(String, Operation)>>>, Arc<Notify>);
+pub(crate) struct Claims(
+    Arc<Mutex<Vec<(String, Operation)>>>,
+    Arc<Notify>,
+    Arc<Pauses>,
+);
 
 /// An entry in [`Claims`], removed on drop.
 #[derive(Debug)]
@@ -76,6 +82,10 @@ impl Claims {
         let own = all.iter().filter(|(name, _)| name == device);
         own.map(|(_, operation)| *operation)
             .max_by_key(|operation| operation.uses_device())
+    }
+
+    pub(super) fn pauses(&self) -> &Pauses {
+        &self.2
     }
 
     /// Waits until no operation runs.

@@ -29,8 +29,8 @@ pub struct NewClone {
 pub struct Cloned {
     /// Settings for the image. `encryption` names the source's secret, which the caller must copy.
     pub device: Device,
-    /// The image file, for [`remove_image`](crate::provision::remove_image).
-    pub file: FileId,
+    /// The image file, for [`remove_image`](crate::provision::remove_image). `None` for an RBD image.
+    pub file: Option<FileId>,
 }
 
 impl Service {
@@ -45,6 +45,9 @@ impl Service {
         new: NewClone,
         progress: Progress,
     ) -> Result<Cloned> {
+        if self.is_rbd(device) {
+            return self.clone_rbd_snapshot(device, name, new).await;
+        }
         let (unit, claim) = self.claim(device, Operation::Clone).await?;
         let (service, name, progress) =
             (self.clone(), name.to_owned(), self.until_shutdown(progress));
@@ -109,6 +112,9 @@ impl Service {
                 .copy_to(image, &**progress)
                 .map_err(SnapshotError::from)
         })?;
-        Ok(Cloned { device, file })
+        Ok(Cloned {
+            device,
+            file: Some(file),
+        })
     }
 }

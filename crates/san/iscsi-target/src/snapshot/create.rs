@@ -9,7 +9,8 @@ use jiff::Timestamp;
 use lun::snapshot::{Group, New, Temporary};
 use lun::{LogicalUnit, Overdue, Quiesced};
 use san_config::snapshot::{
-    SnapshotEstimate, SnapshotInfo, SnapshotLabels, SnapshotMethod, SnapshotState, check_name,
+    SnapshotEstimate, SnapshotInfo, SnapshotLabels, SnapshotMethod, SnapshotSpace, SnapshotState,
+    check_name,
 };
 use tokio::sync::oneshot;
 
@@ -47,6 +48,16 @@ impl Service {
     /// # Errors
     /// The device does not exist, is not open or has no snapshot support.
     pub async fn estimate_snapshot(&self, device: &str) -> Result<SnapshotEstimate> {
+        if self.is_rbd(device) {
+            return Ok(SnapshotEstimate {
+                device: device.to_owned(),
+                method: SnapshotMethod::Rbd,
+                bytes: 0,
+                seconds: 0,
+                directory: std::path::PathBuf::new(),
+                space: SnapshotSpace { free: 0, total: 0 },
+            });
+        }
         let service = self.clone();
         self.update(device, move |unit| service.estimate(unit))
             .await
@@ -57,6 +68,9 @@ impl Service {
     /// # Errors
     /// The reason why the snapshot would be refused.
     pub async fn check_snapshot(&self, new: &NewSnapshot) -> Result<()> {
+        if self.is_rbd_group(&new.devices)? {
+            return self.check_rbd_snapshot(new).await;
+        }
         let (units, _claims) = self.claim_group(&new.devices, Operation::Create).await?;
         self.check_new(&units, &new.name).await
     }
@@ -74,6 +88,9 @@ impl Service {
     ) -> Result<Vec<SnapshotInfo>> {
         let service = self.clone();
         to_the_end(async move {
+            if service.is_rbd_group(&new.devices)? {
+                return service.create_rbd_snapshot(new, cut).await;
+            }
             let (units, _claims) = service.claim_group(&new.devices, Operation::Create).await?;
             service.take_snapshot(&units, new, progress, cut).await
         })
@@ -88,6 +105,9 @@ impl Service {
     pub async fn temporary_snapshots(&self, devices: &[String]) -> Result<Vec<Opened>> {
         let (service, devices) = (self.clone(), devices.to_vec());
         to_the_end(async move {
+            if service.is_rbd_group(&devices)? {
+                return service.temporary_rbd_snapshots(&devices).await;
+            }
             let (units, _claims) = service.claim_group(&devices, Operation::Backup).await?;
             let (keys, members) = (service.clone(), units.clone());
             let begin = move |unit: &Arc<LogicalUnit>| {
@@ -189,25 +209,14 @@ impl Service {
         Ok(start.elapsed())
     }
 
-    async fn claim_group(
+    pub(super) async fn claim_group(
         &self,
         devices: &[String],
         operation: Operation,
     ) -> Result<(Units, Vec<Claim>)> {
-        if !(1..=SNAPSHOT_GROUP_MAX).contains(&devices.len()) {
-            return refuse(
-                ErrorKind::Invalid,
-                format!("a snapshot needs 1 to {SNAPSHOT_GROUP_MAX} devices"),
-            );
-        }
+        check_members(devices)?;
         let mut claimed = Vec::new();
-        for (index, device) in devices.iter().enumerate() {
-            if devices[..index].contains(device) {
-                return refuse(
-                    ErrorKind::Invalid,
-                    format!("device {device} is listed twice"),
-                );
-            }
+        for device in devices {
             let (unit, claim) = self.claim(device, operation).await?;
             if unit.snapshots.pending_rollback().is_some() {
                 let message = format!(
@@ -278,6 +287,7 @@ impl Service {
     fn estimate(&self, unit: &LogicalUnit) -> Result<SnapshotEstimate> {
         let method = unit.snapshots.method()?;
         let (bytes, seconds) = match method {
+            SnapshotMethod::Rbd => (0, 0),
             SnapshotMethod::Reflink => {
                 let extents = unit
                     .snapshots
@@ -310,4 +320,22 @@ impl Service {
             space,
         })
     }
+}
+
+pub(super) fn check_members(devices: &[String]) -> Result<()> {
+    if !(1..=SNAPSHOT_GROUP_MAX).contains(&devices.len()) {
+        return refuse(
+            ErrorKind::Invalid,
+            format!("a snapshot needs 1 to {SNAPSHOT_GROUP_MAX} devices"),
+        );
+    }
+    for (index, device) in devices.iter().enumerate() {
+        if devices[..index].contains(device) {
+            return refuse(
+                ErrorKind::Invalid,
+                format!("device {device} is listed twice"),
+            );
+        }
+    }
+    Ok(())
 }

@@ -1,11 +1,13 @@
 //! Errors of snapshot operations.
 
+use serde::{Deserialize, Serialize};
+
 use crate::service::ServiceError;
 
 pub(super) type Result<T> = std::result::Result<T, SnapshotError>;
 
 /// Why a snapshot operation failed.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, Deserialize, Serialize, thiserror::Error)]
 #[error("{message}")]
 pub struct SnapshotError {
     /// The cause, for programs.
@@ -15,7 +17,7 @@ pub struct SnapshotError {
 }
 
 /// The cause of a [`SnapshotError`].
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum ErrorKind {
     /// The device, snapshot or checkpoint does not exist.
     NotFound,
@@ -60,6 +62,12 @@ impl From<ServiceError> for SnapshotError {
             kind,
             message: lun::chain(&error),
         }
+    }
+}
+
+impl From<ceph::Error> for SnapshotError {
+    fn from(error: ceph::Error) -> Self {
+        lun::snapshot::Error::from(error).into()
     }
 }
 

@@ -86,7 +86,7 @@ impl Control {
             .list()
             .iter()
             .any(|snapshot| snapshot.state != SnapshotState::Failed);
-        if has_data || work_on(&self.shared, unit).is_some() {
+        if has_data || unit.snapshots.has_rbd_snapshots() || work_on(&self.shared, unit).is_some() {
             tracing::info!(device = %unit.name, "SANITIZE refused: the device has snapshots or a running backup");
             return Err(Response::illegal(Code::INVALID_FIELD));
         }

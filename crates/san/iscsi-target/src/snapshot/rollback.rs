@@ -35,12 +35,29 @@ impl Service {
         name: &str,
         progress: Progress,
     ) -> Result<SnapshotInfo> {
+        if self.is_rbd(device) {
+            return self.roll_back_rbd(device, name, progress).await;
+        }
+        self.roll_back_here(device, name, progress).await
+    }
+
+    /// Rolls back a device that is open on this host.
+    pub(super) async fn roll_back_here(
+        &self,
+        device: &str,
+        name: &str,
+        progress: Progress,
+    ) -> Result<SnapshotInfo> {
         let (service, device, name) = (self.clone(), device.to_owned(), name.to_owned());
         to_the_end(async move {
             let (unit, _claim) = service.claim(&device, Operation::Rollback).await?;
-            let _in_use = service.open_snapshot(&device, &name).await?;
+            let _guards = if unit.shared.is_some() {
+                (None, Some(service.keep_owner(&device).await?))
+            } else {
+                (Some(service.open_snapshot(&device, &name).await?), None)
+            };
             service.check_usable(&unit).await?;
-            service.check_rollback(&unit)?;
+            service.check_rollback(&unit).await?;
             let medium = service.go_not_ready(&unit, &name).await?;
             let restored = async {
                 let safety = service
@@ -90,7 +107,7 @@ impl Service {
         unit.set_trouble(Some(running(&name)));
         let (service, unit) = (self.clone(), Arc::clone(unit));
         Some(tokio::spawn(async move {
-            let _claim = claim;
+            let _guards = (claim, service.keep_owner(&unit.name).await.ok());
             let restored = service
                 .restore(&unit, name.clone(), Arc::new(|_, _| true))
                 .await;
@@ -128,8 +145,11 @@ impl Service {
         })
     }
 
-    fn check_rollback(&self, unit: &Arc<LogicalUnit>) -> Result<()> {
-        let (exports, published) = (self.shared().exports.load(), unit.published());
+    async fn check_rollback(&self, unit: &Arc<LogicalUnit>) -> Result<()> {
+        let (exports, published) = (
+            self.shared().exports.load_full(),
+            Arc::clone(&unit.published()),
+        );
         let cannot = |kind, reason: &str| {
             refuse(
                 kind,
@@ -166,6 +186,9 @@ impl Service {
                 return cannot(ErrorKind::InUse, &reason);
             }
         }
+        if let Some(reason) = self.peer_login(&unit.name).await {
+            return cannot(ErrorKind::InUse, &reason);
+        }
         Ok(())
     }
 
@@ -188,7 +211,7 @@ impl Service {
         progress: Progress,
     ) -> Result<SnapshotInfo> {
         // An initiator may have logged in before the LUN became NOT READY.
-        self.check_rollback(unit)?;
+        self.check_rollback(unit).await?;
         let all = unit.snapshots.list();
         if unit.snapshots.pending_rollback().is_some() {
             return newest_safety_snapshot(unit)
@@ -207,8 +230,12 @@ impl Service {
             name: safety.clone(),
             ..NewSnapshot::default()
         };
-        self.take_snapshot(std::slice::from_ref(unit), new, progress, None)
-            .await?;
+        if unit.shared.is_some() {
+            self.snapshot_idle_rbd(unit, &new).await?;
+        } else {
+            self.take_snapshot(std::slice::from_ref(unit), new, progress, None)
+                .await?;
+        }
         self.snapshot(&unit.name, &safety)
     }
 
@@ -223,6 +250,11 @@ impl Service {
             progress(done, total);
             true
         }));
+        if unit.shared.is_some() {
+            return self
+                .as_owner(unit, move |owner| Ok(owner.roll_back(&name, &*progress)?))
+                .await;
+        }
         let unit = Arc::clone(unit);
         on_thread(move || Ok(unit.snapshots.rollback(&name, &*progress)?)).await
     }
@@ -234,6 +266,15 @@ impl Service {
         medium: Medium,
         result: Result<T>,
     ) -> Result<T> {
+        if unit.shared.is_some()
+            && self
+                .owned_image(&unit.name)
+                .is_none_or(|image| image.is_fenced())
+        {
+            // The next owner continues from the stored state.
+            unit.set_trouble(None);
+            return result;
+        }
         if let (Some(name), Err(error)) = (unit.snapshots.pending_rollback(), &result) {
             let reason = format!(
                 "the rollback to snapshot {name} is unfinished: {error}. Fix the cause and run `sanctum device load`, \
@@ -270,7 +311,7 @@ impl Service {
     }
 }
 
-fn newest_safety_snapshot(unit: &LogicalUnit) -> Option<SnapshotInfo> {
+pub(super) fn newest_safety_snapshot(unit: &LogicalUnit) -> Option<SnapshotInfo> {
     let mut all = unit.snapshots.list().into_iter();
     all.rfind(|old| old.name.starts_with(SAFETY_PREFIX) && old.state == SnapshotState::Complete)
 }

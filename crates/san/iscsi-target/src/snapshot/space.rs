@@ -70,7 +70,7 @@ impl Service {
 
 /// The periodic check of a device with snapshots: finds lost files, refills the reserve and measures. Blocks.
 pub(crate) fn inspect(unit: &LogicalUnit) -> Option<SnapshotSpace> {
-    if !super::has_any(unit) || unit.disk().is_none() {
+    if !super::has_any(unit) || unit.shared.is_some() || unit.disk().is_none() {
         return None;
     }
     unit.snapshots.recheck();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use lun::snapshot::rbd::Change;
 use lun::tracking::{Changes, CheckpointId};
 use lun::{LogicalUnit, Quiesced};
 use san_config::snapshot::CheckpointInfo;
@@ -45,12 +46,21 @@ impl Service {
     }
 
     /// The blocks that may differ between two checkpoints or snapshots; `None` is the present. Everything has changed
-    /// if one of them is unknown. Does no I/O.
+    /// if one of them is unknown. Blocks for an RBD device, which compares only existing snapshots.
     ///
     /// # Errors
     /// The device does not exist.
     pub fn changes(&self, device: &str, since: &str, until: Option<&str>) -> Result<Changes> {
         let unit = self.unit(device)?;
+        if self.is_rbd(device)
+            && let Some(since) = resolve(&unit, since)
+            && let Some(until) = until.and_then(|until| resolve(&unit, until))
+        {
+            let (pool, image) = self.pool_and_image(device)?;
+            if let Some(changes) = unit.snapshots.rbd_changes(&pool, &image, since, until)? {
+                return Ok(changes);
+            }
+        }
         let tracked = || {
             let until = match until {
                 Some(until) => Some(resolve(&unit, until)?),
@@ -78,6 +88,14 @@ impl Service {
         holder: &str,
         checkpoint: &str,
     ) -> Result<()> {
+        if self.is_rbd(device)
+            && let Ok(id) = checkpoint.parse()
+        {
+            let holder = self.rbd_holder(holder);
+            return self
+                .change_rbd(device, Change::KeepBase { holder, id })
+                .await;
+        }
         let (holder, checkpoint) = (holder.to_owned(), checkpoint.to_owned());
         self.update(device, move |unit| {
             match unit.snapshots.tracker().zip(checkpoint.parse().ok()) {
@@ -94,7 +112,12 @@ impl Service {
     /// Releases the checkpoints of a holder on all open devices.
     pub async fn release_checkpoints(&self, holder: &str) {
         for unit in self.shared().exports.load_full().units.values() {
-            if let Some(tracker) = unit.snapshots.tracker() {
+            if unit.snapshots.has_rbd_snapshots() {
+                let holder = Some(self.rbd_holder(holder));
+                let _ = self
+                    .change_rbd(&unit.name, Change::ReleaseBase { holder })
+                    .await;
+            } else if let Some(tracker) = unit.snapshots.tracker() {
                 let holder = holder.to_owned();
                 let release = move |_: &LogicalUnit| {
                     tracker.release(&holder);
@@ -126,6 +149,11 @@ impl Service {
     /// # Errors
     /// A snapshot, backup or rollback is running.
     pub async fn stop_tracking(&self, device: &str) -> Result<()> {
+        if self.is_rbd(device) {
+            return self
+                .change_rbd(device, Change::ReleaseBase { holder: None })
+                .await;
+        }
         let (service, device) = (self.clone(), device.to_owned());
         to_the_end(async move {
             let (unit, _claim) = service.claim(&device, Operation::StopTracking).await?;

@@ -7,6 +7,7 @@ use san_config::snapshot::{SnapshotLabels, SnapshotMethod, SnapshotState, check_
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::error::{Error, ErrorKind};
+use super::rbd::Records;
 use crate::tracking::CheckpointId;
 
 /// The end of the name of a file that is still being written.
@@ -38,6 +39,8 @@ pub struct Catalogue {
     pub(super) rollback: Option<String>,
     /// Oldest first.
     pub(super) entries: Vec<Entry>,
+    #[serde(default, skip_serializing_if = "Records::is_empty")]
+    pub(super) rbd: Records,
 }
 
 impl Catalogue {
@@ -97,6 +100,37 @@ impl Entry {
 
     pub(super) fn partial_file(&self) -> String {
         self.file() + PARTIAL
+    }
+
+    pub(super) fn require_complete(&self) -> Result<(), Error> {
+        let Self { state, reason, .. } = self;
+        if *state == SnapshotState::Complete {
+            return Ok(());
+        }
+        let reason = reason
+            .as_ref()
+            .map_or_else(String::new, |reason| format!(" ({reason})"));
+        Err(ErrorKind::Invalid.because(format!("its state is {state}{reason}")))
+    }
+
+    pub(super) fn check_deletion(&self, now: Timestamp, in_use: bool) -> Result<(), Error> {
+        if let Some(until) = self.locked_until.filter(|until| *until > now) {
+            return Err(ErrorKind::Locked.because(format!("it is locked until {until:.0}")));
+        }
+        if in_use {
+            let reason = "it is in use by an export, backup, clone or rollback";
+            return Err(ErrorKind::InUse.because(reason));
+        }
+        Ok(())
+    }
+
+    pub(super) fn lock(&mut self, until: Timestamp) -> Result<(), Error> {
+        if let Some(old) = self.locked_until.filter(|old| *old > until) {
+            let reason = format!("it is locked until {old:.0}, and a lock cannot be shortened");
+            return Err(ErrorKind::Locked.because(reason));
+        }
+        self.locked_until = Some(until);
+        Ok(())
     }
 
     pub(super) fn completed(&self) -> Self {

@@ -15,7 +15,7 @@ use crate::limits::{CATALOGUE_BYTES_MAX, FAILED_SNAPSHOTS_MAX, SNAPSHOTS_MAX};
 use crate::tracking::CheckpointId;
 
 /// A snapshot to create.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Deserialize, serde::Serialize)]
 pub struct New {
     /// Snapshot name.
     pub name: String,
@@ -259,7 +259,7 @@ impl Snapshots {
 }
 
 /// Adds an entry. It replaces a failed snapshot of the same name, and the oldest failed ones.
-fn add(catalogue: &mut Catalogue, new: &Entry) -> Result<(), Error> {
+pub(super) fn add(catalogue: &mut Catalogue, new: &Entry) -> Result<(), Error> {
     let entries = catalogue.entries.clone().into_iter().rev();
     let failed = entries.filter(|entry| entry.state == SnapshotState::Failed);
     for (count, entry) in (1..).zip(failed) {

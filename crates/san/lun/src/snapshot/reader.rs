@@ -72,15 +72,25 @@ impl Snapshots {
             self.state.lock().require_complete(&entry)?;
         }
         let file = self.open_file(&entry)?;
-        self.state.lock().readers.push(entry.id);
-        Ok(Reader {
+        Ok(self.new_reader(entry.id, entry.size, file, decrypt))
+    }
+
+    pub(super) fn new_reader(
+        self: &Arc<Self>,
+        id: CheckpointId,
+        size: u64,
+        file: Arc<dyn File>,
+        decrypt: Option<Decrypt>,
+    ) -> Reader {
+        self.state.lock().readers.push(id);
+        Reader {
             owner: Arc::clone(self),
-            id: entry.id,
-            size: entry.size,
+            id,
+            size,
             file,
             capture: None,
             decrypt,
-        })
+        }
     }
 }
 

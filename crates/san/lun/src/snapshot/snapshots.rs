@@ -14,6 +14,7 @@ use san_config::snapshot::{Consistency, SnapshotInfo, SnapshotMethod, SnapshotSt
 use super::catalogue::{Catalogue, CatalogueStore, Entry, PARTIAL};
 use super::error::{Error, ErrorKind};
 use super::layer::Captures;
+use super::rbd::snapshot_name;
 use crate::stack::Layer;
 use crate::tracking::{CheckpointId, Tracker};
 
@@ -46,6 +47,8 @@ pub(super) struct State {
     pub(super) filling: Option<CheckpointId>,
     /// One item for each open reader.
     pub(super) readers: Vec<CheckpointId>,
+    /// The done and total bytes of an RBD rollback.
+    pub(super) rollback_progress: (u64, u64),
     /// Complete snapshots whose file is unusable, with the reason.
     lost: BTreeMap<CheckpointId, String>,
     image: Option<Image>,
@@ -72,16 +75,13 @@ impl State {
     }
 
     pub(super) fn require_complete(&self, entry: &Entry) -> Result<(), Error> {
-        let Entry { state, reason, .. } = self.shown(entry);
-        if state == SnapshotState::Complete {
-            return Ok(());
-        }
-        let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
-        Err(ErrorKind::Invalid.because(format!("its state is {state}{reason}")))
+        self.shown(entry).require_complete()
     }
 
     fn is_in_use(&self, entry: &Entry) -> bool {
-        self.readers.contains(&entry.id) || self.catalogue.rollback.as_ref() == Some(&entry.name)
+        self.readers.contains(&entry.id)
+            || self.catalogue.rbd.is_leased(entry.id, Timestamp::now())
+            || self.catalogue.rollback.as_ref() == Some(&entry.name)
     }
 }
 
@@ -227,13 +227,9 @@ impl Snapshots {
             if state.filling == Some(entry.id) {
                 return Err(ErrorKind::InUse.because("it is still being created"));
             }
-            if let Some(until) = state.shown(entry).locked_until.filter(|until| *until > now) {
-                return Err(ErrorKind::Locked.because(format!("it is locked until {until:.0}")));
-            }
-            if state.is_in_use(entry) {
-                let reason = "it is in use by an export, backup, clone or rollback";
-                return Err(ErrorKind::InUse.because(reason));
-            }
+            state
+                .shown(entry)
+                .check_deletion(now, state.is_in_use(entry))?;
             (entry.state, entry.locked_until) = (SnapshotState::Deleting, None);
             Ok(entry.clone())
         });
@@ -254,11 +250,7 @@ impl Snapshots {
         let locked = self.update(|catalogue| {
             let entry = catalogue.named(name)?;
             self.state.lock().require_complete(entry)?;
-            if let Some(old) = entry.locked_until.filter(|old| *old > until) {
-                let reason = format!("it is locked until {old:.0}, and a lock cannot be shortened");
-                return Err(ErrorKind::Locked.because(reason));
-            }
-            entry.locked_until = Some(until);
+            entry.lock(until)?;
             Ok(self.info(&self.state.lock(), entry))
         });
         locked.map_err(self.failed_to("lock", name))
@@ -371,7 +363,12 @@ impl Snapshots {
         let entry = state.shown(entry);
         SnapshotInfo {
             device: self.device.clone(),
-            path: self.directory().join(entry.file()),
+            path: match entry.method {
+                SnapshotMethod::Rbd => {
+                    format!("{}@{}", state.catalogue.rbd.image, snapshot_name(entry.id)).into()
+                }
+                _ => self.directory().join(entry.file()),
+            },
             checkpoint: (entry.state != SnapshotState::Failed).then(|| entry.id.to_string()),
             in_use: state.is_in_use(&entry),
             name: entry.name,

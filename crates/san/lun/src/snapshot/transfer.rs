@@ -80,7 +80,7 @@ pub(super) fn fill(
 ) -> io::Result<()> {
     match method {
         SnapshotMethod::Reflink => reflink(from, to, &range),
-        SnapshotMethod::Copy => split(range, PIECE_BYTES)
+        SnapshotMethod::Copy | SnapshotMethod::Rbd => split(range, PIECE_BYTES)
             .try_for_each(|piece| write_sparse(to, &read(from, &piece)?, piece.start)),
     }
 }

@@ -73,6 +73,17 @@ impl Changes {
         Self { bitmap: None, size }
     }
 
+    /// The blocks that the byte ranges touch.
+    pub(crate) fn of_ranges(size: u64, ranges: Vec<Range<u64>>) -> Self {
+        let mut bitmap = Bitmap::default();
+        for range in ranges {
+            let (offset, len) = (range.start, range.end - range.start);
+            bitmap.insert(Extent { offset, len });
+        }
+        let bitmap = Some(bitmap);
+        Self { bitmap, size }
+    }
+
     /// Whether the changes are unknown, so that every block counts as changed.
     pub const fn is_everything(&self) -> bool {
         self.bitmap.is_none()

@@ -15,6 +15,7 @@ use secrecy::SecretString;
 use settings::Document;
 
 use super::deletion::remove_unused;
+use super::rbd::ImageName;
 use super::{foresee, free_name, insert};
 use crate::extract::{Body, Names};
 use crate::response::Answer;
@@ -91,6 +92,14 @@ pub(super) async fn register(
         .path()
         .map(ToOwned::to_owned)
         .unwrap_or_default();
+    let rbd = match ImageName::of(&device) {
+        Some(mut image) => {
+            let client = admin.ceph_client().await?;
+            image.identify(admin, &client, &mut device).await?;
+            Some((name.clone(), image, client))
+        }
+        None => None,
+    };
     let secrets = admin.clone();
     let edit = move |document: &mut Document| {
         let mut keys = Vec::new();
@@ -106,12 +115,25 @@ pub(super) async fn register(
         Ok(
             match Box::pin(admin.edit_all_alone(&by, &what, edit)).await {
                 Ok(changed) => (changed.settled(), None),
-                Err(problem) => (Err(problem), remove_unused(&admin, name, path, file).await),
+                Err(problem) => match file {
+                    Some(file) => (Err(problem), remove_unused(&admin, name, path, file).await),
+                    None => (Err(problem), None),
+                },
             },
         )
     });
-    match added.await? {
-        (Err(problem), Some(deleting)) => Err(deleting.after(problem).await),
-        (changed, _) => Ok(changed?.generation),
+    match (added.await?, rbd) {
+        ((Err(problem), Some(deleting)), _) => Err(deleting.after(problem).await),
+        ((Err(problem), None), Some((_, image, client))) => {
+            Err(match image.delete_unless_shared(admin, &client).await {
+                Ok(()) => problem,
+                Err(left) => problem.detail(format!("the new RBD image remains: {}", left.what)),
+            })
+        }
+        ((Ok(changed), _), Some((name, ..))) => {
+            super::rbd::wait_until_ready(admin, &name).await?;
+            Ok(changed.generation)
+        }
+        ((changed, _), _) => Ok(changed?.generation),
     }
 }

@@ -1,0 +1,101 @@
+//! Starts a rollback on a device's owner, and follows it across takeovers.
+
+use std::sync::Arc;
+
+use lun::LogicalUnit;
+use san_config::snapshot::SnapshotInfo;
+use tokio::sync::Notify;
+use tokio::time::{Instant, interval};
+
+use super::Request;
+use crate::limits::{RBD_ROLLBACK_POLL, RBD_ROLLBACK_STALL_MAX};
+use crate::service::Service;
+use crate::snapshot::Progress;
+use crate::snapshot::claims::Operation;
+use crate::snapshot::error::{ErrorKind, Result, refuse};
+use crate::snapshot::rollback::newest_safety_snapshot;
+
+impl Service {
+    pub(in crate::snapshot) async fn roll_back_rbd(
+        &self,
+        device: &str,
+        name: &str,
+        progress: Progress,
+    ) -> Result<SnapshotInfo> {
+        self.ask_owner::<()>(device, Request::Refresh).await?;
+        let safety = self
+            .ask_owner(device, Request::StartRollback(name.to_owned()))
+            .await?;
+        let (mut polls, mut last_running) = (interval(RBD_ROLLBACK_POLL), Instant::now());
+        loop {
+            polls.tick().await;
+            match self.ask_owner(device, Request::RollbackProgress).await {
+                Ok(None) => return Ok(safety),
+                Ok(Some((done, total))) => {
+                    progress(done, total);
+                    last_running = Instant::now();
+                }
+                Err(error) if last_running.elapsed() > RBD_ROLLBACK_STALL_MAX => return Err(error),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Why an initiator may be using the device through another gateway.
+    pub(in crate::snapshot) async fn peer_login(&self, device: &str) -> Option<String> {
+        for target in &self.config().targets {
+            if !target.luns.iter().any(|lun| lun.device == device) {
+                continue;
+            }
+            let Some(sessions) = self.inner.control.peer_sessions(&target.name).await else {
+                return Some(
+                    "another gateway did not report its sessions; check `sanctum gateway status`"
+                        .to_owned(),
+                );
+            };
+            if let Some(nexus) = sessions.first() {
+                return Some(format!(
+                    "{} is logged in on another gateway; log out all initiators of target {}",
+                    nexus.initiator, target.name
+                ));
+            }
+        }
+        None
+    }
+
+    /// Serves [`Request::StartRollback`].
+    pub(super) async fn start_rollback(
+        &self,
+        unit: &LogicalUnit,
+        name: String,
+    ) -> Result<SnapshotInfo> {
+        let (snapshot, _) = self.complete_snapshot(&unit.name, &name)?;
+        let recorded = Arc::new(Notify::new());
+        let notify = Arc::clone(&recorded);
+        let progress = Arc::new(move |_, _| {
+            notify.notify_one();
+            true
+        });
+        tokio::select! {
+            result = self.roll_back_here(&unit.name, &name, progress) => result,
+            () = recorded.notified() => Ok(newest_safety_snapshot(unit).unwrap_or(snapshot)),
+        }
+    }
+
+    /// Serves [`Request::RollbackProgress`].
+    pub(super) fn rollback_progress(&self, unit: &LogicalUnit) -> Result<Option<(u64, u64)>> {
+        if self.shared().claims.on_device(&unit.name) == Some(Operation::Rollback) {
+            return Ok(Some(unit.snapshots.rollback_progress()));
+        }
+        if unit.snapshots.pending_rollback().is_none() {
+            return Ok(None);
+        }
+        let reason = unit
+            .trouble()
+            .unwrap_or_else(|| "its rollback is unfinished".to_owned());
+        refuse(
+            ErrorKind::Failed,
+            format!("device {} is not ready: {reason}", unit.name),
+        )
+    }
+}

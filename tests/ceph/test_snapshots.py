@@ -1,0 +1,289 @@
+"""Snapshots, clones, rollback, changed blocks, exports and backups of RBD devices."""
+
+import contextlib
+import itertools
+import json
+import random
+import shutil
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from backup.worker import FIXTURE, PASSWORD
+from ceph.cluster import POOL
+from ceph.group import SECONDS, Group
+from harness import ports, wait
+from harness.cli import CommandFailed
+from harness.model import MIB, Target
+from initiator import scsi
+from snapshots.test_export import BLOCK, DIRTY, extents, tool
+from wire.support import pattern, read, write
+
+SIZE = 16 * MIB
+OBJECT = 4 * MIB
+
+
+@pytest.fixture(scope="module")
+def group(ceph, work_directory):
+    with contextlib.ExitStack() as cleanup:
+        yield Group(ceph, work_directory / ports.unique("group"), cleanup)
+
+
+def refused(gateway, *words):
+    with pytest.raises(CommandFailed) as failure:
+        gateway.cli.run(*words)
+    return failure.value.text
+
+
+class Disk:
+    """A device behind its own target. Commands and I/O go through the gateway that does not own it."""
+
+    def __init__(self, group, *flags, name=None, owner=0):
+        self.group, self.name = group, name or ports.unique("disk")
+        self.owner, self.other = group.gateways[owner], group.gateways[1 - owner]
+        self.run, self.target = self.other.cli.run, Target(ports.iqn("disk"), ())
+        if not name:
+            self.run("device", "create", "rbd", self.name, "--pool", POOL, "--size", str(SIZE), *flags)
+        self.other.add_target(self.target)
+        self.run("lun", "add", self.target.name, self.name, "--number", "1")
+        self.run("gateway", "move", self.name, self.owner.name)
+        wait.until("the owner has the target", lambda: self.target.name in str(self.owner.cli.targets()), SECONDS)
+        group.settle()
+
+    @contextlib.contextmanager
+    def session(self, gateway=None):
+        session = self.group.log_in(gateway or self.other, self.target)
+        yield session
+        session.logout()
+
+    def write(self, offset, length):
+        with self.session() as session:
+            write(session, offset // 512, pattern(length)).good()
+
+    def unmap(self, offset, length):
+        ranges = scsi.unmap_list([(offset // 512, length // 512)])
+        with self.session() as session:
+            session.run(scsi.unmap(len(ranges)), out=ranges).good()
+
+    def read(self, size=SIZE):
+        with self.session() as session:
+            return b"".join(read(session, offset // 512, MIB // 512) for offset in range(0, size, MIB))
+
+    def snapshot(self, verb, *words):
+        return self.run("snapshot", verb, self.name, *words)
+
+    def refused(self, verb, *words):
+        return refused(self.other, "snapshot", verb, self.name, *words)
+
+    def in_ceph(self):
+        return [one["name"] for one in json.loads(self.group.ceph.rbd("snap", "ls", "--format", "json", self.name))]
+
+
+def repository(gateway):
+    """Adds a repository whose key is cheap to derive, and returns a function that runs backup commands."""
+    name = ports.unique("nas")
+    path = gateway.directory.parent / name
+    shutil.copytree(FIXTURE / "keys", path / "keys")
+    shutil.copy(FIXTURE / "config", path)
+    for folder in ("data", "index", "snapshots", "locks"):
+        (path / folder).mkdir()
+    password = path.with_suffix(".txt")
+    password.write_text(PASSWORD)
+    gateway.cli.run("backup", "repository", "create", name, "--password-file", str(password), "--path", str(path))
+    return lambda *words: gateway.cli.run("backup", *words, "--repository", name)
+
+
+def test_an_export_has_the_data_and_changes_and_protects_its_snapshot(group):
+    disk = Disk(group, "--encrypt")
+    disk.write(0, 2 * MIB)
+    disk.snapshot("create", "mon")
+    disk.write(BLOCK - 512, 1024)
+    disk.unmap(MIB, MIB)
+    model = disk.read()
+    [created] = disk.snapshot("create", "tue")
+    disk.write(OBJECT, 512)
+    assert (created["method"], created["size"]) == ("rbd", SIZE)
+    assert disk.owner.cli.run("snapshot", "list", disk.name) == disk.snapshot("list")
+    assert group.ceph.export(created["path"])[:512] != model[:512]
+
+    export = disk.snapshot("export", "tue")
+    assert extents(export, DIRTY + "mon") == [(0, 2 * BLOCK), (MIB, MIB)]
+    assert extents(export, "base:allocation", state=3) == [(OBJECT, SIZE - OBJECT)]
+    assert "in use" in refused(disk.owner, "snapshot", "delete", disk.name, "tue")
+    disk.run("gateway", "move", disk.name, disk.other.name)
+    assert tool("nbdcopy", export["uri"], "-") == model
+    disk.snapshot("unexport", "tue")
+    disk.snapshot("delete", "--all")
+    assert disk.in_ceph() == []
+
+
+def test_an_encrypted_clone_outlives_its_snapshot(group):
+    disk, name = Disk(group, "--encrypt"), ports.unique("clone")
+    disk.write(OBJECT - 512, MIB)
+    model = disk.read()
+    disk.snapshot("create", "mon")
+    disk.write(OBJECT, 512)
+    disk.snapshot("clone", "mon", name)
+    disk.snapshot("delete", "mon")
+    clone, source = Disk(group, name=name), disk.read()
+    assert clone.read() == model
+    clone.write(OBJECT, MIB)
+    assert disk.read() == source
+    for each in (disk, clone):
+        each.run("target", "delete", each.target.name, "--yes")
+    assert "rbd flatten" in refused(disk.other, "device", "delete", disk.name, "--delete-file", "--yes")
+    for each in (clone, disk):
+        each.run("device", "delete", each.name, "--delete-file", "--yes")
+    assert not {name, disk.name} & set(group.ceph.rbd("ls").split())
+
+
+def test_a_rollback_keeps_the_size_and_the_previous_data(group):
+    disk = Disk(group)
+    disk.write(0, MIB)
+    model = disk.read()
+    disk.snapshot("create", "mon")
+    disk.owner.cli.run("device", "grow", disk.name, str(2 * SIZE))
+    wait.until("the image grows", lambda: len(group.ceph.export(disk.name)) == 2 * SIZE, SECONDS)
+    disk.write(0, 512)
+    disk.write(SIZE, MIB)
+    previous = disk.read(2 * SIZE)
+    for gateway in group.gateways:
+        with disk.session(gateway):
+            assert "is logged in" in disk.refused("rollback", "mon")
+    disk.snapshot("rollback", "mon")
+    assert disk.read(2 * SIZE) == model + bytes(SIZE)
+    [_, safety] = disk.snapshot("list")
+    assert group.ceph.export(safety["path"]) == previous
+    disk.snapshot("create", "tue")
+    assert disk.snapshot("changes", "tue", "--since", safety["name"])["everything"]
+
+
+def test_a_group_with_two_owners_shows_one_moment(group):
+    disks, stop = [Disk(group, owner=0), Disk(group, owner=1)], threading.Event()
+
+    def count():
+        with disks[0].session() as first, disks[1].session() as second:
+            for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count(1)):
+                for session in (first, second):
+                    write(session, 0, number.to_bytes(512, "big")).good()
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(count)
+        try:
+            groups = [disks[0].snapshot("create", disks[1].name, f"s{number}") for number in range(4)]
+        finally:
+            stop.set()
+        writer.result()
+    counters = [[int.from_bytes(group.ceph.export(one["path"])[:512], "big") for one in each] for each in groups]
+    assert all(first - second in (0, 1) for first, second in counters), counters
+    assert counters[0] < counters[-1]
+
+
+def test_backups_are_incremental_and_restore_into_ceph(group):
+    disk = Disk(group, "--encrypt")
+    backup = repository(disk.other)
+    for offset in range(0, SIZE, MIB):
+        disk.write(offset, MIB)
+    backup("run", disk.name)
+    disk.write(OBJECT, 512)
+    disk.unmap(2 * OBJECT, OBJECT)
+    model = disk.read()
+    assert "incremental" in str(backup("run", disk.name)["summary"])
+    assert (disk.snapshot("list"), len(disk.in_ceph())) == ([], 1)
+    name = backup("restore", disk.name)["device"]
+    assert Disk(group, name=name).read() == model != group.ceph.export(name)
+
+    disk.run("target", "delete", disk.target.name, "--yes")
+    disk.run("device", "delete", disk.name, "--delete-file", "--yes")
+    backup("restore", disk.name, "--pool", POOL, "--no-encrypt", "--keep-identity")
+    assert group.ceph.export(disk.name) == model
+
+
+def test_schedules_locks_and_snapshots_of_other_clients(group):
+    disk, local = Disk(group), ports.unique("local")
+    group.ceph.rbd("snap", "create", f"{disk.name}@foreign")
+    disk.run("schedule", "create", "daily", disk.name, "--every", "day", "--keep-last", "1")
+    for _ in range(2):
+        disk.run("schedule", "run", "daily")
+    [kept] = disk.snapshot("list")
+    assert disk.in_ceph() == ["foreign", kept["path"].split("@")[1]]
+    assert "already has" in disk.refused("create", kept["name"])
+    disk.snapshot("lock", kept["name"], "--until", "1d", "--yes")
+    assert "locked until" in refused(disk.owner, "snapshot", "delete", disk.name, kept["name"])
+    group.ceph.rbd("create", "--size", "1M", "taken")
+    assert "already exists" in disk.refused("clone", kept["name"], "taken")
+    disk.run("device", "create", "image", local, "--size", str(MIB))
+    assert "stored in Ceph" in disk.refused("create", local, "mixed")
+    group.ceph.rbd("snap", "rm", kept["path"])
+    assert "another Ceph client deleted" in disk.refused("rollback", kept["name"])
+    assert disk.snapshot("show", kept["name"])["state"] == "lost"
+
+
+@pytest.mark.parametrize("features", [(), ("object-map",)], ids=["fast-diff", "no-object-map"])
+def test_long_changes_of_a_clone_cover_every_difference(group, features):
+    source, name, chance = Disk(group), ports.unique("clone"), random.Random(1)
+    for offset in range(0, 3 * OBJECT, 2 * MIB):
+        source.write(offset, MIB)
+    source.snapshot("create", "base")
+    source.snapshot("clone", "base", name)
+    disk = Disk(group, name=name)
+    for feature in features:
+        group.ceph.rbd("feature", "disable", name, feature)
+    models = {}
+    for now in map(str, range(24)):
+        disk.snapshot("create", now)
+        new = disk.read()
+        assert tool("nbdcopy", disk.snapshot("export", now)["uri"], "-") == new
+        disk.snapshot("unexport", now)
+        for since, old in models.items():
+            changes, patched = disk.snapshot("changes", now, "--since", since), bytearray(old)
+            for extent in changes["extents"]:
+                part = slice(extent["offset"], extent["offset"] + extent["length"])
+                patched[part] = new[part]
+            assert (changes["everything"], patched == new) == (False, True), (since, now)
+        models[now] = new
+        if len(models) > 3:
+            disk.snapshot("delete", deleted := chance.choice(list(models)))
+            del models[deleted]
+        for length in chance.choices((512, BLOCK, MIB, OBJECT), k=3):
+            chance.choice((disk.write, disk.unmap))(chance.randrange(0, SIZE, length), length)
+
+
+def test_long_the_next_owner_finishes_a_rollback(group):
+    disk = Disk(group)
+    # RBD visits every object, so the rollback of a large image takes seconds.
+    disk.owner.cli.run("device", "grow", disk.name, "64G")
+    wait.until("the image grows", lambda: "64 GiB" in group.ceph.rbd("info", disk.name), SECONDS)
+    group.ceph.rbd("feature", "disable", disk.name, "object-map")
+    model, last = disk.read(), (64 << 30) - 512
+    disk.snapshot("create", "mon")
+    disk.write(0, MIB)
+    disk.write(last, 512)
+    with ThreadPoolExecutor() as pool:
+        rollback = pool.submit(disk.snapshot, "rollback", "mon")
+        wait.until("the rollback starts", lambda: disk.snapshot("show", "mon")["in_use"], SECONDS)
+        disk.owner.kill()
+        try:
+            assert disk.snapshot("show", "mon")["in_use"]
+            rollback.result()
+            assert disk.read() == model
+            with disk.session() as session:
+                assert read(session, last // 512, 1) == bytes(512)
+        finally:
+            disk.owner.start(SECONDS)
+    group.settle()
+
+
+def test_long_the_lease_of_a_dead_gateway_expires(group):
+    disk = Disk(group)
+    for gateway in group.gateways:
+        disk.snapshot("create", gateway.name)
+        gateway.cli.run("snapshot", "export", disk.name, gateway.name)
+    disk.other.kill()
+    disk.other.start(SECONDS)
+    group.settle()
+    assert "in use" in disk.refused("delete", disk.other.name)
+    wait.until("the lease expires", lambda: not disk.snapshot("show", disk.other.name)["in_use"], 2 * SECONDS, 2)
+    disk.snapshot("delete", disk.other.name)
+    assert "in use" in disk.refused("delete", disk.owner.name)
