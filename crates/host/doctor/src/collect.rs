@@ -19,6 +19,7 @@ mod tools;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
@@ -28,7 +29,7 @@ pub(crate) use command::run;
 pub(crate) use firewall::addressed_families;
 pub use peers::{Way, way};
 
-use crate::facts::{Fact, Facts};
+use crate::facts::{CephAccess, Fact, Facts};
 use crate::limits;
 use crate::wishes::{Role, Wishes};
 
@@ -127,6 +128,26 @@ pub fn told(words: &[&str]) -> Result<String, String> {
     run(words)?.wanted()
 }
 
+/// Runs the probe `command` as the owner of `data_dir`, and parses its output.
+///
+/// The probe must see the files that the service sees. It also must not run as root with a Ceph configuration that
+/// the unprivileged service has chosen, because that configuration names libraries to load.
+pub fn ceph_access(data_dir: &Path, command: &[&str]) -> Fact<CephAccess> {
+    let probe = || {
+        let owner = data_dir.metadata().map_err(|error| error.to_string())?;
+        let (user, group) = (owner.uid().to_string(), owner.gid().to_string());
+        let mut words = Vec::new();
+        if owner.uid() != rustix::process::geteuid().as_raw() {
+            words.extend(["setpriv", "--reuid", &user, "--regid", &group]);
+            words.extend(["--init-groups", "--reset-env", "--no-new-privs"]);
+        }
+        words.extend(command);
+        let output = command::run_within(&words, limits::CEPH_TIME + limits::COMMAND_TIME)?;
+        serde_json::from_str(&output.wanted()?).map_err(|error| error.to_string())
+    };
+    Fact::from("connecting to Ceph", probe())
+}
+
 /// Gathers all facts of this host.
 pub fn gather(roots: &Roots, wishes: &Wishes) -> Facts {
     let host = host_name(roots);
@@ -148,6 +169,7 @@ pub fn gather(roots: &Roots, wishes: &Wishes) -> Facts {
             memory: machine::memory(roots),
             settings: settings(roots),
             ports: ports::look(roots, &wishes.ports),
+            ceph: None,
             smb_port: match wishes.role {
                 Role::Branch => ports::look(roots, &[445]).pop(),
                 Role::San | Role::Node => None,

@@ -98,6 +98,9 @@ pub struct Facts {
     /// The SMB port. Collected only for the branch role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smb_port: Option<Port>,
+    /// Access to Ceph. The caller adds it on a gateway, because the test needs the host's settings and secrets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ceph: Option<Fact<CephAccess>>,
     /// Firewalls.
     pub firewall: Firewall,
     /// Programs by name.
@@ -463,4 +466,27 @@ pub struct PathMtu {
     pub believed: Option<u32>,
     /// Probe that was answered.
     pub probe: String,
+}
+
+/// The result of connecting to Ceph as the service does.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CephAccess {
+    /// The user can read the pool and blocklist clients.
+    Complete {
+        /// The Ceph user.
+        user: String,
+        /// The pool of the gateway group.
+        pool: String,
+    },
+    /// The user can read the pool, but cannot blocklist clients.
+    NoBlocklist {
+        /// The Ceph user.
+        user: String,
+    },
+    /// Loading the library, connecting or reading failed.
+    Failed {
+        /// The error message.
+        error: String,
+    },
 }

@@ -104,3 +104,6 @@ pub const PATH_TIME: Duration = Duration::from_secs(20);
 
 /// Timeout for finding the images in the settings, and for testing their file systems for reflinks.
 pub const IMAGE_PROBE_TIME: Duration = Duration::from_secs(2);
+
+/// Timeout of connecting to Ceph and reading from a pool.
+pub const CEPH_TIME: Duration = Duration::from_secs(10);

@@ -1,6 +1,7 @@
 //! The checks, and what they judge by.
 
 mod cables;
+mod ceph;
 mod firewall;
 mod firewalld;
 mod iptables;
@@ -75,6 +76,7 @@ checks! {
     "space" "Free space" Storage ALL Host(storage::space);
     "disk-speed" "Data directory performance" Storage ALL Host(storage::speed);
     "reflinks" "Snapshot support" Storage SAN Host(storage::reflinks);
+    "ceph" "Ceph access" Storage SAN Host(ceph::access);
     "block-device" "Attach methods" Storage NODE Host(system::block_device);
     "virtualization" "Virtualization" VirtualMachines NODE Host(system::virtualization);
     "tun" "VM networking" VirtualMachines NODE Host(system::tun);

@@ -1,5 +1,7 @@
 //! `sanctum doctor`: whether this host is ready for a role, and what mends it. Needs no service.
 
+mod ceph;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +13,12 @@ use ::doctor::{Report, Role, Roots, Style, Wishes, gather};
 use api::config::{Backing, Device};
 use api::{Code, Problem};
 use clap::Args;
+use san_config::Config;
 use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Format, Output};
+use crate::unit::Unit;
 use crate::{limits, prompt, size};
 
 #[derive(Args, Debug)]
@@ -63,6 +67,9 @@ pub(crate) struct Doctor {
     /// Apply the fixes without confirmation
     #[arg(long, requires = "fix")]
     yes: bool,
+    /// Only test the access to Ceph, and print the result as JSON
+    #[arg(long, hide = true)]
+    probe_ceph: bool,
 }
 
 /// `10G`, `1000M`: powers of ten, as links are sold.
@@ -91,25 +98,21 @@ fn probe_size(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
-/// The directories of the images in the stored settings. Empty if the settings cannot be read.
-fn image_directories(data_dir: &Path) -> Vec<PathBuf> {
+/// The SAN's stored settings, if they can be read.
+fn stored_config(data_dir: &Path) -> Option<Config> {
     let path = data_dir.join("settings/current.toml");
     let text = ::doctor::within(::doctor::limits::IMAGE_PROBE_TIME, move || {
         fs::read(path).map_err(|error| error.to_string())
     });
-    let Some(document) = text.ok().and_then(|text| settings::parse(&text).ok()) else {
-        return Vec::new();
-    };
+    Some(settings::parse(&text.ok()?).ok()?.iscsi)
+}
+
+fn image_directories(config: &Config) -> Vec<PathBuf> {
     let directory = |device: &Device| match &device.backing {
         Backing::Image { path, .. } => path.parent().map(Path::to_owned),
         _ => None,
     };
-    let unique: BTreeSet<_> = document
-        .iscsi
-        .devices
-        .iter()
-        .filter_map(directory)
-        .collect();
+    let unique: BTreeSet<_> = config.devices.iter().filter_map(directory).collect();
     unique.into_iter().collect()
 }
 
@@ -134,10 +137,15 @@ struct StepView {
 impl Doctor {
     /// Checks, and mends where that is asked for.
     pub(crate) fn run(self, output: Output) -> Result<(), Failure> {
-        let is_json = self.json || output.format == Format::Json;
+        let is_json = self.json || self.probe_ceph || output.format == Format::Json;
         let output = Output {
             format: if is_json { Format::Json } else { Format::Table },
         };
+        if self.probe_ceph {
+            let (wishes, settings) = self.wishes();
+            output.one(&ceph::probe(&wishes.data_dir, settings), Vec::new())?;
+            ::ceph::exit(0);
+        }
         let report = self.look();
         if self.fix {
             return self.mend(output, &report);
@@ -151,7 +159,8 @@ impl Doctor {
         outcome(&report)
     }
 
-    fn wishes(&self) -> Wishes {
+    /// The requirements, and the Ceph settings of a gateway.
+    fn wishes(&self) -> (Wishes, Option<san_config::Ceph>) {
         let mut wishes = Wishes::of(self.role);
         wishes.peers.clone_from(&self.peers);
         wishes.networks.clone_from(&self.networks);
@@ -160,17 +169,31 @@ impl Doctor {
         if !self.ports.is_empty() {
             wishes.ports.clone_from(&self.ports);
         }
-        wishes.data_dir = self.data_dir.clone().unwrap_or_else(api::default_data_dir);
-        if self.role == Role::San {
-            wishes.image_dirs = image_directories(&wishes.data_dir);
-        }
+        let packaged = || Unit::of(self.role.name()).map(|unit| unit.data_dir);
+        let data_dir = self.data_dir.clone().or_else(packaged);
+        wishes.data_dir = data_dir.unwrap_or_else(api::default_data_dir);
         wishes.disk_probe_bytes = self.disk_test;
-        wishes
+        let Some(Some(config)) = (self.role == Role::San).then(|| stored_config(&wishes.data_dir))
+        else {
+            return (wishes, None);
+        };
+        wishes.image_dirs = image_directories(&config);
+        for address in config.ceph.iter().flat_map(|ceph| &ceph.addresses) {
+            if !wishes.ports.contains(&address.port()) {
+                wishes.ports.push(address.port());
+            }
+        }
+        (wishes, config.ceph)
     }
 
     fn look(&self) -> Report {
-        let wishes = self.wishes();
-        let facts = gather(&Roots::default(), &wishes);
+        let (wishes, settings) = self.wishes();
+        let facts = std::thread::scope(|scope| {
+            let probe = settings.map(|_| scope.spawn(|| ceph::collect(&wishes.data_dir)));
+            let mut facts = gather(&Roots::default(), &wishes);
+            facts.ceph = probe.and_then(|probe| probe.join().ok());
+            facts
+        });
         let taken = jiff::Timestamp::now()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
             .to_string();

@@ -105,6 +105,10 @@ fn tools() -> BTreeMap<String, Fact<Tool>> {
 
 /// A host with nothing wrong.
 pub fn sound(name: &str) -> Facts {
+    let free = |port| Port {
+        port,
+        listener: seen(None),
+    };
     Facts {
         host: name.to_owned(),
         kernel: kernel(),
@@ -156,14 +160,9 @@ pub fn sound(name: &str) -> Facts {
             reverse: BTreeMap::from([(address("10.0.1.1"), seen(name.to_owned()))]),
             servers: seen(BTreeMap::from([(address("10.0.1.53"), seen(500))])),
         },
-        ports: vec![Port {
-            port: 3260,
-            listener: seen(None),
-        }],
-        smb_port: Some(Port {
-            port: 445,
-            listener: seen(None),
-        }),
+        ports: vec![free(3260)],
+        ceph: None,
+        smb_port: Some(free(445)),
         firewall: Firewall {
             nftables: seen(json!({"nftables": []})),
             iptables: Vec::new(),
