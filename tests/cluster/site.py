@@ -127,6 +127,11 @@ class Site:
         """The SAN, then the nodes."""
         return [self.san, *self.nodes]
 
+    def add_host(self, label: str, number: int) -> Machine:
+        """One more host in the storage network. The caller powers it on and off."""
+        self._feet[label] = (number, (STORAGE,))
+        return Machine(self.fabric, label, self.directory)
+
     def address(self, host: Machine, network: str = STORAGE) -> str:
         """A host's address in a network."""
         return f"{NETS[network]}.{self._feet[host.label][0]}"

@@ -63,7 +63,12 @@ pub async fn add(
         Ok(format!("{}; all nodes have access", disk.identity))
     };
     match progress.step(new.step(), work).await {
-        Ok(()) => new.advise_use(progress),
+        Ok(()) => {
+            for unused in node.find_gateways(new.name).await {
+                progress.advise(unused);
+            }
+            new.advise_use(progress);
+        }
         Err(_) => progress.advise(format!(
             "on {}: check the LUN with `sanctum lun list`, release it with `sanctum device release` if another \
              cluster used it, and create a new token with `sanctum host token --for disk`",
@@ -104,6 +109,7 @@ pub async fn add_third_party(
             chap,
             guests: None,
             gate: None,
+            gateways: Vec::new(),
             format: new.format.map(str::to_owned),
         };
         let name = new.name.to_owned();
@@ -155,7 +161,7 @@ pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> 
     Ok(())
 }
 
-/// Commands that remove the secrets and the SAN entry that only this disk uses.
+/// Commands that remove the secrets and the SAN entries that only this disk uses.
 fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
     let Some(disk) = state.disks.get(name) else {
         return Vec::new();
@@ -166,14 +172,14 @@ fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
         let uses = |other: &Disk| other.accounts().any(|account| account.secret == *secret);
         !others().any(|(_, other)| uses(other))
     });
-    let san = disk.gate.clone().filter(|san| {
+    let san = disk.sans().iter().filter(|&san| {
         let votes = state
             .helpers
             .get(san)
             .is_some_and(|san| san.voter.is_some());
-        !votes && !others().any(|(_, other)| other.gate.as_ref() == Some(san))
+        !votes && !others().any(|(_, other)| other.is_on(san))
     });
     let secrets = secrets.map(|name| Command::RemoveSecret { name });
-    let san = san.map(|name| Command::RemoveHelper { name });
+    let san = san.cloned().map(|name| Command::RemoveHelper { name });
     secrets.chain(san).collect()
 }

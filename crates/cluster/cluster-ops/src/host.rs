@@ -11,7 +11,7 @@ use node::consensus::Failure;
 use node::home::Home;
 use node::node::{ClusterBackup, Node, NodeError, Options};
 use node::trust::{Purpose, Token, Tokens, Trust};
-use node::wire::{Introduction, Join, Joined};
+use node::wire::{GatewayHost, Introduction, Join, Joined};
 use node::witness::Witness;
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
@@ -35,6 +35,7 @@ struct Inner {
     /// Why this host has no part in any cluster and can have none.
     lost: Option<String>,
     witness: Witness,
+    gateways: RwLock<Vec<GatewayHost>>,
     node: RwLock<Option<Node>>,
     changed: watch::Sender<()>,
     /// Why it takes no part at the moment.
@@ -93,6 +94,7 @@ impl ClusterHost {
             tokens: Tokens::new(trust.fingerprint()),
             lost,
             witness,
+            gateways: RwLock::default(),
             node: RwLock::default(),
             changed: watch::Sender::new(()),
             trouble: RwLock::default(),
@@ -124,6 +126,16 @@ impl ClusterHost {
     /// The host's key and certificates.
     pub fn trust(&self) -> Trust {
         self.0.options.read().trust.clone()
+    }
+
+    /// The members of this host's gateway group, as last read from Ceph.
+    pub fn gateways(&self) -> Vec<GatewayHost> {
+        self.0.gateways.read().clone()
+    }
+
+    /// Replaces [`Self::gateways`].
+    pub fn set_gateways(&self, gateways: Vec<GatewayHost>) {
+        *self.0.gateways.write() = gateways;
     }
 
     /// One-time tokens that this host has issued.

@@ -537,6 +537,7 @@ impl Command {
                 role.machine().is_some() || !role.after.is_empty() || role.delay.is_some()
             }
             Self::AddNode { node } => node.capacity.is_some(),
+            Self::AddDisk { disk, .. } if !disk.gateways.is_empty() => return crate::GATEWAYS,
             Self::AddDisk { disk, .. } => disk.guests.is_some(),
             Self::Hello { hello, .. } => hello.capacity.is_some(),
             Self::Move { post_copy, .. } if *post_copy => return crate::MOVES,

@@ -90,7 +90,8 @@ pub use votes::{Step, step, voters};
 /// | 3 | rules for their moves, moves that wait, ends that people choose, and changes that wait for a start |
 /// | 4 | the disk timeout setting, failover when a client network loses its link, and hardware revisions of virtual machines |
 /// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
-pub const FEATURE_LEVEL: u32 = 5;
+/// | 6 | cluster disks with several gateways |
+pub const FEATURE_LEVEL: u32 = 6;
 
 /// The level of virtual machines.
 pub const MACHINES: u32 = 2;
@@ -103,3 +104,6 @@ pub const OUTAGES: u32 = 4;
 
 /// The level of shared records, maintenance and the DNS name of the cluster.
 pub const UNATTENDED: u32 = 5;
+
+/// The level of cluster disks with several gateways.
+pub const GATEWAYS: u32 = 6;

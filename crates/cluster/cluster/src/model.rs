@@ -303,6 +303,9 @@ pub struct Disk {
     /// reservations fence alone.
     #[serde(default)]
     pub gate: Option<String>,
+    /// All gateways that serve the LUN, including `gate`, by their names among [`Helper`]s. Empty for a single SAN.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<String>,
     /// The file system (`ext4`, `xfs`) that is made when a role first mounts the disk, as long as nothing
     /// at all is on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -310,6 +313,21 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// The Sanctum hosts that serve the disk. Each of them can change its epoch.
+    #[must_use]
+    pub fn sans(&self) -> &[String] {
+        match self.gateways.is_empty() {
+            true => self.gate.as_slice(),
+            false => &self.gateways,
+        }
+    }
+
+    /// Whether `san` is one of [`Self::sans`].
+    #[must_use]
+    pub fn is_on(&self, san: &str) -> bool {
+        self.sans().iter().any(|name| name == san)
+    }
+
     /// All accounts that it names.
     pub fn accounts(&self) -> impl Iterator<Item = &Account> {
         self.chap.iter().chain(&self.guests)

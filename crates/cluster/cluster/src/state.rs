@@ -568,7 +568,7 @@ impl State {
     pub fn is_taken(&self, name: &str, host: &str) -> bool {
         let mut nodes = self.nodes.values();
         let helper = self.helpers.get(name).filter(|helper| helper.host != host);
-        let serves = |disk: &crate::model::Disk| disk.gate.as_deref() == Some(name);
+        let serves = |disk: &crate::model::Disk| disk.is_on(name);
         nodes.any(|node| node.name == name && node.host != host && !node.is_vacant())
             || helper.is_some_and(|one| one.voter.is_some() || self.disks.values().any(serves))
     }

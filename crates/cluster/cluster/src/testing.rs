@@ -80,6 +80,7 @@ pub(crate) fn disk(name: &str) -> Disk {
         chap: None,
         guests: None,
         gate: None,
+        gateways: Vec::new(),
         format: None,
     }
 }

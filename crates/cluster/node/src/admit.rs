@@ -246,7 +246,7 @@ pub async fn witness(node: &Node, guest: &Guest) -> Result<String, AdmitError> {
 #[must_use]
 pub fn demotion(state: &State, witness: &str) -> Option<Command> {
     let helper = state.helpers.get(witness)?.clone();
-    let serves = |disk: &Disk| disk.gate.as_deref() == Some(witness);
+    let serves = |disk: &Disk| disk.is_on(witness);
     Some(match state.disks.values().any(serves) {
         true => Command::SetHelper {
             helper: Helper {
@@ -343,6 +343,7 @@ pub async fn disk(
         chap,
         guests,
         gate: Some(guest.introduction.name.clone()),
+        gateways: Vec::new(),
         format,
     };
     commands.push(Command::AddDisk {

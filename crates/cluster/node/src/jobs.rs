@@ -230,11 +230,8 @@ pub(crate) fn failed(why: impl ToString) -> Failed {
     }
 }
 
-/// The orders for a place, and the SAN that has to know.
-pub(crate) fn orders(
-    inner: &Inner,
-    place: &Place,
-) -> Result<(Orders, Option<Whereabouts>), Failed> {
+/// The orders for a place, and the SANs that keep the epoch of its disk.
+pub(crate) fn orders(inner: &Inner, place: &Place) -> Result<(Orders, Vec<Whereabouts>), Failed> {
     let found = inner.look(|state| {
         let role = state.roles.get(&place.role)?;
         let resource = role.role.resources.get(&place.resource)?.clone();
@@ -242,7 +239,9 @@ pub(crate) fn orders(
             Kind::Disk { disk } => Some(state.disks.get(disk)?.clone()),
             _ => None,
         };
-        let gate = disk.as_ref().and_then(|disk| whereabouts(state, disk));
+        let gate = disk
+            .as_ref()
+            .map_or_else(Vec::new, |disk| whereabouts(state, disk));
         let secret = match &resource.kind {
             Kind::Name { key: Some(key), .. } => sealed(state, key),
             _ => None,
@@ -382,10 +381,11 @@ pub fn tag(cluster: &str) -> u16 {
     key::tag(ClusterId(id))
 }
 
-/// Where the SAN is that keeps a disk's epoch.
-fn whereabouts(state: &State, disk: &Disk) -> Option<Whereabouts> {
-    let helper = state.helpers.get(disk.gate.as_ref()?)?;
-    Whereabouts::of(&helper.host, &helper.addresses)
+/// The SANs that keep a disk's epoch.
+fn whereabouts(state: &State, disk: &Disk) -> Vec<Whereabouts> {
+    let sans = disk.sans().iter().filter_map(|san| state.helpers.get(san));
+    sans.filter_map(|san| Whereabouts::of(&san.host, &san.addresses))
+        .collect()
 }
 
 /// A machine's identity as SANs know it.
@@ -394,23 +394,23 @@ fn machine_id(uuid: &str) -> Option<MachineId> {
 }
 
 /// Has the SAN let this node write a disk, where it is one that can tell its owners apart.
-async fn admit(inner: &Inner, san: Option<Whereabouts>, orders: &Orders) -> Result<(), Failed> {
+async fn admit(inner: &Inner, sans: Vec<Whereabouts>, orders: &Orders) -> Result<(), Failed> {
     let Some(disk) = &orders.disk else {
         return Ok(());
     };
     let came = came_running(inner, &orders.place);
     let again = came.flatten();
-    let Some(san) = san else {
+    if sans.is_empty() {
         return match again {
             None => Ok(()),
             Some(_) => Err(failed(
                 "the disk's SAN cannot confirm that the VM has not run on another node",
             )),
         };
-    };
+    }
     let until = crate::now() + orders.patience;
     loop {
-        let refused = match admit_writer(inner, &san, (disk, orders), again).await {
+        let refused = match admit_writer(inner, &sans, (disk, orders), again).await {
             Ok(()) => return Ok(()),
             Err(CallError::Refused { why, .. }) => Some(why),
             Err(error) if came.is_none() || crate::now() >= until => Some(error.to_string()),
@@ -428,7 +428,7 @@ async fn admit(inner: &Inner, san: Option<Whereabouts>, orders: &Orders) -> Resu
 /// more; the same call once more is answered alike.
 async fn admit_writer(
     inner: &Inner,
-    san: &Whereabouts,
+    sans: &[Whereabouts],
     (disk, orders): (&DiskOrders, &Orders),
     again: Option<Again>,
 ) -> Result<(), CallError> {
@@ -443,8 +443,6 @@ async fn admit_writer(
     };
     let signature = Hex(inner.keyring.sign(call.to_be_signed().as_bytes()));
     let signed = Signed { call, signature };
-    let path = format!("/api/v1/machine/clusters/{}/advance", inner.home.cluster);
     let patience = limits::CALL_TIME_MAX.min(orders.patience);
-    let links = inner.member.links();
-    links.call(san, &path, &signed, patience).await
+    crate::gateways::advance(inner, sans, &signed, patience).await
 }

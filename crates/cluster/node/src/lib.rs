@@ -5,6 +5,7 @@
 pub mod admit;
 pub mod beat;
 pub mod connector;
+mod gateways;
 pub mod guests;
 pub mod home;
 pub mod inspect;

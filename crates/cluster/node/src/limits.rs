@@ -113,3 +113,21 @@ pub const SHUTDOWN_MOVE_TIME: Duration = Duration::from_secs(600);
 
 /// Longest delay of a host's shutdown.
 pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(900);
+
+/// How long a SAN has to report its portals, and a gateway to accept a membership.
+pub const SAN_QUERY_TIME: Duration = Duration::from_secs(3);
+
+/// How long adding a disk waits for the other gateways of its SAN.
+pub const GATEWAYS_WAIT: Duration = Duration::from_secs(6);
+
+/// The delay before a request to a gateway is repeated.
+pub const GATEWAY_RETRY: Duration = Duration::from_millis(200);
+
+/// Gateways of one disk at most.
+pub const GATEWAYS_MAX: usize = 8;
+
+/// Portals of one disk at most: the initiator accepts no more.
+pub const PORTALS_MAX: usize = 16;
+
+/// The delay before the SANs are asked again after a change of their portals or gateways.
+pub const PORTALS_AGAIN: Duration = Duration::from_secs(1);

@@ -209,6 +209,11 @@ impl Links {
         Self::made(trust, None, Some(token.secret()), limits::CONNECT_TIME_MAX)
     }
 
+    /// To hosts that are known by their fingerprint alone.
+    pub(crate) fn to_hosts(trust: Trust) -> Self {
+        Self::made(trust, None, None, limits::GATEWAY_RETRY)
+    }
+
     fn made(
         trust: Trust,
         cluster: Option<String>,

@@ -228,13 +228,18 @@ async fn silent(portals: &[SocketAddr]) -> Vec<SocketAddr> {
 
 /// Whether any of these portals takes a connection from here.
 pub async fn reaches(portals: &[SocketAddr]) -> bool {
+    first_reached(portals).await.is_some()
+}
+
+/// The portal that first takes a connection from here.
+pub async fn first_reached(portals: &[SocketAddr]) -> Option<SocketAddr> {
     let mut tries = tries(portals);
     while let Some(tried) = tries.join_next().await {
-        if matches!(tried, Ok(Some(_))) {
-            return true;
+        if let Ok(Some(portal)) = tried {
+            return Some(portal);
         }
     }
-    false
+    None
 }
 
 /// Connects to each portal; those that take it.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `hello` | with any token, or a member | [`Introduction`] |
 //! | `join`, `witness`, `disk` | with a token for it | [`Join`], [`DiskGrant`] |
+//! | `gateway` | with the signature of a cluster that has a disk there | [`GatewayInvitation`] |
 //! | `clusters/ID/message` | members of that cluster | a voter's message |
 //! | `clusters/ID/…` | members of that cluster | everything else |
 
@@ -13,6 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cluster::guest::Ask;
 use cluster::model::Sensitivity;
+use scsi::epoch::Hex;
 use serde::{Deserialize, Serialize};
 use trust::Membership;
 use zeroize::Zeroizing;
@@ -125,6 +127,46 @@ pub struct SanAddresses {
     pub listen: Vec<SocketAddr>,
     /// The current portals of each target, in the order of the request.
     pub portals: Vec<Vec<SocketAddr>>,
+    /// The requested targets that a gateway group serves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared: Vec<String>,
+    /// The gateways of that group. Empty while the SAN cannot read them from Ceph.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<GatewayHost>,
+}
+
+/// A member of a gateway group.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct GatewayHost {
+    /// The gateway's name in its group.
+    pub name: String,
+    /// Whether the gateway is running.
+    pub up: bool,
+    /// The gateway's host, once the gateway has published it.
+    pub host: Option<Introduction>,
+}
+
+/// Makes a gateway a SAN of a cluster that got a disk from another gateway of the group. Needs no token.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct GatewayInvitation {
+    /// The identity of that disk. Its epoch gate holds the key that verifies the signature.
+    pub lun: String,
+    /// The gateway's certificate in the cluster.
+    pub membership: Membership,
+    /// The cluster's signature of [`Self::to_be_signed`].
+    pub signature: Hex<64>,
+}
+
+impl GatewayInvitation {
+    /// The signed text.
+    #[must_use]
+    pub fn to_be_signed(membership: &Membership) -> String {
+        let (authority, certificate) = (text(&membership.authority), text(&membership.certificate));
+        format!(
+            "sanctum gateway invitation\n{}\n{authority}\n{certificate}",
+            membership.cluster
+        )
+    }
 }
 
 /// A LUN that a cluster may use.

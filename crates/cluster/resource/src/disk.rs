@@ -62,7 +62,11 @@ pub async fn logs_in(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> b
     let luns = FINDER
         .luns(initiator, &disk.target, &disk.portals, &proven)
         .await;
-    luns.is_ok_and(|luns| luns.iter().any(|lun| lun.identity == disk.identity))
+    // A gateway without Ceph still identifies the LUN, but reports no size.
+    luns.is_ok_and(|luns| {
+        luns.iter()
+            .any(|lun| lun.identity == disk.identity && lun.size.is_some())
+    })
 }
 
 impl Disks {

@@ -463,6 +463,9 @@ pub struct ClusterDiskView {
     /// The Sanctum SAN that enforces the disk's epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub san: Option<String>,
+    /// All gateways that enforce the epoch, if the disk has several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<String>,
     /// The portals through which nodes attach the disk.
     #[serde(default)]
     pub portals: Vec<SocketAddr>,

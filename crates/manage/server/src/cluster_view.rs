@@ -192,6 +192,7 @@ fn disks(state: &State) -> Vec<ClusterDiskView> {
             role: role.map(ToOwned::to_owned),
             owner: at.map(|at| state.node_name(at.node)),
             san: disk.gate.clone(),
+            gateways: disk.gateways.clone(),
             portals: disk.portals.clone(),
         }
     };

@@ -54,6 +54,7 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/join", post(join))
         .route("/witness", post(witness))
         .route("/disk", post(disk_grant::disk))
+        .route("/gateway", post(disk_grant::gateway))
         .route("/validation", post(test))
         .route("/clusters/{cluster}/activity", post(activity::activity))
         .route("/clusters/{cluster}/message", post(message))

@@ -170,7 +170,7 @@ pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u
     };
     if let Some(node) = clustered.node() {
         plan.cluster = Some(node.member().voter().look(|state| Box::new(state.clone())));
-        add_own_disks(&node, &mut plan.disks);
+        add_own_disks(&node, &mut plan.disks).await;
         if new.nodes.is_empty() {
             hosts.extend(
                 members(&node)
@@ -255,7 +255,7 @@ fn sources(new: &NewValidation) -> Vec<Source> {
 }
 
 /// Sees to it that the cluster's disks are looked at, with the accounts that its SANs know the nodes by.
-fn add_own_disks(node: &node::node::Node, sources: &mut Vec<Source>) {
+async fn add_own_disks(node: &node::node::Node, sources: &mut Vec<Source>) {
     let disks = node.member().voter().look(|state| {
         let disks = state.disks.values().cloned();
         let secret = |disk: &::cluster::model::Disk| {
@@ -283,8 +283,12 @@ fn add_own_disks(node: &node::node::Node, sources: &mut Vec<Source>) {
             }
         }
         if let Some(portal) = disk.portals.first().filter(|_| !known) {
+            let reached = match disk.gateways.is_empty() {
+                true => None,
+                false => node::reach::first_reached(&disk.portals).await,
+            };
             sources.push(Source {
-                portal: *portal,
+                portal: reached.unwrap_or(*portal),
                 target: Some(disk.target),
                 lun: None,
                 account,

@@ -65,8 +65,23 @@ pub(crate) struct Cut {
 }
 
 impl Group {
-    /// The group of all disks of a VM except its CD-ROMs.
-    pub(crate) fn of(state: &cluster::State, vm: &str, name: &str) -> Result<Self, Problem> {
+    /// The group of all disks of a VM except its CD-ROMs. One working gateway performs all steps.
+    pub(crate) async fn of(node: &Node, vm: &str, name: &str) -> Result<Self, Problem> {
+        let (mut group, sans) = look(node, |state| Self::with_sans(state, vm, name))?;
+        if sans.len() > 1
+            && let Some(san) = node.working_gateway(&sans).await
+        {
+            group.san = san;
+        }
+        Ok(group)
+    }
+
+    /// The group, and the SANs that serve all of its disks.
+    fn with_sans(
+        state: &cluster::State,
+        vm: &str,
+        name: &str,
+    ) -> Result<(Self, Vec<String>), Problem> {
         let role = state.roles.get(vm).map(|standing| &standing.role);
         let Some((role, machine)) = role.and_then(|role| Some((role, role.machine()?))) else {
             return Err(
@@ -78,7 +93,7 @@ impl Group {
             Problem::new(Code::Refused, format!("cannot snapshot VM {vm}: {why}"))
                 .next("put all disks of the VM on one Sanctum SAN")
         };
-        let (mut san, mut disks) = (None, BTreeSet::new());
+        let (mut sans, mut disks) = (None, BTreeSet::new());
         for (on, resource) in &role.resources {
             let Kind::Disk { disk } = &resource.kind else {
                 continue;
@@ -90,27 +105,31 @@ impl Group {
             {
                 continue;
             }
-            let found = state
-                .disks
-                .get(disk)
-                .and_then(|disk| Some((disk.gate.as_ref()?, &disk.identity)));
-            let (host, identity) =
+            let found = state.disks.get(disk).filter(|disk| disk.gate.is_some());
+            let found =
                 found.ok_or_else(|| refused(&format!("disk {disk} is on a third-party array")))?;
-            if *san.get_or_insert(host) != host {
+            let common = sans.get_or_insert_with(|| found.sans().to_vec());
+            common.retain(|san| found.is_on(san));
+            if common.is_empty() {
                 return Err(refused("its disks are on different SANs"));
             }
-            disks.insert(identity.clone());
+            disks.insert(found.identity.clone());
         }
         let mut definition = cluster_view::text(state, role);
         cluster_view::without_parameters(&mut definition);
-        Ok(Self {
+        let sans = sans.unwrap_or_default();
+        let group = Self {
             vm: vm.to_owned(),
             name: name.to_owned(),
-            san: san.ok_or_else(|| refused("it has no disks"))?.clone(),
+            san: sans
+                .first()
+                .ok_or_else(|| refused("it has no disks"))?
+                .clone(),
             disks,
             definition: serde_json::to_string(&definition)
                 .map_err(|error| tasks::internal(&error))?,
-        })
+        };
+        Ok((group, sans))
     }
 
     pub(crate) async fn estimate(&self, node: &Node) -> Result<Vec<SnapshotEstimate>, Problem> {

@@ -274,10 +274,7 @@ impl State {
         if !self.helpers.contains_key(name) {
             return Err(unknown("witness or SAN", name));
         }
-        let by = self
-            .disks
-            .iter()
-            .find(|(_, disk)| disk.gate.as_deref() == Some(name));
+        let by = self.disks.iter().find(|(_, disk)| disk.is_on(name));
         if let Some((disk, _)) = by {
             return Err(Refusal::Needed {
                 name: name.to_owned(),
@@ -364,8 +361,10 @@ impl State {
                 format!("this LUN is already cluster disk {other}"),
             ));
         }
-        if let Some(gate) = &disk.gate
-            && !self.helpers.contains_key(gate)
+        if let Some(gate) = disk
+            .sans()
+            .iter()
+            .find(|san| !self.helpers.contains_key(*san))
         {
             return Err(unknown("SAN", gate));
         }

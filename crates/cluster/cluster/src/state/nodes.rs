@@ -178,8 +178,8 @@ impl State {
         }
         let host = &self.nodes[&node].host;
         let serves = |disk: &crate::model::Disk| {
-            let san = disk.gate.as_ref().and_then(|san| self.helpers.get(san));
-            san.is_some_and(|san| san.host == *host)
+            let mut sans = disk.sans().iter().filter_map(|san| self.helpers.get(san));
+            sans.any(|san| san.host == *host)
         };
         if let Some((disk, _)) = self.disks.iter().find(|(_, disk)| serves(disk)) {
             return Err(Refusal::Needed {

@@ -79,7 +79,7 @@ impl State {
                 certificates.append(&mut helper.certificates);
             }
             let mut disks = self.disks.values();
-            disks.any(|disk| disk.gate.as_ref() == Some(name))
+            disks.any(|disk| disk.is_on(name))
         });
         self.bar(&certificates);
         Some(self)

@@ -225,6 +225,28 @@ fn senseless_roles_are_refused() {
 }
 
 #[test]
+fn gateways_need_their_feature_level_and_stay_while_a_disk_uses_them() {
+    let mut state = cluster(2);
+    let mut disk = disk("one");
+    disk.gate = Some("gw1".to_owned());
+    disk.gateways = vec!["gw1".to_owned(), "gw2".to_owned()];
+    let name = "one".to_owned();
+    let add = Command::AddDisk { name, disk };
+    state.settings.feature_level = crate::GATEWAYS;
+    for helper in [helper("gw1"), helper("gw2")] {
+        assert!(matches!(state.apply(0, &add), Err(Refusal::Unknown { .. })));
+        state.apply(0, &Command::SetHelper { helper }).unwrap();
+    }
+    state.settings.feature_level = crate::UNATTENDED;
+    assert!(state.apply(0, &add).is_err());
+    state.settings.feature_level = crate::GATEWAYS;
+    state.apply(0, &add).unwrap();
+    let name = "gw2".to_owned();
+    let refused = state.apply(0, &Command::RemoveHelper { name });
+    assert!(matches!(refused, Err(Refusal::Needed { .. })));
+}
+
+#[test]
 fn what_is_needed_stays() {
     let mut state = cluster(2);
     let helper = helper("san1");

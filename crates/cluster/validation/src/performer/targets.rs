@@ -82,11 +82,29 @@ pub(super) async fn look(
             }
         });
         seen.push(TargetSeen {
-            portals: join_all(asked).await,
+            portals: mark_unavailable(join_all(asked).await),
             name: target,
         });
     }
     Ok(seen)
+}
+
+/// Marks a portal as failed if a LUN is ready only through other portals, as on a gateway that is cut off.
+fn mark_unavailable(mut portals: Vec<PortalSeen>) -> Vec<PortalSeen> {
+    let units = portals
+        .iter()
+        .flat_map(|portal| portal.units.iter().flatten());
+    let ready: Vec<String> = units
+        .filter(|unit| unit.size > 0)
+        .map(|unit| unit.identity.clone())
+        .collect();
+    for portal in &mut portals {
+        let mut units = portal.units.iter().flatten();
+        if let Some(unit) = units.find(|unit| unit.size == 0 && ready.contains(&unit.identity)) {
+            portal.units = Err(format!("LUN {} is not ready through this portal", unit.lun));
+        }
+    }
+    portals
 }
 
 fn wanted(units: Vec<LunFound>, lun: Option<u16>) -> Vec<UnitSeen> {

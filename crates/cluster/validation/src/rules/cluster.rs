@@ -17,20 +17,32 @@ use crate::facts::HostFacts;
 
 pub(crate) fn independence(evidence: &Evidence) -> Judged {
     let mut helpers: Vec<(String, &str, BTreeSet<IpAddr>)> = Vec::new();
-    for (_, target) in seen_targets(evidence) {
+    let disks = || {
+        evidence
+            .cluster
+            .iter()
+            .flat_map(|cluster| cluster.disks.values())
+    };
+    // One of several gateways may run on a node, because the others take over.
+    let is_redundant =
+        |target: &str| disks().any(|disk| disk.target == target && !disk.gateways.is_empty());
+    let is_only_san = |name: &str| disks().any(|disk| disk.sans() == [name]);
+    for (_, target) in seen_targets(evidence).filter(|(_, target)| !is_redundant(&target.name)) {
         let portals = target.portals.iter().map(|portal| portal.address.ip());
         helpers.push((format!("the SAN of {}", target.name), "", portals.collect()));
     }
     for (name, helper) in evidence.cluster.iter().flat_map(|cluster| &cluster.helpers) {
         let kind = if helper.voter.is_some() {
             "the witness"
+        } else if !is_only_san(name) && disks().any(|disk| disk.is_on(name)) {
+            continue;
         } else {
             "the SAN"
         };
         let addresses = helper.addresses.iter().map(std::net::SocketAddr::ip);
         helpers.push((format!("{kind} {name}"), &helper.host, addresses.collect()));
     }
-    if helpers.is_empty() {
+    if helpers.is_empty() && disks().all(|disk| disk.gateways.is_empty()) {
         return Err(Missing::new("no SAN or witness is configured"));
     }
     let mut told = BTreeSet::new();

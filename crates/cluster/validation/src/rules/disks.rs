@@ -192,7 +192,47 @@ pub(crate) fn paths(evidence: &Evidence) -> Judged {
             Seen::ok(text).about(*target)
         });
     }
+    seen.extend(cluster_disk_paths(evidence, &portals));
     Ok(seen)
+}
+
+/// Compares the paths of each cluster disk on a Sanctum SAN with the `working` portals of its target.
+fn cluster_disk_paths(
+    evidence: &Evidence,
+    working: &BTreeMap<&str, BTreeSet<std::net::SocketAddr>>,
+) -> Vec<Seen> {
+    let mut seen = Vec::new();
+    for (name, disk) in evidence.cluster.iter().flat_map(|cluster| &cluster.disks) {
+        let Some(working) = working
+            .get(disk.target.as_str())
+            .filter(|_| disk.gate.is_some())
+        else {
+            continue;
+        };
+        let used = BTreeSet::from_iter(disk.portals.iter().copied());
+        for portal in working.difference(&used) {
+            let unused = Seen::warning(format!("the cluster disk does not use portal {portal}"))
+                .why("The cluster uses only SAN hosts that accept its fencing requests.")
+                .mend("run `sanctum host set --listen ADDRESS` on that host, and `sanctum cluster upgrade` on a node");
+            seen.push(unused.about(name));
+        }
+        if disk.gateways.is_empty() {
+            continue;
+        }
+        let failed = Vec::from_iter(used.difference(working).map(ToString::to_string));
+        let judged = if failed.is_empty() {
+            Seen::ok(format!(
+                "the disk has paths to the gateways {}",
+                list(&disk.gateways)
+            ))
+        } else {
+            Seen::warning(format!("no node can use the disk through {}", list(failed)))
+                .why("The loss of another gateway may make the disk unavailable.")
+                .mend("run `sanctum gateway status` on a gateway, and check the storage network")
+        };
+        seen.push(judged.about(name));
+    }
+    seen
 }
 
 /// Disks that were looked into.

@@ -483,6 +483,7 @@ fn clusters_that_are_not_sound() {
             chap: None,
             guests: None,
             gate: None,
+            gateways: Vec::new(),
             format: None,
         };
         state.disks.insert("disk1".to_owned(), disk);

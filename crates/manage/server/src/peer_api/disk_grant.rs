@@ -10,10 +10,10 @@ use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
 use changes::{By, errors};
-use iscsi_target::{Enrolment, Signed};
+use iscsi_target::{Enrolment, ServiceError, Signed};
 use node::node::{initiator_prefix, machine_names};
 use node::trust::{Caller, Purpose};
-use node::wire::{DiskGrant, DiskGranted, SanAddresses, Sealed, TargetPortals};
+use node::wire::{DiskGrant, DiskGranted, GatewayInvitation, SanAddresses, Sealed, TargetPortals};
 use san_config::access::advertised_address;
 use secrecy::{ExposeSecret, SecretString};
 use settings::Document;
@@ -72,6 +72,44 @@ pub(super) async fn disk(
     }))
 }
 
+/// Joins a cluster that got a disk from another gateway of this host's group.
+pub(super) async fn gateway(
+    State(machine): State<PeerState>,
+    body: Bytes,
+) -> Result<Json<()>, Failed> {
+    let GatewayInvitation {
+        lun,
+        membership,
+        signature,
+    } = parsed(&body)?;
+    let text = GatewayInvitation::to_be_signed(&membership);
+    let gate = machine
+        .app
+        .san()
+        .running()
+        .and_then(|service| service.gate(&lun));
+    let is_signed = gate.is_some_and(|gate| {
+        gate.enrolment.cluster.to_string() == membership.cluster
+            && node::trust::verify(&gate.enrolment.key.0, text.as_bytes(), &signature.0)
+    });
+    if !is_signed {
+        return Err(super::refused(
+            "the request is not signed by a cluster that has a disk on this gateway",
+        ));
+    }
+    let (host, cluster) = (&machine.clustered, &membership.cluster);
+    // A node or witness keeps its voter's certificate.
+    if host.node().is_none_or(|node| node.cluster() != cluster)
+        && host.witness().member(cluster).is_none()
+    {
+        let trust = host.trust();
+        tasks::blocking(move || trust.join(membership))
+            .await?
+            .map_err(super::refused)?;
+    }
+    Ok(Json(()))
+}
+
 /// Tells a cluster's node the current addresses of this SAN.
 pub(super) async fn portals(
     State(machine): State<PeerState>,
@@ -85,10 +123,22 @@ pub(super) async fn portals(
     }
     let known: Vec<TargetPortals> = parsed(&body)?;
     let known = known.iter().take(cluster::limits::DISKS_MAX);
+    let current = machine.app.current()?;
+    let is_shared = |name: &String| {
+        let mut targets = current.document.iscsi.targets.iter();
+        targets.any(|target| target.shared && target.name.eq_ignore_ascii_case(name))
+    };
+    let shared = known
+        .clone()
+        .map(|one| one.target.clone())
+        .filter(is_shared)
+        .collect();
     let portals = known.map(|one| portals_of(&machine.app, &one.target, &one.portals));
     Ok(Json(SanAddresses {
         listen: machine.clustered.options().listen,
         portals: portals.collect::<Result<_, _>>()?,
+        shared,
+        gateways: machine.clustered.gateways(),
     }))
 }
 
@@ -374,7 +424,15 @@ pub(super) async fn advance(
     let done = machine
         .app
         .ask(async move { service.advance(&signed).await });
-    done.await.map_err(|error| errors::service(&error))?;
+    let is_gateway = machine.app.san().config().ceph.is_some();
+    done.await.map_err(|error| {
+        let mut problem = errors::service(&error);
+        // Only the gate's refusal is final. After other errors, a retry or another gateway may succeed.
+        if is_gateway && !matches!(error, ServiceError::Gate { .. }) {
+            problem.code = Code::Busy;
+        }
+        problem
+    })?;
     Ok(Json(()))
 }
 

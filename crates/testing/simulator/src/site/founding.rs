@@ -132,6 +132,7 @@ fn disk(name: &str) -> Disk {
         chap: None,
         guests: None,
         gate: None,
+        gateways: Vec::new(),
         format: None,
     }
 }

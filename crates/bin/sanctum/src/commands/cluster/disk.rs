@@ -185,14 +185,22 @@ pub(super) fn row(disk: &ClusterDiskView) -> Vec<String> {
         disk.name.clone(),
         or_none(&disk.owner),
         or_none(&disk.role),
-        or_none(&disk.san),
+        or_none(&sans(disk)),
         disk.unit.clone(),
     ]
 }
 
+/// The disk's SAN, or all of its gateways.
+fn sans(disk: &ClusterDiskView) -> Option<String> {
+    match disk.gateways.is_empty() {
+        true => disk.san.clone(),
+        false => Some(disk.gateways.join(", ")),
+    }
+}
+
 fn fields(disk: &ClusterDiskView) -> Vec<(&'static str, String)> {
     let or = |text: &Option<String>, none: &str| text.clone().unwrap_or_else(|| none.to_owned());
-    let fence = match &disk.san {
+    let fence = match sans(disk) {
         Some(san) => format!("persistent reservations and the ownership epoch on {san}"),
         None => "reservations".to_owned(),
     };
@@ -224,6 +232,7 @@ mod tests {
             role: Some("db".to_owned()),
             owner: None,
             san: Some("san1".to_owned()),
+            gateways: Vec::new(),
             portals: vec![([10, 0, 2, 10], 3260).into()],
         };
         insta::assert_snapshot!(output::block(fields(&disk)), @r"

@@ -231,6 +231,7 @@ pub(super) mod tests {
                 role: Some("db".to_owned()),
                 owner: Some("a".to_owned()),
                 san: Some("san1".to_owned()),
+                gateways: Vec::new(),
                 portals: Vec::new(),
             }],
             roles: vec![RoleView {

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use changes::By;
 
-use super::{look, tell};
+use super::tell;
 use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
@@ -27,7 +27,7 @@ async fn estimate(
     Names(vm): Names<String>,
 ) -> Answer<Vec<SnapshotEstimate>> {
     let node = app.node()?;
-    let group = look(&node, |state| Group::of(state, &vm, ""))?;
+    let group = Group::of(&node, &vm, "").await?;
     Ok(Json(group.estimate(&node).await?))
 }
 
@@ -39,7 +39,7 @@ async fn add(
 ) -> Answer<Task> {
     app.expected(&by)?;
     let node = app.node()?;
-    let group = look(&node, |state| Group::of(state, &vm, &name))?;
+    let group = Group::of(&node, &vm, &name).await?;
     group.check(&node).await?;
     let object = format!("snapshot {name} of VM {vm}");
     let (running, task) = app.tasks().begin(format!("create {object}"), 0)?;

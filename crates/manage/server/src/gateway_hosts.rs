@@ -1,0 +1,74 @@
+//! Publishes this gateway's host key and addresses in Ceph, and reads those of the other gateways. A failover cluster
+//! learns the whole group from any one gateway.
+//!
+//! The OMAP object `sanctum.hosts.GROUP` maps a gateway's name to its [`Introduction`] as JSON, followed by an HMAC with
+//! the group secret. Other clients of the pool therefore cannot introduce a host to a cluster.
+
+use aws_lc_rs::hmac;
+use node::wire::{GatewayHost, Introduction};
+use tokio::time::{sleep, timeout};
+
+use crate::app::App;
+use crate::limits;
+
+/// Keeps the host's list of gateways current. Runs until it is dropped.
+pub async fn follow_gateway_hosts(app: App) {
+    loop {
+        let mut gateways = None;
+        if app.san().config().ceph.is_some() {
+            let own = app.clone();
+            let mut work = tokio::task::spawn_blocking(move || exchange(&own));
+            match timeout(limits::GATEWAY_HOSTS_POLL, &mut work).await {
+                Ok(done) => gateways = done.ok().flatten(),
+                Err(_) => {
+                    app.cluster().set_gateways(Vec::new());
+                    // At most one thread waits for Ceph.
+                    let _ = work.await;
+                }
+            }
+        }
+        app.cluster().set_gateways(gateways.unwrap_or_default());
+        sleep(limits::GATEWAY_HOSTS_POLL).await;
+    }
+}
+
+/// Blocks. Returns nothing if Ceph fails, which the gateway's health checks report.
+fn exchange(app: &App) -> Option<Vec<GatewayHost>> {
+    let (service, config) = (app.san().running()?, app.san().config());
+    let settings = config.ceph.as_ref()?;
+    let key = hmac::Key::new(
+        hmac::HMAC_SHA256,
+        app.secret_of(&settings.secret)?.as_bytes(),
+    );
+    let pool = service.ceph().ok()?.pool(&settings.pool).ok()?;
+    let object = format!("sanctum.hosts.{}", settings.group);
+    let mut entries = pool.read_map(&object).ok()?;
+    let members = service.gateways()?.gateways;
+    // The list of members is incomplete until this gateway has joined.
+    members
+        .iter()
+        .find(|member| member.name == settings.name && member.up)?;
+    let mut own = serde_json::to_vec(&app.cluster().introduction()).ok()?;
+    let tag = hmac::sign(&key, &own);
+    own.extend_from_slice(tag.as_ref());
+    if entries.insert(settings.name.clone(), own.clone()).as_ref() != Some(&own) {
+        let has_left = |name: &&String| members.iter().all(|member| member.name != **name);
+        let former = Vec::from_iter(entries.keys().filter(has_left).cloned());
+        pool.update_map(&object, &[], &[(settings.name.clone(), own)], &former)
+            .ok()?;
+    }
+    let hosts = members.into_iter().map(|member| GatewayHost {
+        host: entries
+            .get(&member.name)
+            .and_then(|entry| verified(&key, entry)),
+        name: member.name,
+        up: member.up,
+    });
+    Some(hosts.collect())
+}
+
+fn verified(key: &hmac::Key, entry: &[u8]) -> Option<Introduction> {
+    let (json, tag) = entry.split_last_chunk::<32>()?;
+    hmac::verify(key, json, tag).ok()?;
+    serde_json::from_slice(json).ok()
+}
