@@ -15,6 +15,7 @@ from testbed.fabric import Fabric
 
 #: The last byte of each host's addresses.
 NUMBERS = {"san1": 10, "node1": 11, "node2": 12, "host1": 21, "desk": 30, "hq": 40, "pc1": 41, "pc2": 42, "cache1": 43}
+NUMBERS |= {"san2": 20, "ceph1": 50}
 NETWORKS = ("10.0.1", "10.0.2", "10.0.3")
 #: What the reader chooses as a password or passphrase.
 PASSWORD = "test-only-password"
@@ -24,6 +25,7 @@ _PLACEHOLDERS = {
     "JOIN_TOKEN": ("host token", r"(sanctum-join-[\w-]+)"),
     "WITNESS_TOKEN": ("host token", r"(sanctum-witness-[\w-]+)"),
     "DISK_TOKEN": ("host token", r"(sanctum-disk-[\w-]+)"),
+    "GATEWAY_TOKEN": ("gateway token", r"(gateway1\.[\w-]+)"),
     "BLOCK_DEVICE": ("cluster disk show", r"(/dev/\S+)"),
     "TARGET_IQN": ("(lun|target) create", r"(iqn\.[\w.:-]*\w)"),
     "CHAP_USER": ("lun create", r"CHAP user +(\S+)"),
@@ -87,6 +89,8 @@ class Site:
     def _answer(self, prompt: str) -> str | None:
         if re.search(r"\(yes or no\).*: $|\[Y/n\] $", prompt):
             return "yes"
+        if re.search(r"Join token.*: $", prompt):
+            return self.values["GATEWAY_TOKEN"]
         if re.search(r"secret.*: $", prompt, re.IGNORECASE):
             return self.values["CHAP_SECRET"]
         return PASSWORD if re.search(r"(password|passphrase|retype).*: ?$", prompt, re.IGNORECASE) else None
