@@ -51,7 +51,7 @@ def initiators(gateway, target):
 
 
 def secrets(gateway):
-    return (gateway.data_dir / "secrets/secrets.toml").read_text()
+    return (gateway.data_dir / "secrets/secrets.toml").read_text().partition("\n")[2]
 
 
 def token(gateway):
@@ -93,6 +93,7 @@ def test_a_failed_creation_names_its_cause_and_changes_nothing(ceph, host, conte
         ((*NEW, *conf, "--keyring", str(weak), "--ceph-user", "bob"), "its users are: weak"),
         ((*NEW, "--ceph-conf", str(context.directory / "missing")), "No such file"),
         ((*NEW, *ceph.flags, "--cache", "write-back"), "only cache mode"),
+        (("--pool", POOL, "--size", "1P", *ceph.flags), "at most 976 TiB"),
         ((*NEW, *ceph.flags, "--image", "plain"), "omit --size"),
         (("--pool", "missing", "--size", "8M", *ceph.flags), "pool missing does not exist"),
         (("--pool", POOL, *ceph.flags), "give --size"),
@@ -222,6 +223,10 @@ def test_conflicts_with_another_gateways_settings_are_refused(ceph, group):
     ]:
         assert message in refused(first, *words)
     assert (first.cli.settings(), ceph.rbd("ls")) == before
+    second.cli.run("device", "create", "image", "file", "--size", "1M")
+    assert "needs another schedule" in refused(
+        second, "schedule", "create", "mixed", "scheduled", "file", "--every", "day"
+    )
     assert "exists only on this host" in refused(second, "lun", "add", target.name, "local")
 
 
@@ -246,6 +251,45 @@ def test_long_a_restored_gateway_overwrites_nothing(group):
     assert initiators(second, target) == initiators(first, target) and second.cli.device("clash")["kind"] == "rbd"
     until("the check clears", lambda: not settings_checks(second))
     assert first.cli.settings() == newer
+
+
+def test_long_a_gateway_catches_up_with_a_device_that_was_created_again(group):
+    first, second = group.gateways
+    target, data = group.disk(), pattern(4096)
+    name = target.luns[0].device.name
+    second.stop()
+    first.cli.remove_lun(target.name, 1)
+    first.cli.remove_device(name)
+    first.cli.run("device", "create", "rbd", name, *NEW, "--encrypt")
+    first.cli.add_lun(target.name, name, 1)
+    write(group.log_in(first, target), 0, data).good()
+    second.start(SECONDS)
+    until("it has the new device", lambda: first.cli.device(name)["id"] in second.cli.settings()["text"])
+    group.settle()
+    group.move(target, second)
+    assert read(group.log_in(second, target), 0, 8) == data
+
+
+def test_long_an_image_that_took_the_name_is_neither_served_nor_deleted(ceph, host):
+    host.cli.run("device", "create", "rbd", "taken", *NEW, *ceph.flags)
+    host.stop()
+    ceph.rbd("rename", "taken", "original")
+    ceph.rbd("create", "taken", "--size", "8M")
+    host.start(SECONDS)
+    until("the cause is shown", lambda: "was replaced" in host.cli.device("taken")["live"].get("reason", ""))
+    with contextlib.suppress(CommandFailed):
+        host.cli.run("device", "delete", "taken", "--delete-file", seconds=SECONDS)
+    assert "taken" in ceph.rbd("ls")
+
+
+def test_long_a_device_that_cannot_be_served_is_removed_again(ceph, host):
+    ceph.create_pool("cached")
+    ceph.rbd("config", "pool", "set", "cached", "rbd_cache", "true")
+    before = host.cli.settings()["text"], secrets(host)
+    assert "client cache" in refused(
+        host, "device", "create", "rbd", "disk", "--pool", "cached", "--size", "8M", *ceph.flags
+    )
+    assert (host.cli.settings()["text"], secrets(host)) == before and not ceph.rbd("ls", "cached")
 
 
 def test_long_only_local_changes_work_while_ceph_is_down(ceph, group):

@@ -146,8 +146,8 @@ pub(crate) const GATEWAY_READY_TIME_MAX: Duration = Duration::from_secs(20);
 /// Time that a joining host waits for the eviction of a dead gateway with the same name.
 pub(crate) const GATEWAY_EVICTION_WAIT: Duration = Duration::from_secs(8);
 
-/// Time that a new RBD device may be locked or report an error before its creation fails.
-pub(crate) const RBD_ERROR_TIME: Duration = Duration::from_secs(3);
+/// Time that a new device waits for another client to unlock its existing RBD image.
+pub(crate) const RBD_UNLOCK_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Time for all gateways to close a deleted device's image. Ceph forgets a dead client after 30 s.
 pub(crate) const RBD_CLOSE_TIME_MAX: Duration = Duration::from_secs(40);

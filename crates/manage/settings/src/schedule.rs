@@ -90,10 +90,18 @@ fn check_job(schedule: &Schedule) -> Checked {
 }
 
 fn check_devices(names: &[String], iscsi: &Config) -> Checked {
+    let is_rbd = |name: &String| {
+        iscsi
+            .device(name)
+            .is_some_and(|device| device.backing.is_rbd())
+    };
     for (index, name) in names.iter().enumerate() {
         let reason = match iscsi.device(name).map(|device| &device.backing) {
             None => "does not exist",
             Some(_) if names[..index].contains(name) => "is listed twice",
+            Some(_) if is_rbd(name) != is_rbd(&names[0]) => {
+                "needs another schedule: RBD devices and local devices cannot be in one snapshot group"
+            }
             Some(Backing::Image { .. } | Backing::Block { .. } | Backing::Rbd { .. }) => continue,
             Some(_) => "is neither an image file nor a block device",
         };

@@ -61,7 +61,11 @@ pub enum Backing {
         pool: String,
         /// Name of the image.
         image: String,
-        /// Size in bytes, a multiple of the block size. Increasing it resizes the image online. It cannot be reduced.
+        /// ID of the image, as `rbd info` shows it. Another image with the same name is not served. Default: any ID.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        id: Option<String>,
+        /// Size in bytes, a multiple of the block size, up to 976 TiB. Increasing it resizes the image online. It
+        /// cannot be reduced.
         #[serde(deserialize_with = "user_text::de::size")]
         size: u64,
         /// Logical block size in bytes: 512 (default) or 4096.

@@ -12,6 +12,8 @@ pub const TARGETS_MAX: usize = 1024;
 pub const DEVICES_MAX: usize = 4096;
 /// RBD devices per gateway group.
 pub const RBD_DEVICES_MAX: usize = 512;
+/// Largest RBD device. The object map of an image holds at most 256 million objects of 4 MiB.
+pub const RBD_BYTES_MAX: u64 = 976 << 40;
 /// Gateways per group.
 pub const GATEWAYS_MAX: u16 = 8;
 /// Peer link addresses per gateway.

@@ -135,15 +135,13 @@ impl Admin {
                 _ => _ = object.set_member(&seen, number, &member)?,
             }
             match object.settings(&seen)? {
-                Some(stored) => Ok((stored != local).then(|| (seen.version(), stored))),
+                Some(stored) => Ok((stored != local).then(|| (seen.version(), local, stored))),
                 None => object.set_settings(&seen, &local).map(|_| None),
             }
         });
-        let Some((version, shared)) = newer.await? else {
+        let Some((version, local, shared)) = newer.await? else {
             return Ok(());
         };
-        let mut document = current.document.clone();
-        let secrets = shared.merge_into(&mut document.iscsi, &|name| self.secret_of(name))?;
         let caller = Caller {
             name: "gateway group".to_owned(),
             role: Some(UserRole::Administrator),
@@ -155,9 +153,12 @@ impl Admin {
             why: None,
         };
         let what = format!("apply version {version} of the shared settings");
-        self.adopt_shared(&by, &what, document, secrets)
-            .await
-            .map(drop)
+        for step in local.without_replaced(&shared).into_iter().chain([shared]) {
+            let mut document = self.current()?.document.clone();
+            let secrets = step.merge_into(&mut document.iscsi, &|name| self.secret_of(name))?;
+            self.adopt_shared(&by, &what, document, secrets).await?;
+        }
+        Ok(())
     }
 
     /// Activates a document whose shared part or membership was replaced, without writing to Ceph. The gateway that

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use api::{Code, Problem, Secret};
 use iscsi_target::provision;
-use san_config::{Authentication, ChapAccount, Config, Device, Target};
+use san_config::{Authentication, Backing, ChapAccount, Config, Device, Target};
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +66,35 @@ impl Shared {
             Some((device, _)) => Err(Problem::new(Code::Refused, format!("cannot share device {device}: its encryption key is missing from the secrets store"))
                 .next("apply a settings export that contains the key, or delete the device")),
         }
+    }
+
+    /// The step that must precede `next` if a device was deleted and created again in between: these settings without
+    /// that device. The data path refuses to replace a device in one change.
+    pub fn without_replaced(&self, next: &Self) -> Option<Self> {
+        let has_new = next
+            .devices
+            .keys()
+            .any(|name| !self.devices.contains_key(name));
+        let mut step = self.clone();
+        step.devices
+            .retain(|name, old| match next.devices.get(name) {
+                Some(new) => is_same_device(old, new) && self.keys.get(name) == next.keys.get(name),
+                // Its image may have returned under another device name.
+                None => !has_new,
+            });
+        for target in step.targets.values_mut() {
+            target
+                .luns
+                .retain(|lun| step.devices.contains_key(&lun.device));
+            for map in target
+                .access
+                .iter_mut()
+                .filter_map(|rule| rule.luns.as_mut())
+            {
+                map.retain(|entry| target.luns.iter().any(|lun| lun.number == entry.lun));
+            }
+        }
+        (step.devices.len() < self.devices.len()).then_some(step)
     }
 
     /// Replaces the shared part of `config`, and returns the secrets to store with it.
@@ -156,6 +185,17 @@ impl Shared {
         }
         Ok(())
     }
+}
+
+/// Whether the devices have the same storage, apart from growth.
+fn is_same_device(old: &Device, new: &Device) -> bool {
+    let mut grown = old.backing.clone();
+    if let (Backing::Rbd { size, .. }, Backing::Rbd { size: wanted, .. }) =
+        (&mut grown, &new.backing)
+    {
+        *size = (*size).max(*wanted);
+    }
+    grown == new.backing
 }
 
 /// Replaces the item with the same name, or appends `new`.

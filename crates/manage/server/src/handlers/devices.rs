@@ -256,6 +256,7 @@ fn completed(admin: &Admin, new: &NewDevice) -> Result<Device, Problem> {
         },
         NewBacking::Rbd(rbd) => Backing::Rbd {
             pool: rbd.pool,
+            id: None,
             image: rbd.image.unwrap_or_else(|| new.name.clone()),
             // The caller replaces this with the size of an existing image.
             size: rbd.size.unwrap_or(1 << 20),
@@ -325,6 +326,7 @@ async fn change(
     });
     let changed = changed.await?;
     let warning = match &changed.value {
+        Some(resized) if resized.backing.is_rbd() => rbd::wait_until_grown(&app, resized).await,
         Some(resized) => app.health().overcommit_warning(&app, resized).await,
         None => None,
     };

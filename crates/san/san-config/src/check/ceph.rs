@@ -106,7 +106,14 @@ fn check_ceph_name(path: &str, name: &str) -> Result<(), ConfigError> {
 fn check_devices(config: &Config) -> Result<HashSet<&str>, ConfigError> {
     let mut images = HashMap::new();
     for (n, device) in config.devices.iter().enumerate() {
-        let Backing::Rbd { pool, image, .. } = &device.backing else {
+        let Backing::Rbd {
+            pool,
+            image,
+            id,
+            size,
+            ..
+        } = &device.backing
+        else {
             continue;
         };
         let at = |field: &str| format!("device[{n}].{field}");
@@ -115,6 +122,15 @@ fn check_devices(config: &Config) -> Result<HashSet<&str>, ConfigError> {
         }
         check_ceph_name(&at("pool"), pool)?;
         check_ceph_name(&at("image"), image)?;
+        id.iter()
+            .try_for_each(|id| check_ceph_name(&at("id"), id))?;
+        if *size > limits::RBD_BYTES_MAX {
+            let most = limits::RBD_BYTES_MAX >> 40;
+            fail(
+                at("size"),
+                format!("{size} bytes: must be at most {most} TiB"),
+            )?;
+        }
         if device.cache != CacheMode::None {
             fail(
                 at("cache"),

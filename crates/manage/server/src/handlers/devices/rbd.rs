@@ -19,44 +19,99 @@ use crate::{limits, snapshots};
 pub(super) struct ImageName {
     pool: String,
     image: String,
+    id: Option<String>,
 }
 
 impl ImageName {
     pub(super) fn of(device: &Device) -> Option<Self> {
-        let Backing::Rbd { pool, image, .. } = device.backing.clone() else {
+        let Backing::Rbd {
+            pool, image, id, ..
+        } = device.backing.clone()
+        else {
             return None;
         };
-        Some(Self { pool, image })
+        Some(Self { pool, image, id })
+    }
+
+    /// Records the ID of the image here and in its device.
+    pub(super) async fn identify(
+        &mut self,
+        admin: &Admin,
+        client: &ceph::Client,
+        device: &mut Device,
+    ) -> Result<(), Problem> {
+        let (client, Self { pool, image, .. }) = (client.clone(), self.clone());
+        let read = move || client.pool(&pool)?.open_image(&image, true)?.id();
+        self.id = Some(
+            admin
+                .call_ceph(limits::CEPH_CALL_TIME_MAX, move || {
+                    read().map_err(errors::ceph)
+                })
+                .await?,
+        );
+        if let Backing::Rbd { id, .. } = &mut device.backing {
+            id.clone_from(&self.id);
+        }
+        Ok(())
+    }
+
+    fn backs(&self, device: &Device) -> bool {
+        Self::of(device).is_some_and(|other| other.pool == self.pool && other.image == self.image)
+    }
+
+    /// Deletes a new image whose device could not be added, unless that change reached Ceph after all.
+    pub(super) async fn delete_unless_shared(
+        &self,
+        admin: &Admin,
+        client: &ceph::Client,
+    ) -> Result<(), Problem> {
+        if membership(&admin.current()?.document).is_some() {
+            let shared = admin
+                .call_shared(|object| object.settings(&object.read()?))
+                .await?;
+            if shared
+                .iter()
+                .flat_map(Shared::devices)
+                .any(|device| self.backs(device))
+            {
+                return Err(Problem::new(
+                    Code::InUse,
+                    "the shared settings contain the device",
+                ));
+            }
+        }
+        self.delete(admin, client).await
+    }
+
+    /// Removes the image, but not another image that has taken its name. Blocks.
+    fn remove(&self, client: &ceph::Client) -> Result<(), ceph::Error> {
+        let pool = client.pool(&self.pool)?;
+        let found = pool.open_image(&self.image, true)?.id()?;
+        if self.id.as_ref().is_some_and(|id| *id != found) {
+            return Ok(());
+        }
+        pool.remove_image(&self.image)
     }
 
     /// Deletes the image as soon as all gateways have closed it.
     async fn delete(&self, admin: &Admin, client: &ceph::Client) -> Result<(), Problem> {
         let deleted = retry(Code::InUse, limits::RBD_CLOSE_TIME_MAX, || async {
             // A device that was created meanwhile may not have opened the image yet.
-            let current = admin.current()?;
-            if let Some(user) = current
-                .document
-                .iscsi
-                .devices
-                .iter()
-                .find(|device| Self::of(device).as_ref() == Some(self))
-            {
+            let devices = &admin.current()?.document.iscsi.devices;
+            if let Some(user) = devices.iter().find(|device| self.backs(device)) {
                 return Err(Problem::new(
                     Code::Refused,
                     format!("device {} uses it", user.name),
                 ));
             }
-            let (client, Self { pool, image }) = (client.clone(), self.clone());
-            let remove = move || match client
-                .pool(&pool)
-                .and_then(|pool| pool.remove_image(&image))
-            {
+            let (client, name) = (client.clone(), self.clone());
+            let remove = move || match name.remove(&client) {
                 Err(ceph::Error::NoImage { .. } | ceph::Error::NoPool { .. }) => Ok(()),
                 removed => removed.map_err(errors::ceph),
             };
             admin.call_ceph(limits::RBD_DELETE_TIME_MAX, remove).await
         });
-        let Self { pool, image } = self;
+        let Self { pool, image, .. } = self;
         deleted.await.map_err(|problem| {
             Problem::new(
                 problem.code,
@@ -150,26 +205,26 @@ pub(super) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<(), Pr
         let Some(DeviceState::NotReady { reason }) = live.map(|live| live.state) else {
             return Ok(());
         };
-        let luns = admin.san().gateways().unwrap_or_default().luns;
-        let error = luns
-            .into_iter()
-            .find(|lun| lun.device == name)
-            .and_then(|lun| lun.error);
-        let code = if error.is_some() {
-            Code::Refused
-        } else {
-            Code::Busy
-        };
-        Err(Problem::new(
-            code,
-            format!("cannot serve device {name}: {}", error.unwrap_or(reason)),
-        )
-        .next("check `sanctum gateway status`, then try again"))
+        let what = format!("cannot serve device {name}: {reason}");
+        Err(Problem::new(Code::Busy, what).next("check `sanctum gateway status`, then try again"))
     };
-    retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, || {
-        retry(Code::Refused, limits::RBD_ERROR_TIME, ready)
-    })
-    .await
+    retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, ready).await
+}
+
+/// Waits until the owner has resized the image. Returns a warning if it has not.
+pub(super) async fn wait_until_grown(admin: &Admin, device: &Device) -> Option<String> {
+    let Backing::Rbd { size, .. } = device.backing else {
+        return None;
+    };
+    let grown = retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, || async {
+        let mut devices = admin.san().devices().into_iter();
+        let what = "the RBD image has not been resized yet; check `sanctum gateway status`";
+        match devices.any(|live| live.name == device.name && live.size < size) {
+            true => Err(Problem::new(Code::Busy, what)),
+            false => Ok(()),
+        }
+    });
+    grown.await.err().map(|problem| problem.what)
 }
 
 /// A device creation whose request has passed all checks.
@@ -223,6 +278,7 @@ pub(super) async fn add(
     let client = access.connect(&admin).await?;
     let name = ImageName {
         pool: new.pool.clone(),
+        id: None,
         image: new.image.clone().unwrap_or_else(|| device.name.clone()),
     };
     let (running, task) = admin
@@ -252,8 +308,10 @@ impl Creation {
             Some(size) => self.create_image(size).await?,
             // The owner of a device that was just deleted holds the lock for a moment.
             None => {
-                self.device =
-                    retry(Code::InUse, limits::RBD_ERROR_TIME, || self.inspect_image()).await?
+                self.device = retry(Code::InUse, limits::RBD_UNLOCK_TIME_MAX, || {
+                    self.inspect_image()
+                })
+                .await?
             }
         }
         let (problem, is_added) = match self.add_device().await {
@@ -270,7 +328,7 @@ impl Creation {
     }
 
     async fn create_image(&self, size: u64) -> Result<(), Problem> {
-        let (client, ImageName { pool, image }) = (self.client.clone(), self.name.clone());
+        let (client, ImageName { pool, image, .. }) = (self.client.clone(), self.name.clone());
         let create = move || {
             client
                 .pool(&pool)
@@ -332,7 +390,10 @@ impl Creation {
         Ok(device)
     }
 
-    async fn add_device(&self) -> Result<u64, Problem> {
+    async fn add_device(&mut self) -> Result<u64, Problem> {
+        self.name
+            .identify(&self.admin, &self.client, &mut self.device)
+            .await?;
         let (stored, access, mut device) =
             (self.admin.clone(), self.access.clone(), self.device.clone());
         let needs_key = self.encrypt && device.encryption.is_none();
@@ -379,25 +440,8 @@ impl Creation {
         if self.size.is_none() {
             return Ok(());
         }
-        // A change that failed on this host may have reached Ceph.
-        let shared = self
-            .admin
-            .call_shared(|object| object.settings(&object.read()?));
-        let shared = if membership(&self.admin.current()?.document).is_some() {
-            shared.await?
-        } else {
-            None
-        };
-        if shared
-            .iter()
-            .flat_map(Shared::devices)
-            .any(|device| ImageName::of(device).as_ref() == Some(&self.name))
-        {
-            return Err(Problem::new(
-                Code::InUse,
-                "the shared settings contain the device",
-            ));
-        }
-        self.name.delete(&self.admin, &self.client).await
+        self.name
+            .delete_unless_shared(&self.admin, &self.client)
+            .await
     }
 }

@@ -1,6 +1,6 @@
 //! `/gateway-group`: creates a group, changes this gateway, and leaves the group.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use api::gateway::{GatewayChange, LeaveGatewayGroup, NewGatewayGroup};
 use api::view::Applied;
@@ -165,7 +165,7 @@ pub(super) fn no_group() -> Problem {
         .next("create one with `sanctum gateway create`")
 }
 
-/// Sets the addresses of the peer link, if this host can listen on them.
+/// Sets the addresses of the peer link.
 pub(super) fn set_addresses(
     access: &mut Access,
     addresses: Vec<SocketAddr>,
@@ -177,18 +177,6 @@ pub(super) fn set_addresses(
             "a gateway needs an address for its peer link",
         )
         .next(next));
-    }
-    for address in addresses
-        .iter()
-        .filter(|address| !access.settings.addresses.contains(address))
-    {
-        TcpListener::bind(address).map_err(|error| {
-            Problem::new(
-                Code::Refused,
-                format!("cannot listen on {address}: {error}"),
-            )
-            .next(next)
-        })?;
     }
     access.settings.addresses = addresses;
     Ok(())
