@@ -12,10 +12,11 @@ use super::{Finding, Source, files, sources};
 const PAGE: &str = "docs/reference/limits.md";
 
 /// The crates of a target, with the headings of their limits.
-const CRATES: [(&str, &str); 6] = [
+const CRATES: [(&str, &str); 7] = [
     ("san_config", "Settings"),
     ("iscsi_target", "The service"),
     ("lun", "Logical units"),
+    ("gateway", "Ceph gateways"),
     ("iscsi", "iSCSI"),
     ("scsi", "SCSI"),
     ("disk", "Devices"),

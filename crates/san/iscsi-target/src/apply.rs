@@ -156,6 +156,7 @@ impl Service {
         }
         self.check_snapshots_allow(&before, &config)?;
         fits_memory(&before.config, &config)?;
+        crate::group::check_addresses(&before.config, &config)?;
         let mut ready = Ready::default();
         self.open_new(&before, &config, &secrets, &mut ready)
             .await?;
@@ -252,7 +253,8 @@ impl Service {
                 continue;
             };
             // It may be longer already, from a change that was given up.
-            if want > disk.geometry().bytes() {
+            // The owner of a shared unit grows it once the change is committed.
+            if want > disk.geometry().bytes() && unit.shared.is_none() {
                 on_disk(device, move || disk.grow(Some(want)).map(|_| ())).await?;
             }
         }
@@ -624,7 +626,8 @@ fn allowed(old: &Device, device: &Device, unit: &LogicalUnit) -> Result<(), Serv
         let reason = "the backing storage cannot be changed; delete the device and create it again";
         return Err(device_error(device, reason.to_owned()));
     }
-    if old.encryption != device.encryption && unit.disk().is_some() {
+    let is_served = unit.shared.is_some() && !lun::shared::is_placeholder(&unit.published());
+    if old.encryption != device.encryption && (unit.disk().is_some() || is_served) {
         let reason = "encryption cannot be changed while the device is open; create a new device and copy the data to it";
         return Err(device_error(device, reason.to_owned()));
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use lun::store::Durable;
 use lun::{Coordinator, Event, Failure, LogicalUnit, Overdue, Place, persist};
 use rustix::process::{Resource, getrlimit};
@@ -26,6 +26,7 @@ use crate::config::Target;
 use crate::door::Door;
 use crate::erasing::EraseNews;
 use crate::exports::Exports;
+use crate::group::barrier::Peers;
 use crate::limits;
 use crate::message::{ControlRequest, Farewell, Reply, ShardHandle, ShardMessage, Ticket};
 use crate::notice::Notice;
@@ -38,6 +39,8 @@ use crate::snapshot::Claims;
 pub(crate) struct Shared {
     pub(crate) exports: ArcSwap<Exports>,
     pub(crate) registry: Registry,
+    /// The gateway group, if this host uses Ceph.
+    pub(crate) group: ArcSwapOption<gateway::Group>,
     notices: mpsc::Sender<Notice>,
     pub(crate) notices_dropped: AtomicU64,
     /// What [`Instant`] says, in one place.
@@ -62,6 +65,7 @@ impl Shared {
         Self {
             exports: ArcSwap::from_pointee(exports),
             registry: Registry::default(),
+            group: ArcSwapOption::empty(),
             notices,
             notices_dropped: AtomicU64::new(0),
             clock,
@@ -99,6 +103,7 @@ pub(crate) struct Control {
 impl Control {
     pub(crate) fn new(shared: Arc<Shared>, renewal: Renewal, shards: Arc<[ShardHandle]>) -> Self {
         let participants = shards.iter().map(|shard| Box::new(shard.clone()) as _);
+        let participants = participants.chain([Box::new(Peers(Arc::clone(&shared))) as _]);
         let observer = Arc::clone(&shared);
         let report = move |unit: &LogicalUnit, event| {
             let device = unit.name.clone();
@@ -170,7 +175,9 @@ impl Control {
             }
             let published = unit.published();
             let holders = published.legacy.iter().chain(published.prevented.iter());
-            let mut holders = holders.peekable();
+            // Only the owner of a shared LUN releases what a nexus holds.
+            let is_owner = unit.shared.is_none() || unit.disk().is_some();
+            let mut holders = holders.filter(|_| is_owner).peekable();
             // Seldom is there any, and looking for the target takes a while where there are thousands of LUNs.
             let exposure = holders.peek().and_then(|_| exports.exposure(device));
             let target = exposure.map(|(target, _)| &target.name);
@@ -225,6 +232,12 @@ impl Control {
                 place: _place,
                 unit,
             } => persist::record_failed_flush(&unit).await,
+            ControlRequest::Retire {
+                place: _place,
+                target,
+                nexus,
+                done,
+            } => drop(done.send(self.retire_session(&target, nexus).await)),
             ControlRequest::Reset(reset) => self.reset_all(reset).await,
             ControlRequest::Admit {
                 place: _place,
@@ -260,6 +273,10 @@ impl Control {
         if unit.is_stuck() {
             // It would wait for the commands that the one before has waited for in vain.
             return Err(Failure::Overdue.into());
+        }
+        if unit.shared.is_some() && durable.store.is_none() {
+            // The LUN has moved to another gateway meanwhile.
+            return Err(Response::status(scsi::Status::Busy));
         }
         let needs_device = !matches!(change, Change::Prevent { .. });
         let moves_medium = matches!(change, Change::LoadEject { .. });
@@ -317,6 +334,9 @@ impl Control {
     /// Whether a nexus has a session with a target, and this LUN of it in its map.
     fn reaches(&self, (target, number): (&Target, u16), nexus: &Nexus) -> bool {
         let session = self.shared.registry.session_of(&target.name, nexus);
+        if session.as_ref().is_some_and(|session| session.is_proxy()) {
+            return true;
+        }
         let allowed = session
             .as_ref()
             .and_then(|it| permission(target, it.origin()));
@@ -326,6 +346,16 @@ impl Control {
     /// What a nexus held by RESERVE(6) or PREVENT goes where it has no session any more, or not this unit in its map. One
     /// that has come back keeps it: perhaps it has reserved anew.
     async fn nexus_lost(&self, unit: &Arc<LogicalUnit>, target: &str, nexus: &Nexus) {
+        if unit.shared.is_some() {
+            // A session on another gateway outlives its proxy session.
+            let is_elsewhere = self
+                .peer_sessions(target)
+                .await
+                .is_none_or(|all| all.contains(nexus));
+            if is_elsewhere || unit.disk().is_none() {
+                return;
+            }
+        }
         let durable = Arc::clone(&unit.durable).lock_owned().await;
         let is_there = {
             let exports = self.shared.exports.load();

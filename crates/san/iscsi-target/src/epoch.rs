@@ -18,6 +18,7 @@ use scsi::Unit;
 use scsi::change::Applied;
 use scsi::epoch::{self, Enrolment, Gate, PublicKey, Refusal, Signed};
 
+use crate::group::calls::Operation;
 use crate::info::hex;
 use crate::notice::Notice;
 use crate::provision::Fault;
@@ -38,6 +39,12 @@ impl Service {
     /// not ready or this cannot be written down, [`ServiceError::NotSwitched`], [`ServiceError::Stuck`].
     pub async fn enrol(&self, lun: &str, enrolment: &Enrolment) -> Result<(), ServiceError> {
         let unit = self.unit_known_as(lun)?;
+        if self
+            .delegate(&unit, Operation::Enrol(lun.to_owned(), *enrolment))
+            .await?
+        {
+            return Ok(());
+        }
         let enrol = |unit: &Unit| epoch::enrol(unit, enrolment);
         self.change_gate(&unit, enrol).await
     }
@@ -48,6 +55,12 @@ impl Service {
     /// As [`Service::enrol`].
     pub async fn release(&self, lun: &str) -> Result<(), ServiceError> {
         let unit = self.unit_known_as(lun)?;
+        if self
+            .delegate(&unit, Operation::Release(lun.to_owned()))
+            .await?
+        {
+            return Ok(());
+        }
         self.change_gate(&unit, epoch::release).await
     }
 
@@ -59,6 +72,12 @@ impl Service {
     /// can be repeated.
     pub async fn advance(&self, signed: &Signed) -> Result<(), ServiceError> {
         let unit = self.unit_known_as(&signed.call.lun)?;
+        if self
+            .delegate(&unit, Operation::Advance(Box::new(signed.clone())))
+            .await?
+        {
+            return Ok(());
+        }
         let done = match verified(&unit, signed) {
             Ok(by) => {
                 let advance = |now: &Unit| {
@@ -118,7 +137,7 @@ impl Service {
         let _place = unit.place().ok_or_else(busy)?;
         let durable = self.inner.control.luns.locked(unit).await;
         let durable = durable.map_err(|Overdue| busy())?;
-        if unit.is_stuck() {
+        if unit.is_stuck() || unit.shared.is_some() && durable.store.is_none() {
             // It would wait for the commands that the one before has waited for in vain.
             return Err(busy());
         }

@@ -36,6 +36,13 @@ impl Exports {
             .find(|target| target.name == name)
     }
 
+    /// The tag that a portal has on a target.
+    pub(crate) fn group_tag(&self, target: &str, portal: &PortalState) -> u16 {
+        self.target(target).map_or(portal.group, |target| {
+            self.config.group_tag(target, portal.group)
+        })
+    }
+
     /// The CHAP secret of an account.
     pub(crate) fn secret_of(&self, user: &str) -> Option<&[u8]> {
         let account = self
@@ -107,6 +114,12 @@ impl Exports {
         &self,
         session: &SessionShared,
     ) -> Result<Vec<SeenUnit>, Refusal> {
+        // The tag changes when a target becomes shared.
+        if self.target(&session.target).is_some()
+            && self.group_tag(&session.target, &session.portal) != session.nexus.port
+        {
+            return Err(Refusal::Forbidden);
+        }
         let proof = session.proof.as_ref();
         self.luns_of(&session.target, &session.portal, session.origin(), proof)
     }

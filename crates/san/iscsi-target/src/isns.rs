@@ -175,7 +175,11 @@ fn entity(config: &Config, isns: &Isns, local: IpAddr) -> Entity {
         alias: target.alias.clone(),
         groups: reached
             .iter()
-            .map(|(portal, _)| target.answers_on(&portal.name).then_some(portal.group))
+            .map(|(portal, _)| {
+                target
+                    .answers_on(&portal.name)
+                    .then(|| config.group_tag(target, portal.group))
+            })
             .collect(),
     };
     let portal = |(portal, address): &(&crate::config::Portal, SocketAddr)| Portal {

@@ -15,6 +15,7 @@ use crate::apply::{Ready, blocking, device_error, device_failed, to_the_end};
 use crate::config::{Backing, Config, Device};
 use crate::devices;
 use crate::exports::Exports;
+use crate::group::calls::Operation;
 use crate::limits;
 use crate::listeners::Listeners;
 use crate::notice::Notice;
@@ -44,6 +45,11 @@ impl Service {
     /// [`ServiceError::NotSwitched`] where an earlier change of it does not end,
     /// [`ServiceError::Stuck`] where the device is loaded but commands did not end.
     pub async fn load_device(&self, name: &str) -> Result<(), ServiceError> {
+        if let Ok(unit) = self.unit(name)
+            && self.delegate(&unit, Operation::Load).await?
+        {
+            return Ok(());
+        }
         let (service, name) = (self.clone(), name.to_owned());
         to_the_end(async move {
             let mut held = service.inner.operators.lock().await;
@@ -139,6 +145,8 @@ impl Service {
         let mut told = Ok(());
         let mut was_open = false;
         match unit.disk() {
+            // The gateway group opens its devices.
+            _ if unit.shared.is_some() => {}
             Some(disk) if disk.broken().is_none() => {
                 if Kind::of(&device.backing).external {
                     self.take_size(unit, device, disk).await?;
@@ -445,6 +453,11 @@ impl Service {
     /// [`ServiceError::Stuck`]: it is out, but commands on the disk do not end;
     /// [`ServiceError::Unflushed`]: it is out, but not stable.
     pub async fn eject_device(&self, name: &str) -> Result<(), ServiceError> {
+        if let Ok(unit) = self.unit(name)
+            && self.delegate(&unit, Operation::Eject).await?
+        {
+            return Ok(());
+        }
         let (service, name) = (self.clone(), name.to_owned());
         to_the_end(async move {
             let alone = service.inner.operators.lock().await;
@@ -494,6 +507,11 @@ impl Service {
     /// [`ServiceError::NotFound`], [`ServiceError::Device`] where that cannot be written down
     /// (nothing has changed then), [`ServiceError::NotSwitched`], [`ServiceError::Stuck`].
     pub async fn clear_reservations(&self, name: &str) -> Result<(), ServiceError> {
+        if let Ok(unit) = self.unit(name)
+            && self.delegate(&unit, Operation::ClearReservations).await?
+        {
+            return Ok(());
+        }
         let (service, name) = (self.clone(), name.to_owned());
         to_the_end(async move {
             let _alone = service.inner.operators.lock().await;

@@ -39,6 +39,21 @@ pub(crate) struct PortalState {
     pub(crate) served: AtomicU64,
 }
 
+impl PortalState {
+    /// Stands for the portal of a proxy session, which is on another gateway. No real portal has group 0.
+    pub(crate) const fn of_peer(address: SocketAddr) -> Self {
+        Self {
+            name: String::new(),
+            group: 0,
+            address,
+            interface: None,
+            listening: AtomicBool::new(false),
+            connections: AtomicUsize::new(0),
+            served: AtomicU64::new(0),
+        }
+    }
+}
+
 /// To a shard.
 #[derive(Debug)]
 pub(crate) enum ShardMessage {
@@ -107,6 +122,17 @@ pub(crate) enum ShardMessage {
         request: disk::Request,
         done: oneshot::Sender<Result<disk::Reply, disk::DiskError>>,
     },
+    /// Run a command of another gateway.
+    Forwarded(Box<crate::group::proxy::Forwarded>),
+    /// Abort such a command.
+    AbortForwarded {
+        session: Arc<SessionShared>,
+        task: u32,
+    },
+    /// Abort commands for their LUN's owner.
+    AbortUnsent(crate::group::calls::Unsent),
+    /// The route of a shared LUN has changed.
+    Rerouted,
     /// Answer in the next turn.
     Turn { done: oneshot::Sender<()> },
     /// End everything and stop.
@@ -247,6 +273,13 @@ pub(crate) enum ControlRequest {
     },
     /// CLEAR TASK SET or a reset.
     Reset(Reset),
+    /// RETIRE SESSION: end the session of this nexus, on whichever gateway it is.
+    Retire {
+        place: Place,
+        target: String,
+        nexus: Nexus,
+        done: oneshot::Sender<gateway::link::Message>,
+    },
     /// Let a session in.
     Admit {
         place: Place,
@@ -278,7 +311,7 @@ pub(crate) enum ControlRequest {
 pub(crate) type Reply = Waiter;
 
 /// How far a reset goes.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Deserialize, serde::Serialize)]
 pub(crate) enum ResetKind {
     /// Ends the tasks of all nexuses, changes nothing else.
     ClearTaskSet,

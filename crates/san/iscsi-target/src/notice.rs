@@ -80,6 +80,16 @@ pub enum Notice {
         /// The device.
         device: String,
     },
+    /// This gateway has become the owner of a device.
+    DeviceOwned {
+        /// The device.
+        device: String,
+    },
+    /// This gateway has fenced a silent one in Ceph.
+    GatewayFenced {
+        /// The silent gateway.
+        gateway: String,
+    },
     /// An interrupted rollback was resumed and has finished.
     RolledBack {
         /// The device.
@@ -198,6 +208,8 @@ impl Notice {
             Self::ShardFailed { .. } => "shard-failed",
             Self::DeviceFailed { .. } => "device-failed",
             Self::DeviceReady { .. } => "device-ready",
+            Self::DeviceOwned { .. } => "device-owned",
+            Self::GatewayFenced { .. } => "gateway-fenced",
             Self::RolledBack { .. } => "snapshot-rolled-back",
             Self::DeviceGrown { .. } => "device-grown",
             Self::NoSpace { .. } => "device-no-space",
@@ -223,6 +235,7 @@ impl Notice {
             Self::SessionOpened { .. }
             | Self::SessionClosed { .. }
             | Self::DeviceReady { .. }
+            | Self::DeviceOwned { .. }
             | Self::RolledBack { .. }
             | Self::DeviceGrown { .. }
             | Self::OwnerChanged { .. }
@@ -234,6 +247,7 @@ impl Notice {
             | Self::OwnerRefused { .. }
             | Self::LunReset { .. }
             | Self::IsnsFailed { .. }
+            | Self::GatewayFenced { .. }
             | Self::SpaceShort { .. }
             | Self::WritesInDoubt { .. } => Severity::Warning,
             Self::DeviceFailed { .. }
@@ -254,6 +268,7 @@ impl Notice {
             | Self::LoginRefused { target, .. } => target,
             Self::DeviceFailed { device, .. }
             | Self::DeviceReady { device }
+            | Self::DeviceOwned { device }
             | Self::RolledBack { device, .. }
             | Self::DeviceGrown { device, .. }
             | Self::NoSpace { device }
@@ -270,6 +285,7 @@ impl Notice {
             Self::ConnectionsRefused { .. } => "",
             Self::IsnsRegistered { .. } | Self::IsnsFailed { .. } => "isns",
             Self::ShardFailed { shard, .. } => shard,
+            Self::GatewayFenced { gateway } => gateway,
         }
     }
 
@@ -304,6 +320,9 @@ impl Notice {
                  can reach this host's listen addresses",
             ),
             Self::Erase { news, .. } => news.next_step(),
+            Self::GatewayFenced { .. } => {
+                Some("check that host and its network to Ceph; it rejoins automatically")
+            }
             Self::PortalFailed { .. } => Some("check that the address exists and the port is free"),
             Self::IsnsFailed { .. } => Some(
                 "check the address of the iSNS server and that it allows this host to register; initiators that do \
@@ -312,6 +331,7 @@ impl Notice {
             Self::SessionOpened { .. }
             | Self::SessionClosed { .. }
             | Self::DeviceReady { .. }
+            | Self::DeviceOwned { .. }
             | Self::RolledBack { .. }
             | Self::DeviceGrown { .. }
             | Self::PortalListens { .. }
@@ -327,6 +347,7 @@ const REFUSED: &str = "a write failed because the backing storage is full";
 const SHORT: &str = "MiB free on the file system that holds the image";
 
 impl fmt::Display for Notice {
+    #[expect(clippy::too_many_lines, reason = "one arm for each notice")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SessionOpened {
@@ -359,6 +380,8 @@ impl fmt::Display for Notice {
                 write!(f, "device {device} is not ready: {reason}")
             }
             Self::DeviceReady { device } => write!(f, "device {device} is ready"),
+            Self::DeviceOwned { device } => write!(f, "this gateway now owns device {device}"),
+            Self::GatewayFenced { gateway } => write!(f, "unresponsive gateway {gateway} fenced"),
             Self::RolledBack { device, snapshot } => {
                 write!(f, "resumed rollback of {device} to {snapshot} has finished")
             }

@@ -291,7 +291,9 @@ impl Service {
         unit: LogicalUnit,
         others: impl Iterator<Item = &'a Arc<LogicalUnit>>,
     ) -> Result<Arc<LogicalUnit>, String> {
-        if let Err(reason) = alone(device, &unit, others) {
+        if unit.shared.is_none()
+            && let Err(reason) = alone(device, &unit, others)
+        {
             // It is not served under this identity, so it must be free to get another one.
             let _ = std::fs::remove_file(Pin::file(&device.name, &self.inner.options.data_dir));
             return Err(reason);
@@ -317,6 +319,12 @@ impl Service {
         exposure: &Arc<Exposure>,
         patience: Patience,
     ) -> Result<Outcome, NotOpened> {
+        if let Some(opened) = self.shared_unit(device) {
+            return Ok(Outcome {
+                opened,
+                retry: false,
+            });
+        }
         let (backed, exposure) = (device.clone(), Arc::clone(exposure));
         let options = self.inner.options.clone();
         self.open_alone(device, move |given_up| {

@@ -116,6 +116,7 @@ impl Service {
         self.inner.isns.look();
         // A device that does not answer must not keep a right alive that was taken away.
         let (followed, refreshed) = tokio::join!(self.follow_all(&after), self.refresh_all(&after));
+        Box::pin(self.configure_group(&after)).await;
         let retired = self.retire_all(&before, &after).await;
         if ready
             .units
@@ -263,7 +264,7 @@ impl Service {
         }
         // Whoever has the lock may wait for a disk that never answers: it is taken only where there
         // is something to change. What is looked at here, operators alone change.
-        if reconfigure(exposure, unit, device).is_none() {
+        if unit.shared.is_some() || reconfigure(exposure, unit, device).is_none() {
             return Ok(());
         }
         let durable = self.inner.control.luns.locked(unit).await;

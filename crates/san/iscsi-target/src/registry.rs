@@ -52,6 +52,11 @@ impl SessionShared {
         }
     }
 
+    /// Whether it stands for a session on another gateway.
+    pub(crate) fn is_proxy(&self) -> bool {
+        self.portal.group == 0
+    }
+
     pub(crate) fn set_luns(&self, luns: Vec<u16>) {
         *self.luns.lock() = luns;
     }
@@ -214,6 +219,12 @@ impl Registry {
         isids.into_iter().collect()
     }
 
+    pub(crate) fn contains(&self, session: &Arc<SessionShared>) -> bool {
+        self.find(session.tsih)
+            .is_some_and(|found| Arc::ptr_eq(&found, session))
+    }
+
+    /// The sessions of this host, without proxy sessions.
     pub(crate) fn all(&self) -> Vec<Arc<SessionShared>> {
         let mut all: Vec<_> = self
             .0
@@ -221,6 +232,7 @@ impl Registry {
             .entries
             .values()
             .map(|entry| Arc::clone(&entry.session))
+            .filter(|session| !session.is_proxy())
             .collect();
         all.sort_by_key(|session| session.tsih);
         all
@@ -231,7 +243,12 @@ impl Registry {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.lock().entries.len()
+        self.0
+            .lock()
+            .entries
+            .values()
+            .filter(|entry| !entry.session.is_proxy())
+            .count()
     }
 }
 

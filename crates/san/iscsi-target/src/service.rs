@@ -273,6 +273,12 @@ pub enum ServiceError {
         /// Why, and what to do.
         reason: String,
     },
+    /// The gateway group or Ceph cannot do it now.
+    #[error("{reason}")]
+    Gateway {
+        /// Why, and what to do.
+        reason: String,
+    },
     /// A device could not be quiesced.
     #[error(transparent)]
     Quiesce(#[from] QuiesceError),
@@ -558,7 +564,7 @@ pub(crate) fn failed(device: &str, failure: Failure) -> ServiceError {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the service's one clock")]
-fn clock() -> Instant {
+pub(crate) fn clock() -> Instant {
     Instant::now()
 }
 

@@ -73,6 +73,9 @@ impl Service {
         // A change under way comes to its end first, if it does.
         let held = timeout(bound, self.inner.operators.lock()).await;
         self.inner.stopping.store(true, Ordering::Release);
+        if let Some(group) = self.shared().group.load_full() {
+            group.hand_over().await;
+        }
         let farewell = async {
             if let Ok(mut held) = held {
                 // Whoever is asked to log out must not come back before the end.
@@ -84,6 +87,10 @@ impl Service {
         };
         // What has not ended then waits for a disk, and is named below.
         let _ = timeout(limits::FAREWELL_TIME_MAX, farewell).await;
+        if let Some(group) = self.shared().group.load_full() {
+            group.stop(false).await;
+            self.shared().group.store(None);
+        }
         let mut left = Unfinished::default();
         if timeout(bound, self.end_shards()).await.is_err() {
             let running = self.inner.control.shards.iter();

@@ -26,7 +26,9 @@ impl TaskId {
         u16::from_be_bytes([high, low])
     }
 
-    pub(crate) const fn from_bits(bits: u32) -> Self {
+    /// The inverse of [`Self::to_bits`].
+    #[must_use]
+    pub const fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 

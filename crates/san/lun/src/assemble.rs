@@ -195,7 +195,7 @@ impl Reopened {
 
 /// Puts the layers that the settings and the state call for over a back end. Returns `true` if the
 /// state changed and must be saved. Blocks.
-fn build_stack(
+pub(crate) fn build_stack(
     back_end: Arc<dyn Disk>,
     key: DeviceKey,
     state: &mut Beside,
@@ -211,7 +211,7 @@ fn build_stack(
 }
 
 /// Stores the identity that the settings name, so that it moves with the sidecar file. Returns `true` if it changed.
-fn set_identity(device: &Device, state: &mut Beside) -> bool {
+pub(crate) fn set_identity(device: &Device, state: &mut Beside) -> bool {
     let serial = device
         .serial
         .clone()

@@ -14,8 +14,9 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use crate::barrier::{Abort, BarrierRequest, Participant};
 use crate::error::chain;
 use crate::gate::{Grant, Waiter};
+use crate::live::Live;
 use crate::persist::save;
-use crate::store::Durable;
+use crate::store::{Durable, StoreError};
 use crate::unit::LogicalUnit;
 
 /// Commands, or an earlier change, did not end within the timeout.
@@ -100,26 +101,12 @@ impl Coordinator {
     pub async fn commit(
         &self,
         unit: &Arc<LogicalUnit>,
-        mut durable: OwnedMutexGuard<Durable>,
-        applied: Applied,
+        durable: OwnedMutexGuard<Durable>,
+        mut applied: Applied,
         asked_by: Option<Waiter>,
     ) -> Result<(), Failure> {
         let before = unit.published().reservations.clone();
-        if applied.persist {
-            let mut state = durable.state.clone();
-            state.reservations = applied.unit.reservations.saved();
-            state.mode = Some(applied.unit.mode.saved);
-            state.gate = applied.unit.gate.as_deref().cloned();
-            let erasing = applied.unit.erasing.as_ref();
-            state.erasing = erasing.map(|erasing| erasing.saved.clone());
-            let paths = applied.unit.paths.as_ref();
-            state.paths = paths.map_or_else(Vec::new, |paths| paths.chosen().to_vec());
-            durable = save(durable, state).await.map_err(|error| {
-                let error = chain(&error);
-                tracing::error!(device = %unit.name, %error, "cannot save the sidecar file");
-                Failure::NotSaved(error)
-            })?;
-        }
+        let durable = self.persist(unit, durable, &mut applied).await?;
         let reserved = !Arc::ptr_eq(&before, &applied.unit.reservations);
         let abort = match applied.abort {
             nexuses if nexuses.is_empty() => Abort::None,
@@ -138,6 +125,53 @@ impl Coordinator {
             self.declare_stuck(unit, &durable);
         }
         passed.map_err(|Overdue| Failure::Overdue)
+    }
+
+    /// Saves what must persist of a change that is about to be published. On a shared unit that is all of it, and
+    /// its attentions move to the unit's log.
+    ///
+    /// # Errors
+    /// [`Failure::NotSaved`].
+    pub async fn persist(
+        &self,
+        unit: &LogicalUnit,
+        mut durable: OwnedMutexGuard<Durable>,
+        applied: &mut Applied,
+    ) -> Result<OwnedMutexGuard<Durable>, Failure> {
+        let live = unit.shared.as_ref().map(|shared| {
+            let log = shared.attentions.load_full();
+            let live = Live::of(
+                &applied.unit,
+                Arc::new(log.with(std::mem::take(&mut applied.attentions))),
+            );
+            applied.persist |= live != Live::of(&unit.published(), log);
+            if let Some(store) = durable.store.as_ref().filter(|_| applied.persist) {
+                store.stage_live(&live);
+            }
+            live
+        });
+        if applied.persist {
+            let mut state = durable.state.clone();
+            state.reservations = applied.unit.reservations.saved();
+            state.mode = Some(applied.unit.mode.saved);
+            state.gate = applied.unit.gate.as_deref().cloned();
+            let erasing = applied.unit.erasing.as_ref();
+            state.erasing = erasing.map(|erasing| erasing.saved.clone());
+            let paths = applied.unit.paths.as_ref();
+            state.paths = paths.map_or_else(Vec::new, |paths| paths.chosen().to_vec());
+            durable = save(durable, state).await.map_err(|error| {
+                if let (Some(shared), StoreError::Conflict) = (&unit.shared, &error) {
+                    shared.set_failed(true);
+                }
+                let error = chain(&error);
+                tracing::error!(device = %unit.name, %error, "cannot save the sidecar file");
+                Failure::NotSaved(error)
+            })?;
+        }
+        if let Some((shared, live)) = unit.shared.as_ref().zip(live) {
+            shared.attentions.store(live.attentions);
+        }
+        Ok(durable)
     }
 
     /// Takes the unit's change lock. Its holder may be writing to a disk that never answers.

@@ -26,10 +26,22 @@ impl Exposure {
         Arc::new(exposure.unwrap_or_default())
     }
 
+    /// Adds the target ports of other gateways.
+    #[must_use]
+    pub fn with_ports(&self, ports: impl Iterator<Item = u16>) -> Self {
+        let mut all = self.clone();
+        all.ports.extend(ports);
+        all.ports.sort_unstable();
+        all.ports.dedup();
+        all
+    }
+
     fn of_target(config: &Config, target: &Target) -> Self {
         let answering = |portal: &&Portal| target.answers_on(&portal.name);
         let portals = config.portals.iter().filter(answering);
-        let mut ports: Vec<u16> = portals.map(|portal| portal.group).collect();
+        let mut ports: Vec<u16> = portals
+            .map(|portal| config.group_tag(target, portal.group))
+            .collect();
         ports.sort_unstable();
         ports.dedup();
         let told = target.groups.iter().map(|group| alua::Group {

@@ -28,29 +28,35 @@
 pub mod gate;
 pub mod limits;
 pub mod persist;
+pub mod route;
 pub mod settings;
+pub mod shared;
 pub mod snapshot;
 pub mod status;
 pub mod store;
 pub mod tracking;
 
 mod assemble;
+mod attentions;
 mod barrier;
 mod commit;
 mod counters;
 mod error;
 mod exposure;
+mod live;
 mod quiesce;
 mod stack;
 mod unit;
 mod writers;
 
 pub use assemble::{DeviceKey, Reopened, assemble, process};
+pub use attentions::Log;
 pub use barrier::{Abort, BarrierRequest, Participant};
 pub use commit::{Coordinator, Event, Failure, Overdue};
 pub use counters::{Counters, Counts, count};
 pub use error::chain;
 pub use exposure::{Exposure, Exposures};
+pub use live::Live;
 pub use quiesce::{QuiesceError, Quiesced};
 pub use stack::{Encryption, Layer, Stack};
 pub use unit::{LogicalUnit, Place};

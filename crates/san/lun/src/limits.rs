@@ -39,3 +39,16 @@ pub const CHECKPOINT_HOLDERS_MAX: usize = 64;
 pub const TRACKING_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// If an image changed more than this after a crash of the service, all its blocks count as changed.
 pub const TRACKING_CRASH_MARGIN: Duration = Duration::from_secs(180);
+/// Time for which an RBD snapshot stays in use after the gateway that reads it has died.
+pub const RBD_LEASE_TIME: Duration = Duration::from_secs(60);
+/// Exports, backups and clones that read the snapshots of one RBD device, on all gateways.
+pub const RBD_LEASES_MAX: usize = 256;
+/// Bytes of changed RBD objects that are examined for changed blocks. Above this, whole objects count as changed.
+pub const RBD_EXACT_CHANGES_MAX: u64 = 16 << 30;
+
+/// Time that commands wait for an RBD device to get an owner. After that, they get NOT READY.
+pub const HOLD_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Unit attentions that are kept for the sessions of an RBD device. A session that has missed older ones gets a
+/// power-on unit attention.
+pub const ATTENTIONS_KEPT: usize = 128;

@@ -21,7 +21,13 @@ pub fn info(device: &Device, unit: &LogicalUnit) -> DeviceInfo {
         .map(disk::FileMaintenance::cached)
         .unwrap_or_default();
     let erasing = published.erasing.as_ref().map(erasing);
-    let state = match (published.medium, unit.trouble()) {
+    let problem = unit.shared.as_ref().and_then(crate::route::Shared::problem);
+    let medium = if problem.is_some() {
+        Medium::Stuck
+    } else {
+        published.medium
+    };
+    let state = match (medium, problem.or_else(|| unit.trouble())) {
         (Medium::Present, _) => match &erasing {
             None => DeviceState::Ready,
             Some(erasing) => DeviceState::NotReady {

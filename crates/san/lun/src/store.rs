@@ -15,6 +15,7 @@ use disk::beside::{Contents, Writers};
 use disk::{Beside, DeviceError};
 use san_config::Device;
 
+use crate::live::Live;
 use sidecar::Sidecar;
 
 /// Version of the shared state in a store. Every save of the shared state changes it.
@@ -65,6 +66,9 @@ pub enum StoreError {
     /// The storage failed.
     #[error(transparent)]
     Device(#[from] DeviceError),
+    /// A store that is not a file failed.
+    #[error(transparent)]
+    Storage(Box<dyn std::error::Error + Send + Sync>),
     /// The thread that did the write panicked or was cancelled.
     #[error("saving the device state was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
@@ -78,6 +82,17 @@ pub trait StateStore: Send + Sync + fmt::Debug {
 
     /// Called when the device is open and its state is saved.
     fn mark_served(&self) {}
+
+    /// The [`Live`] state, which only the store of a shared LUN keeps.
+    ///
+    /// # Errors
+    /// As [`StateStore::load`].
+    fn load_live(&self) -> Result<Option<Live>, StoreError> {
+        Ok(None)
+    }
+
+    /// Includes the [`Live`] state in the next [`StateStore::compare_and_save`]. Does not block.
+    fn stage_live(&self, _: &Live) {}
 
     /// The current generation, and the state unless the LUN is new.
     ///
@@ -148,7 +163,9 @@ pub(crate) fn load(store: &dyn StateStore) -> Result<(Generation, Option<Beside>
     Ok((generation, state.map(|(shared, local)| join(shared, local))))
 }
 
-fn split(state: Beside) -> (SharedState, LocalState) {
+/// The two parts of a state.
+#[must_use]
+pub fn split(state: Beside) -> (SharedState, LocalState) {
     let Beside {
         serial,
         naa,
@@ -176,7 +193,9 @@ fn split(state: Beside) -> (SharedState, LocalState) {
     (shared, LocalState { writers, contents })
 }
 
-fn join(shared: SharedState, local: LocalState) -> Beside {
+/// The inverse of [`split`].
+#[must_use]
+pub fn join(shared: SharedState, local: LocalState) -> Beside {
     let SharedState {
         serial,
         naa,

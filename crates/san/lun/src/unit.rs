@@ -17,6 +17,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use crate::counters::Counters;
 use crate::gate::Gate;
 use crate::limits;
+use crate::route::Shared;
 use crate::snapshot::{Catalogue, Image, Snapshots};
 use crate::stack::Stack;
 use crate::store::Durable;
@@ -63,6 +64,8 @@ pub struct LogicalUnit {
     pub is_short: AtomicBool,
     /// Snapshots and changed-block tracking.
     pub snapshots: Arc<Snapshots>,
+    /// Present if a gateway group serves the unit.
+    pub shared: Option<Shared>,
 }
 
 impl LogicalUnit {
@@ -99,6 +102,7 @@ impl LogicalUnit {
             places: Arc::new(Semaphore::new(limits::UNIT_REQUESTS_MAX)),
             durable,
             snapshots,
+            shared: None,
             eraser: Arc::default(),
             errand: tokio::sync::Mutex::default(),
             trouble: Mutex::new(None),

@@ -7,7 +7,9 @@ use crate::limits;
 use crate::sense::{Code, Key, Sense};
 
 /// A unit attention condition. Order is precedence: what comes first is reported first.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(
+    Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, serde::Deserialize, serde::Serialize,
+)]
 #[repr(u8)]
 pub enum Attention {
     /// 29/00 POWER ON, RESET, OR BUS DEVICE RESET OCCURRED

@@ -84,7 +84,7 @@ pub struct Applied {
 }
 
 /// Nexuses of the unit that have a session now.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, serde::Deserialize, serde::Serialize)]
 pub enum Selector {
     /// This one.
     Nexus(Nexus),

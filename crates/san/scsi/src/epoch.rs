@@ -274,7 +274,7 @@ pub struct Signed {
 }
 
 /// Why a gate was not changed.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize, Serialize, thiserror::Error)]
 pub enum Refusal {
     /// There is no gate.
     #[error("the disk does not belong to a cluster")]

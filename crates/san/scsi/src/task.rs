@@ -134,6 +134,12 @@ impl Task {
         matches!(self.job, Job::Read(_))
     }
 
+    /// The first byte of the CDB.
+    #[must_use]
+    pub fn operation_code(&self) -> u8 {
+        self.cdb.opcode()
+    }
+
     /// What the command does with blocks, for those who count.
     pub fn way(&self) -> Way {
         self.opcode.map_or(Way::Neither, Opcode::way)

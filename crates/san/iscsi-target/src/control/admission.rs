@@ -23,7 +23,12 @@ impl Control {
     }
 
     async fn admission(&self, shard: usize, login: &Login) -> Result<Arc<SessionShared>, Refusal> {
-        let nexus = Nexus::new(login.initiator.as_str(), login.isid, login.portal.group);
+        let tag = self
+            .shared
+            .exports
+            .load()
+            .group_tag(&login.target, &login.portal);
+        let nexus = Nexus::new(login.initiator.as_str(), login.isid, tag);
         let until = tokio::time::Instant::now() + self.shared.drain_time;
         loop {
             let exports = self.shared.exports.load_full();
@@ -41,6 +46,19 @@ impl Control {
             };
             let now = (self.shared.clock)();
             let exclusive = !target.allow_multiple;
+            if exclusive
+                && self
+                    .peer_sessions(&login.target)
+                    .await
+                    .iter()
+                    .flatten()
+                    .any(|other| other.initiator != nexus.initiator)
+            {
+                return Err(Refusal::Taken);
+            }
+            if speaks {
+                self.end_peer_sessions(&login.target, Some(&before)).await;
+            }
             match self
                 .shared
                 .registry

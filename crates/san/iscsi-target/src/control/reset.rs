@@ -7,6 +7,7 @@ use lun::{Abort, BarrierRequest, LogicalUnit, Overdue};
 use scsi::Nexus;
 
 use super::Control;
+use crate::group::calls::Operation;
 use crate::message::{Farewell, Reset, ResetKind, ShardMessage};
 use crate::notice::Notice;
 use crate::opening::within;
@@ -39,18 +40,24 @@ impl Control {
             false => Vec::new(),
         };
         ending.retain(|session| session.target == reset.target);
+        if complete && kind == ResetKind::Cold {
+            self.end_peer_sessions(&reset.target, None).await;
+        }
         self.send(reset.shard, done).await;
         self.end_sessions(&ending).await;
     }
 
-    async fn reset(
+    pub(crate) async fn reset(
         &self,
         unit: &Arc<LogicalUnit>,
         by: &Nexus,
         kind: ResetKind,
     ) -> Result<(), Overdue> {
-        let durable = self.luns.locked(unit).await?;
-        if unit.is_stuck() {
+        if unit.shared.is_some() && self.reset_on_owner(unit, by, kind).await? {
+            return Ok(());
+        }
+        let mut durable = self.luns.locked(unit).await?;
+        if unit.is_stuck() || unit.shared.is_some() && durable.store.is_none() {
             return Err(Overdue);
         }
         let wrote_through = unit.published().writes_through();
@@ -60,10 +67,16 @@ impl Control {
             ResetKind::Warm | ResetKind::Cold => Some(scsi::change::reset(&unit.published(), None)),
             ResetKind::Nexus => Some(scsi::change::nexus_reset(&unit.published(), by)),
         };
-        let attentions = applied.map_or_else(Vec::new, |applied| {
+        let mut attentions = Vec::new();
+        if let Some(mut applied) = applied {
+            durable = self
+                .luns
+                .persist(unit, durable, &mut applied)
+                .await
+                .map_err(|_| Overdue)?;
             unit.publish(applied.unit);
-            applied.attentions
-        });
+            attentions = applied.attentions;
+        }
         if !matches!(kind, ResetKind::ClearTaskSet | ResetKind::Nexus) {
             self.shared.tell(Notice::LunReset {
                 device: unit.name.clone(),
@@ -88,6 +101,25 @@ impl Control {
             self.write_out(unit).await;
         }
         passed
+    }
+
+    /// Returns `true` if another gateway owns the unit and has reset it. Commands of other nexuses that have not reached
+    /// the owner yet get the reset's unit attention there.
+    async fn reset_on_owner(
+        &self,
+        unit: &Arc<LogicalUnit>,
+        by: &Nexus,
+        kind: ResetKind,
+    ) -> Result<bool, Overdue> {
+        let own = BarrierRequest {
+            abort: Abort::Nexuses(vec![by.clone()]),
+            cleared_by: (kind == ResetKind::ClearTaskSet).then(|| by.clone()),
+            ..BarrierRequest::new(unit)
+        };
+        let reset = Box::pin(self.on_owner(unit, Operation::Reset(by.clone(), kind)));
+        let (aborted, reset) = tokio::join!(self.luns.barrier(own), reset);
+        aborted?;
+        Ok(reset.map_err(|_| Overdue)?.is_some())
     }
 
     /// A cold reset is over: all sessions with the target end, that of the initiator which asked for it, too.

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::Shard;
 use super::command::{Phase, key_of};
+use crate::group::wire::Request;
 use crate::message::{ConnectionId, ControlRequest, Reply, Reset, ResetKind};
 
 /// Somebody waits for commands to end.
@@ -135,6 +136,12 @@ impl Shard {
                 left
             }
             Phase::Changing(ticket) => ticket.cancel(),
+            Phase::Held { in_doubt } => !in_doubt,
+            Phase::Forwarded(_) => {
+                let abort = Request::Abort(running.shared.tsih, running.id.to_bits());
+                self.tell_owners(&abort);
+                false
+            }
             Phase::Disk(_) | Phase::Stepping => false,
         };
         if ends_now {

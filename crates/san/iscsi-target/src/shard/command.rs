@@ -19,9 +19,12 @@ use super::connection::Payload;
 use super::connection::Telling;
 use super::copy::Part;
 use super::disk::OnDisk;
+use super::forward::{Mailbox, Proxied};
 use super::memory::Charge;
 use super::order::{self, Held};
+use super::route::Routed;
 use super::session::{Recorded, SessionLun};
+use crate::group::wire::{self, Outcome};
 use crate::limits;
 use crate::message::{self, ControlRequest, Reply, Ticket};
 use crate::registry::SessionShared;
@@ -49,6 +52,10 @@ pub(super) enum Phase {
     Sent(usize),
     /// A copy that found a LUN too busy.
     Resting(Status),
+    /// Waits for the response of the LUN's owner.
+    Forwarded(Mailbox),
+    /// Waits until the LUN has an owner. If `in_doubt`, it may still execute on the previous one.
+    Held { in_doubt: bool },
 }
 
 /// A running command.
@@ -65,7 +72,7 @@ pub(super) struct Running {
     pub(super) task: Task,
     pub(super) phase: Phase,
     /// Bytes of data-out that the task wants.
-    data_out_len: u32,
+    pub(super) data_out_len: u32,
     pub(super) data_out: Option<Buffer>,
     /// Bytes of it that have come: what has not come must never reach the disk.
     filled: usize,
@@ -78,6 +85,10 @@ pub(super) struct Running {
     /// Its buffers, in its initiator's share.
     pub(super) charge: Charge,
     pub(super) part: Part,
+    /// On a shared LUN: the route period in which it arrived.
+    pub(super) period: u64,
+    pub(super) routed: Option<Box<Routed>>,
+    pub(super) proxied: Option<Box<Proxied>>,
     /// It ends without an answer.
     pub(super) aborted: bool,
     /// Counted as one whose end somebody waits for.
@@ -119,6 +130,9 @@ impl Running {
             recorded: lun.recorded == Recorded::Yes,
             charge: Charge::default(),
             part: Part::None,
+            period: lun.tracked.period,
+            routed: None,
+            proxied: None,
             aborted: false,
             owed: false,
             waits: Vec::new(),
@@ -161,7 +175,7 @@ impl Shard {
         };
         let session = &mut self.sessions[session_index];
         count(&session.shared.commands, 1);
-        let scsi_command = described(command, &session.shared.nexus, &session.numbers);
+
         // The numbers stand closer together than the LUNs, of which each has cache lines of its own.
         let place = scsi::lun_number(command.lun)
             .and_then(|number| session.numbers.binary_search(&number).ok());
@@ -171,11 +185,19 @@ impl Shard {
                 session.luns.is_empty() && self.leaving.contains_key(&session.shared.tsih);
             let response = match is_barred {
                 true => Response::status(Status::Busy),
-                false => scsi::no_such_lun(&scsi_command),
+                false => {
+                    scsi::no_such_lun(&described(command, &session.shared.nexus, &session.numbers))
+                }
             };
             self.answer(connection, command.task, &response, None);
             return;
         };
+        if session.luns[place].unit.shared.is_some()
+            && self.route(connection, (session_index, place), command)
+        {
+            return;
+        }
+        let session = &mut self.sessions[session_index];
         let asks_for_order = order::asks(command.attribute) || !session.lines.is_empty();
         let lun = &mut session.luns[place];
         let owner = (session_index, &session.shared);
@@ -187,7 +209,7 @@ impl Shard {
         }
         let scsi_command = scsi::Command {
             read_only: lun.read_only,
-            ..scsi_command
+            ..described(command, &session.shared.nexus, &session.numbers)
         };
         let had_lost_writes = lun.state.has_lost_writes();
         let unit = lun.unit.published();
@@ -217,8 +239,8 @@ impl Shard {
 
     /// A command with its first step: it is answered at once, or among those that run from now on.
     /// `telling`: it is the flush that fails because writes were lost.
-    fn begun(&mut self, mut running: Running, step: Step, telling: bool) {
-        let (session, id) = (running.session, running.id);
+    fn begun(&mut self, running: Running, step: Step, telling: bool) {
+        let id = running.id;
         let step = match step {
             Step::Done(response) => {
                 self.answer(running.connection, id, &response, None);
@@ -231,9 +253,7 @@ impl Shard {
             self.told_with_answer(running.connection, Arc::clone(&running.unit), nexus);
         }
         let Some(step) = step else { return };
-        running.generation = self.next_generation();
-        let index = self.running.insert(running);
-        self.sessions[session].tasks.insert(id, index);
+        let index = self.enter(running);
         self.step(index, step);
     }
 
@@ -279,7 +299,7 @@ impl Shard {
         }
     }
 
-    fn start_receiving(&mut self, index: usize, len: u32) {
+    pub(super) fn start_receiving(&mut self, index: usize, len: u32) {
         let running = &mut self.running[index];
         running.data_out_len = len;
         if len == 0 {
@@ -296,6 +316,12 @@ impl Shard {
         let running = &mut self.running[index];
         running.data_out = Some(buffer);
         running.phase = Phase::Receiving;
+        if let (Some(proxied), Some(buffer)) = (&mut running.proxied, &mut running.data_out) {
+            let data = std::mem::take(&mut proxied.data_out);
+            running.filled = data.len().min(len as usize);
+            buffer[..running.filled].copy_from_slice(&data[..running.filled]);
+            return self.data_arrived(index);
+        }
         let (connection, id) = (running.connection, running.id);
         let connection = &mut self.connections[connection];
         connection.engine.solicit_len(id, len, &mut connection.out);
@@ -341,9 +367,12 @@ impl Shard {
     }
 
     pub(super) fn data_complete(&mut self, connection: usize, id: TaskId) {
-        let Some(index) = self.find(connection, id) else {
-            return;
-        };
+        if let Some(index) = self.find(connection, id) {
+            self.data_arrived(index);
+        }
+    }
+
+    fn data_arrived(&mut self, index: usize) {
         let running = &mut self.running[index];
         if !matches!(running.phase, Phase::Receiving) {
             return;
@@ -362,6 +391,13 @@ impl Shard {
                 index,
                 &Response::error(scsi::sense::Key::AbortedCommand, code),
             );
+        }
+        if running.routed.is_some() {
+            running.data_out = data;
+            return self.go_on_in_turn(index, Held::Forward);
+        }
+        if running.is_rerouted() {
+            return self.hold(index, false);
         }
         let bytes = data
             .as_deref()
@@ -398,6 +434,9 @@ impl Shard {
     /// Asks the control plane for a change.
     pub(super) fn ask_change(&mut self, index: usize, change: scsi::Change) {
         let running = &mut self.running[index];
+        if running.is_rerouted() {
+            return self.hold(index, false);
+        }
         let Some(place) = running.unit.place() else {
             return self.finish(index, &Response::status(Status::Busy));
         };
@@ -430,7 +469,20 @@ impl Shard {
         if running.aborted {
             return self.end_aborted(index);
         }
+        let sense = result
+            .as_ref()
+            .err()
+            .and_then(|response| response.sense.as_ref());
+        let is_unsaved = sense.is_some_and(|sense| sense.key == scsi::sense::Key::HardwareError);
+        let is_fenced = running
+            .unit
+            .shared
+            .as_ref()
+            .is_some_and(lun::route::Shared::has_failed);
         match phase {
+            Phase::Changing(_) if is_unsaved && (is_fenced || running.is_rerouted()) => {
+                self.hold(index, true)
+            }
             Phase::Changing(_) => self.resume(index, |task, unit, nexus| {
                 task.resume(Resume::Changed(result), unit, nexus)
             }),
@@ -498,6 +550,11 @@ impl Shard {
         let counts = running.unit.counters.of(self.index);
         counts.answered(age, running.task.way());
         let read = running.last_read.take();
+        if let Some(proxied) = running.proxied.take() {
+            let message = wire::done(response, read.as_deref().unwrap_or_default(), proxied.seen);
+            proxied.responder.send(message);
+            return self.settle(running);
+        }
         let was_read = read.is_some();
         self.answer(running.connection, running.id, response, read);
         // What was read goes on counting until it is sent.
@@ -511,7 +568,12 @@ impl Shard {
 
     /// An aborted command has come to its end: no answer.
     pub(super) fn end_aborted(&mut self, index: usize) {
-        let running = self.take_out(index);
+        let mut running = self.take_out(index);
+        if let Some(proxied) = running.proxied.take() {
+            proxied
+                .responder
+                .send(wire::message(&Outcome::Aborted, Vec::new()));
+        }
         if let Some(copy) = running.part.errand_of() {
             return self.errand_ended(copy, running, None);
         }
@@ -531,7 +593,7 @@ impl Shard {
         self.settle(running);
     }
 
-    fn take_out(&mut self, index: usize) -> Running {
+    pub(super) fn take_out(&mut self, index: usize) -> Running {
         let running = self.running.remove(index);
         // An errand has the tag of its copy.
         if let Some(session) = self.sessions.get_mut(running.session)

@@ -17,6 +17,7 @@ use scsi::{Response, Resume, Status, Unit};
 use super::Shard;
 use super::command::{Phase, Running, key_of, parts_of};
 use super::memory::Charge;
+use super::route::{is_local, route_of};
 use super::session::Session;
 use crate::limits;
 
@@ -64,7 +65,13 @@ impl Carried {
     /// Looks LUNs up in the map, which may have thousands, in one go.
     fn find(&mut self, session: &Session, devices: &[Device]) -> Vec<Option<Arc<Unit>>> {
         let mut found = vec![None; devices.len()];
-        for (place, lun) in session.luns.iter().enumerate() {
+        // A copy cannot reach a LUN that another gateway owns.
+        for (place, lun) in session
+            .luns
+            .iter()
+            .enumerate()
+            .filter(|(_, lun)| is_local(&lun.unit))
+        {
             let unit = lun.unit.published();
             let wanted = devices.iter().zip(&mut found);
             for (device, found) in wanted.filter(|(device, _)| device.is(&unit.identity)) {
@@ -119,6 +126,9 @@ impl Shard {
     }
 
     fn send_errand(&mut self, index: usize, errand: &Errand) {
+        if self.running[index].is_rerouted() {
+            return self.hold(index, false);
+        }
         let len = errand.data_out_len() as usize;
         let data = match self.take_carried(index, len) {
             Ok(data) => data,
@@ -143,6 +153,7 @@ impl Shard {
         );
         let owner = (copy.session, &copy.shared);
         let mut sent = Running::new(copy.connection, owner, lun, copy.id, task, self.now);
+        sent.period = route_of(&lun.unit).map_or(0, |route| route.period);
         sent.part = Part::Errand(key_of(index, copy.generation));
         if let Some((buffer, charge)) = data {
             sent.data_out = Some(buffer);

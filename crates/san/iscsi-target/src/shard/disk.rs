@@ -113,6 +113,9 @@ impl Shard {
 
     fn start_disk(&mut self, index: usize, op: DiskOp) {
         let running = &mut self.running[index];
+        if running.is_rerouted() {
+            return self.hold(index, false);
+        }
         let unit = running.unit.published();
         if op.is_volatile() && unit.volatile_cache && !running.recorded {
             drop(unit);
@@ -238,12 +241,21 @@ impl Shard {
             tracing::error!("internal error: a disk operation completed for an unknown command");
             return;
         };
-        let Phase::Disk(on_disk) = std::mem::replace(&mut running.phase, Phase::Stepping) else {
+        let phase = std::mem::replace(&mut running.phase, Phase::Stepping);
+        if let Phase::Forwarded(mailbox) = &phase {
+            return self.responded(index, mailbox);
+        }
+        let Phase::Disk(on_disk) = phase else {
             tracing::error!("internal error: a disk operation completed that was never started");
             return;
         };
         if running.aborted {
             return self.end_aborted(index);
+        }
+        if let (Err(DiskError::Busy), Some(shared)) = (&result, &running.unit.shared) {
+            // This gateway is fenced, or about to be.
+            shared.set_failed(true);
+            return self.hold(index, true);
         }
         let counts = running.unit.counters.of(self.index);
         let step = match result {

@@ -116,7 +116,10 @@ impl Shard {
             Ok(Acceptance {
                 authentication: prove(&exports, &authentication)?,
                 alias,
-                portal_group_tag: connection.portal.group,
+                portal_group_tag: exports.group_tag(
+                    identity.target_name.as_deref().unwrap_or_default(),
+                    &connection.portal,
+                ),
                 config,
             })
         });
@@ -145,7 +148,8 @@ impl Shard {
             return None;
         }
         let session = self.links.shared.registry.find(identity.tsih)?;
-        let same = *session.nexus.initiator == *identity.initiator_name
+        let same = !session.is_proxy()
+            && *session.nexus.initiator == *identity.initiator_name
             && session.nexus.isid == identity.isid
             && identity.target_name.as_ref() == Some(&session.target);
         same.then_some(session)
@@ -265,6 +269,15 @@ impl Shard {
         }
     }
 
+    /// The buffer account that the sessions of an initiator share.
+    pub(super) fn purse_of(&self, nexus: &scsi::Nexus) -> Purse {
+        let sibling = self
+            .sessions
+            .iter()
+            .find(|(_, other)| other.shared.nexus.initiator == nexus.initiator);
+        sibling.map_or_else(Purse::default, |(_, other)| Purse::clone(&other.purse))
+    }
+
     fn open_session(&mut self, index: usize, id: ConnectionId, shared: &Arc<SessionShared>) {
         let exports = self.links.shared.exports.load_full();
         let luns = exports.luns_of_session(shared);
@@ -280,13 +293,8 @@ impl Shard {
                 return self.refuse(index, refusal);
             }
         };
-        let initiator = &shared.nexus.initiator;
-        let sibling = self
-            .sessions
-            .iter()
-            .find(|(_, other)| other.shared.nexus.initiator == *initiator);
-        let purse = sibling.map_or_else(Purse::default, |(_, other)| Purse::clone(&other.purse));
-        let session = Session::new(id, Arc::clone(shared), luns, purse);
+        let purse = self.purse_of(&shared.nexus);
+        let session = Session::new(Some(id), Arc::clone(shared), luns, purse);
         shared.set_luns(session.numbers.clone());
         self.links.shared.tell(Notice::SessionOpened {
             initiator: shared.nexus.initiator.to_string(),

@@ -142,7 +142,7 @@ impl Shard {
         }
         let user = |proof: Option<&Proof>| proof.map(|proof| proof.user.clone());
         let seen = self.links.shared.exports.load().luns_for(&login)?;
-        let same_way = shared.nexus.port == login.portal.group
+        let same_way = shared.portal.group == login.portal.group
             && user(shared.proof.as_ref()) == user(login.proof.as_ref())
             && session.sees(&seen);
         if !same_way {

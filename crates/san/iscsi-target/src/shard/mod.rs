@@ -20,6 +20,7 @@
 //! | `shared_read.rs` | reads from a RAM disk without a copy |
 //! | `errand.rs` | disk operations that belong to no command |
 //! | `copy.rs` | those that copy between LUNs |
+//! | `route.rs`, `forward.rs` | commands to the LUNs of a gateway group |
 //! | `memory.rs` | whose buffers those are |
 //! | `abort.rs` | task management, barriers, what ends early |
 //! | `abandon.rs` | a shard that ends before its time |
@@ -32,11 +33,13 @@ mod copy;
 mod disk;
 mod errand;
 mod farewell;
+mod forward;
 mod listen;
 mod login;
 mod members;
 mod memory;
 mod order;
+mod route;
 mod session;
 mod shared_read;
 mod turn;
@@ -377,6 +380,10 @@ impl Shard {
             }
             // Whoever asked may have gone meanwhile.
             ShardMessage::Turn { done } => drop(done.send(())),
+            ShardMessage::Forwarded(forwarded) => self.run_forwarded(*forwarded),
+            ShardMessage::AbortForwarded { session, task } => self.abort_forwarded(&session, task),
+            ShardMessage::AbortUnsent(unsent) => self.abort_unsent(&unsent),
+            ShardMessage::Rerouted => self.rerouted(),
             ShardMessage::Stop => self.stop(),
             #[cfg(test)]
             ShardMessage::Fail => panic!("a test ends this shard"),
@@ -399,6 +406,7 @@ impl Shard {
         for index in connections {
             self.expel(index, "the service is stopping", Then::Nothing);
         }
+        self.rerouted();
     }
 
     /// Looks at the clocks: logins, keep-alives, bounds of what waits.
@@ -408,6 +416,7 @@ impl Shard {
         for index in connections {
             self.tick_connection(index);
         }
+        self.rerouted();
         self.check_waits();
         self.dismiss_late();
         self.wake_copies();

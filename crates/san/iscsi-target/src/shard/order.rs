@@ -51,6 +51,8 @@ pub(super) enum Held {
     Change(Box<Change>),
     /// What a copy asks for. It has no pass of its own: what it sends to LUNs has.
     Copy(Box<scsi::copy::Ask>),
+    /// It goes to the LUN's owner, whose gate orders it among other sessions.
+    Forward,
 }
 
 /// Whether a task asks for an order.
@@ -104,11 +106,8 @@ impl Running {
 
 impl Shard {
     /// Begins a command that asks for an order, or that comes while others of its session do.
-    pub(super) fn begin_in_line(&mut self, mut running: Running, command: &Command) {
-        running.generation = self.next_generation();
-        let session = running.session;
-        let index = self.running.insert(running);
-        self.sessions[session].tasks.insert(command.task, index);
+    pub(super) fn begin_in_line(&mut self, running: Running, command: &Command) {
+        let index = self.enter(running);
         self.line_up(index);
         if command.write_len > 0 {
             self.begin_late(index, command);
@@ -118,7 +117,7 @@ impl Shard {
     }
 
     /// Enters a task into its session's line; one that is formed takes in those that run already.
-    fn line_up(&mut self, index: usize) {
+    pub(super) fn line_up(&mut self, index: usize) {
         let running = &self.running[index];
         let (place, unit) = (running.session, Arc::clone(&running.unit));
         let member = Member {
@@ -183,6 +182,7 @@ impl Shard {
         match held {
             Held::Disk(op) => self.admit_late(index, op),
             Held::Copy(ask) => self.copy(index, *ask),
+            Held::Forward => self.forward(index),
             held if needs_pass => match self.enter_gate(index, Claim::All) {
                 Entry::Granted(pass) => {
                     self.running[index].pass = Some(pass);
@@ -202,6 +202,7 @@ impl Shard {
             Held::Disk(op) => self.recheck(index, op),
             Held::Change(change) => self.ask_change(index, *change),
             Held::Copy(ask) => self.copy(index, *ask),
+            Held::Forward => self.forward(index),
         }
     }
 
@@ -265,6 +266,9 @@ impl Shard {
     /// Begins a command that has waited: only now it is looked at, and told what its nexus has to be told.
     fn begin_late(&mut self, index: usize, command: &Command) {
         let running = &self.running[index];
+        if running.is_rerouted() {
+            return self.hold(index, false);
+        }
         let (place, unit) = (running.session, Arc::clone(&running.unit));
         let Some(session) = self.sessions.get_mut(place) else {
             return;

@@ -19,6 +19,7 @@ use super::connection::Payload;
 use super::login::may_discover;
 use super::memory::{Charge, Purse};
 use super::order::Line;
+use super::route::{Tracked, is_local};
 use crate::message::{ConnectionId, ControlRequest, Refusal, SeenUnit};
 use crate::notice::Notice;
 use crate::registry::SessionShared;
@@ -43,6 +44,8 @@ pub(super) struct Session {
     pub(super) purse: Purse,
     /// Of these, what may have to be sent again.
     pub(super) kept: Charge,
+    /// It may have proxy sessions on other gateways.
+    pub(super) has_forwarded: bool,
     ending: Option<&'static str>,
 }
 
@@ -83,6 +86,7 @@ pub(super) struct SessionLun {
     pub(super) unit: Arc<LogicalUnit>,
     pub(super) state: NexusState,
     pub(super) recorded: Recorded,
+    pub(super) tracked: Tracked,
 }
 
 /// Whether a nexus is recorded beside the device as a writer.
@@ -96,7 +100,7 @@ pub(super) enum Recorded {
 
 impl Session {
     pub(super) fn new(
-        connection: ConnectionId,
+        connection: Option<ConnectionId>,
         shared: Arc<SessionShared>,
         luns: Vec<SeenUnit>,
         purse: Purse,
@@ -105,7 +109,8 @@ impl Session {
             shared,
             luns: Vec::new(),
             numbers: Vec::new(),
-            members: vec![connection],
+            members: Vec::from_iter(connection),
+            has_forwarded: false,
             joining: 0,
             membership: None,
             tasks: Tasks::default(),
@@ -119,7 +124,7 @@ impl Session {
     }
 
     /// Takes a LUN map, keeping what is pending for LUNs that stay.
-    fn map(&mut self, seen: Vec<SeenUnit>) {
+    pub(super) fn map(&mut self, seen: Vec<SeenUnit>) {
         // Both are sorted, and may have thousands of lines.
         let mut old = std::mem::take(&mut self.luns).into_iter().peekable();
         self.numbers = seen.iter().map(|lun| lun.number).collect();
@@ -128,19 +133,26 @@ impl Session {
             let kept = old.next_if(|kept| kept.number == lun.number);
             let kept = kept.filter(|kept| Arc::ptr_eq(&kept.unit, &lun.unit));
             let recorded = kept.as_ref().map_or(Recorded::No, |kept| kept.recorded);
-            let state = kept.map_or_else(|| self.introduce(&lun.unit), |kept| kept.state);
+            let (state, tracked) = kept.map_or_else(
+                || (self.introduce(&lun.unit), Tracked::new(&lun.unit)),
+                |kept| (kept.state, kept.tracked),
+            );
             self.luns.push(SessionLun {
                 number: lun.number,
                 read_only: lun.read_only,
                 unit: lun.unit,
                 state,
                 recorded,
+                tracked,
             });
         }
     }
 
     /// What a nexus is told first by a unit.
     fn introduce(&self, unit: &LogicalUnit) -> NexusState {
+        if self.shared.is_proxy() {
+            return NexusState::default();
+        }
         let mut state = NexusState::new();
         if unit.is_in_doubt(&self.shared.nexus) {
             state.establish_lost_writes();
@@ -193,6 +205,9 @@ impl Session {
             .iter_mut()
             .filter(|lun| Arc::ptr_eq(&lun.unit, unit))
         {
+            if !self.shared.is_proxy() && is_local(unit) {
+                lun.catch_up(nexus);
+            }
             for (selector, attention) in attentions {
                 if selector.matches(nexus) {
                     lun.state.establish(*attention);
@@ -268,6 +283,15 @@ impl Shard {
             peer: connection.peer,
             portal: &connection.portal.name,
         };
+        let group = self.links.shared.group.load();
+        let portals = |target: &san_config::Target| {
+            let mut portals = exports.config.portals.clone();
+            for portal in &mut portals {
+                portal.group = exports.config.group_tag(target, portal.group);
+            }
+            portals.extend(group.iter().flat_map(|group| group.peer_portals(target)));
+            portals
+        };
         let listing: Vec<TargetRecord> = exports
             .config
             .targets
@@ -275,15 +299,10 @@ impl Shard {
             .filter(|target| wanted(&target.name) && access::permission(target, origin).is_some())
             .map(|target| TargetRecord {
                 name: target.name.clone(),
-                addresses: access::addresses(
-                    target,
-                    &exports.config.portals,
-                    origin,
-                    connection.local,
-                )
-                .into_iter()
-                .map(|(address, group)| format!("{address},{group}"))
-                .collect(),
+                addresses: access::addresses(target, &portals(target), origin, connection.local)
+                    .into_iter()
+                    .map(|(address, group)| format!("{address},{group}"))
+                    .collect(),
             })
             .collect();
         connection.engine.text_answer(&listing, &mut connection.out);
@@ -370,15 +389,20 @@ impl Shard {
             .filter(|lun| scsi::change::nexus_lost(&lun.unit.published(), &shared.nexus).is_some())
             .map(|lun| lun.unit)
             .collect();
-        self.links.shared.tell(Notice::SessionClosed {
-            initiator: shared.nexus.initiator.to_string(),
-            target: shared.target.clone(),
-            reason: session
-                .ending
-                .unwrap_or("the session was closed")
-                .to_owned(),
-        });
+        if !shared.is_proxy() {
+            self.links.shared.tell(Notice::SessionClosed {
+                initiator: shared.nexus.initiator.to_string(),
+                target: shared.target.clone(),
+                reason: session
+                    .ending
+                    .unwrap_or("the session was closed")
+                    .to_owned(),
+            });
+        }
         self.links.shared.registry.remove(shared.tsih);
+        if session.has_forwarded {
+            self.tell_owners(&crate::group::wire::Request::Close(shared.tsih));
+        }
         // Now that the nexus has no session, unless it has come back.
         for unit in lost {
             if let Some(place) = unit.place() {

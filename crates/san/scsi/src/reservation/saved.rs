@@ -47,14 +47,17 @@ pub struct SavedReservation {
 impl State {
     /// What must be written down: nothing unless APTPL is on.
     pub fn saved(&self) -> Option<Saved> {
-        if !self.aptpl {
-            return None;
-        }
+        self.aptpl.then(|| self.export())
+    }
+
+    /// The registrations and the reservation, with or without APTPL.
+    #[must_use]
+    pub fn export(&self) -> Saved {
         let registrations = self.registrations().map(|(nexus, key)| SavedRegistration {
             nexus: nexus.clone(),
             key,
         });
-        Some(Saved {
+        Saved {
             generation: self.generation,
             registrations: registrations.collect(),
             reservation: self.reservation.as_ref().map(|r| SavedReservation {
@@ -62,7 +65,16 @@ impl State {
                 holder: r.holder.clone(),
             }),
             by_initiator: self.by_initiator,
-        })
+        }
+    }
+
+    /// The inverse of [`Self::export`].
+    #[must_use]
+    pub fn import(saved: Saved, aptpl: bool) -> Self {
+        Self {
+            aptpl,
+            ..Self::restore(saved)
+        }
     }
 
     /// The state that was written down.
