@@ -7,7 +7,7 @@ import pytest
 from ceph import network
 from ceph.cluster import POOL, Ceph
 from ceph.group import SECONDS, Group
-from ceph.load import Load, attentions
+from ceph.load import Load, attentions, retryable
 from harness import wait
 from harness.cli import CommandFailed
 from harness.model import MIB
@@ -128,3 +128,27 @@ def test_long_lun_leaves_a_gateway_that_cannot_open_it(ceph, context):
     attentions(session)
     write(session, 0, pattern(512)).good()
     assert all(group.owner(target) is first for target in targets)
+
+
+def test_long_slow_osd_still_serves_io(ceph, group, record_property):
+    """A heartbeat takes longer than an owner's normal lease."""
+    target = group.disk(group.gateways[0])
+    sessions = [group.log_in(gateway, target) for gateway in group.gateways]
+    ceph.ceph("config", "set", "osd", "osd_debug_inject_dispatch_delay_duration", "0.25")
+    ceph.ceph("config", "set", "osd", "osd_debug_inject_dispatch_delay_probability", "1")
+    wait.until("Ceph is slow", lambda: group.gateways[0].status()["ceph_latency_us"] > 1_500_000, SECONDS, 0.1)
+
+    def run(session, cdb, **data):
+        def attempt():
+            result = session.run(cdb, **data)
+            return not retryable(result) and result.good()
+
+        return wait.until("the command completes", attempt, SECONDS)
+
+    begin = time.monotonic()
+    for session in sessions * 2:
+        data = pattern(512)
+        run(session, scsi.write10(0, 1), out=data)
+        assert run(session, scsi.read10(0, 1), expect_in=512).data == data
+    assert group.owner(target) is group.gateways[0]
+    record_property("note", f"8 commands in {time.monotonic() - begin:.1f} s")

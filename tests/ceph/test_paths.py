@@ -13,6 +13,7 @@ from harness import ports, wait
 from harness.model import MIB, Lun, Target
 from initiator import copying, scsi, telling
 from initiator import reservations as pr
+from initiator.login import LoginFailed
 from initiator.session import CLEAR_TASK_SET, LUN_RESET, Session, discover
 from wire.support import calm, options, pattern, read, write
 
@@ -135,14 +136,23 @@ def test_single_initiator_target_serves_one_host_in_the_group(group):
     group.move(target, group.gateways[0])
     name = ports.iqn("host")
     sessions = [group.log_in(gateway, target, name) for gateway in group.gateways[:2]]
-    other = Session(group.gateways[2].host, group.gateways[2].port, options(target.name))
-    group.cleanup.callback(other.connection.close)
+
+    def another_writes():
+        """A login that comes before the gateway knows of the first host succeeds, but its commands conflict."""
+        try:
+            with Session(group.gateways[2].host, group.gateways[2].port, options(target.name)) as other:
+                attentions(other)
+                result = write(other, 0, pattern(512))
+                return result.status != scsi.RESERVATION_CONFLICT and result.good()
+        except LoginFailed as refusal:
+            assert refusal.status == 0x0302
+            return False
+
     for session in sessions:
-        attentions(other)
-        write(other, 0, pattern(512)).conflict()
+        assert not another_writes()
         write(session, 0, pattern(512)).good()
         session.logout()
-    wait.until("the other initiator may write", lambda: write(other, 0, pattern(512)).status == scsi.GOOD)
+    wait.until("another initiator may write", another_writes, step=0.2)
 
 
 def test_copy_between_owners_is_refused(group):
