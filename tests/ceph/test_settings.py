@@ -236,7 +236,7 @@ def test_long_a_restored_gateway_overwrites_nothing(group):
     second.cli.run("device", "create", "ram", "clash", "--size", "1M")
     shutil.copytree(second.data_dir / "settings", copy)
     second.cli.remove_device("clash", delete_file=False)
-    second.stop()
+    assert second.stop() == 0
     first.cli.run("device", "create", "rbd", "clash", *NEW)
     first.cli.add_rule(target.name, Rule("iqn.2026-01.org.example:newer"))
     newer = first.cli.settings()
@@ -257,7 +257,7 @@ def test_long_a_gateway_catches_up_with_a_device_that_was_created_again(group):
     first, second = group.gateways
     target, data = group.disk(), pattern(4096)
     name = target.luns[0].device.name
-    second.stop()
+    assert second.stop() == 0
     first.cli.remove_lun(target.name, 1)
     first.cli.remove_device(name)
     first.cli.run("device", "create", "rbd", name, *NEW, "--encrypt")
@@ -272,7 +272,7 @@ def test_long_a_gateway_catches_up_with_a_device_that_was_created_again(group):
 
 def test_long_an_image_that_took_the_name_is_neither_served_nor_deleted(ceph, host):
     host.cli.run("device", "create", "rbd", "taken", *NEW, *ceph.flags)
-    host.stop()
+    assert host.stop() == 0
     ceph.rbd("rename", "taken", "original")
     ceph.rbd("create", "taken", "--size", "8M")
     host.start(SECONDS)
@@ -335,7 +335,7 @@ def test_join_leave_and_remove(ceph, group, host):
 
     host.cli.run("gateway", "join", "-", *member, stdin=token(first) + "\r\n")
     assert devices(host) == {name} and numbers(host) == {"gw1": 1, "host": 2}
-    host.stop()
+    assert host.stop() == 0
     until("the host is down", lambda: [peer["up"] for peer in first.status()["gateways"]] == [True, False])
     first.cli.run("gateway", "remove", "host")
     until("the host is forgotten", lambda: numbers(first) == {"gw1": 1})

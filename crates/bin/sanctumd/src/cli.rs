@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use api::Problem;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -178,7 +177,7 @@ fn filter(text: &str) -> Result<String, String> {
 
 impl Cli {
     /// Does what is asked for.
-    pub(crate) fn run(self) -> ExitCode {
+    pub(crate) fn run(self) -> u8 {
         let result = match self.command {
             Command::Run(run) => {
                 log(&run.log, Some(&run.run_dir));
@@ -202,32 +201,32 @@ impl Cli {
             }
         };
         match result {
-            Ok(()) => ExitCode::SUCCESS,
+            Ok(()) => 0,
             Err(problem) => {
                 eprint!("{}", render(&problem));
-                ExitCode::FAILURE
+                1
             }
         }
     }
 }
 
 impl Init {
-    fn run(&self) -> ExitCode {
+    fn run(&self) -> u8 {
         let (text, code) = match init::init(self) {
-            Ok(report) if self.output == Format::Json => (init::json(&report), ExitCode::SUCCESS),
-            Ok(report) => (init::show(&report), ExitCode::SUCCESS),
+            Ok(report) if self.output == Format::Json => (init::json(&report), 0),
+            Ok(report) => (init::show(&report), 0),
             Err(problem) if self.output == Format::Json => (
                 serde_json::to_string(&problem).unwrap_or_default() + "\n",
-                ExitCode::FAILURE,
+                1,
             ),
             Err(problem) => {
                 eprint!("{}", render(&problem));
-                return ExitCode::FAILURE;
+                return 1;
             }
         };
         match std::io::stdout().lock().write_all(text.as_bytes()) {
             Ok(()) => code,
-            Err(_) => ExitCode::FAILURE,
+            Err(_) => 1,
         }
     }
 }

@@ -19,10 +19,9 @@ mod repair;
 mod run;
 mod watchdog;
 
-use std::process::ExitCode;
-
 use clap::Parser;
 
-fn main() -> ExitCode {
-    cli::Cli::parse().run()
+fn main() {
+    // Returning would run the static destructors of librados while its threads still run.
+    server::exit(cli::Cli::parse().run())
 }

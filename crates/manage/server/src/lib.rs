@@ -38,6 +38,7 @@ mod validator;
 mod vm_snapshot;
 
 pub use app::App;
+pub use ceph::exit;
 pub use gateway_hosts::follow_gateway_hosts;
 pub use health_monitor::follow_health;
 pub use https::Listeners;

@@ -129,6 +129,7 @@ mod tests {
             "kind = 'block'\npath = '/x'\nblock_size = 512",
             "kind = 'ram'\nsize = 1",
             "kind = 'iso'\npath = '/x'",
+            "kind = 'rbd'\npool = 'p'\nimage = 'i'\nsize = 1",
         ];
         let written = |backing| {
             let device: Device = toml::from_str(&format!("{common}\n{backing}")).unwrap();
