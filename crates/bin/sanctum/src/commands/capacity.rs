@@ -1,5 +1,6 @@
 //! `sanctum capacity`, and the warning about overcommitted file systems.
 
+use api::gateway::OwnerInfo;
 use api::health::{DeviceSpace, FileSystemSpace};
 
 use crate::cli::Context;
@@ -30,10 +31,16 @@ pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
             "free",
             "days until full",
         ];
+        // A host without Ceph answers with an error.
+        let rbd = context.client.gateways().await.unwrap_or_default().luns;
         text.push('\n');
         text.push_str(&output::table(
             &header,
-            capacity.devices.iter().map(device).collect(),
+            capacity
+                .devices
+                .iter()
+                .map(|space| device(space, &rbd))
+                .collect(),
         ));
     }
     context.output.done(&capacity, text.trim_end())
@@ -56,12 +63,16 @@ fn file_system(space: &FileSystemSpace) -> Vec<String> {
     row
 }
 
-fn device(space: &DeviceSpace) -> Vec<String> {
+fn device(space: &DeviceSpace, rbd: &[OwnerInfo]) -> Vec<String> {
     let mut row = vec![
         space.name.clone(),
         space.mount_point.clone().unwrap_or_default(),
     ];
     row.extend([space.provisioned, space.used, space.free].map(size::show));
+    if rbd.iter().any(|lun| lun.device == space.name) {
+        // The space of an RBD image is not measured.
+        row[3..].fill(String::new());
+    }
     row.push(days(space.days_until_full));
     row
 }
