@@ -368,6 +368,7 @@ impl Core {
     }
 
     fn answer(&mut self, index: usize, question: Question, completion: &Completion) -> Next {
+        let has_gateways = self.may_have_gateways();
         let Some(path) = self.paths.get_mut(index) else {
             return Next::Fenced;
         };
@@ -411,6 +412,7 @@ impl Core {
                 }
                 Next::Ask
             }
+            (8, _) if has_gateways => Next::Later(limits::TAKEOVER_POLL),
             (8 | 0x28, _) => Next::Later(limits::RETRY_FIRST),
             (0x18, _) if question == Question::Ready => {
                 probe.skip();
