@@ -74,6 +74,10 @@ def test_only_the_cluster_moves_its_disks(context: Context) -> None:
             code, answer = ask(one, place.address(place.san), f"{path}/advance", papers, signed, server=server)
             expect(code >= 400, f"a forged call was answered {code} {answer}")
         wait.until("the SAN tells it", lambda: _told(place.san, "to change the owner was refused"))
+        (membership,) = json.loads((place.san.data / "trust" / "memberships.json").read_text())
+        unsigned = {"lun": lun, "membership": membership, "signature": "00" * 64}
+        code, answer = ask(one, place.address(place.san), "/api/v1/machine/gateway", papers, unsigned)
+        expect(code == _REFUSED and "not signed" in answer["what"], f"an unsigned invitation got {code} {answer}")
         sanctum(one, "cluster", "node", "evict", other.label, "--yes")
         code, _ = ask(other, place.address(one), f"{path}/message", papers, None, server=server)
         expect_equal(code, _REFUSED, "a message of a node that was put out")

@@ -165,14 +165,18 @@ async fn update(inner: &Inner, sans: &[String]) -> Round {
     let commands = inner.look(|state| differences(state, hosts, disks));
     if !commands.is_empty() {
         round.is_complete = false;
-        // The condition keeps a disk that was removed meanwhile from being added again.
-        let command = Box::new(Command::Each { commands });
-        match inner.member.ask(Command::Given { changes, command }).await {
-            Ok(_) => round.has_changed = true,
-            Err(error) => tracing::debug!(%error, "cannot update the portals of cluster disks"),
-        }
+        round.has_changed = commit(inner, changes, commands).await;
     }
     round
+}
+
+/// Whether `commands` were committed. The condition on `changes` keeps a removed disk from being added again.
+async fn commit(inner: &Inner, changes: u64, commands: Vec<Command>) -> bool {
+    let command = Box::new(Command::Each { commands });
+    let result = inner.member.ask(Command::Given { changes, command }).await;
+    result
+        .inspect_err(|error| tracing::debug!(%error, "cannot update the portals of cluster disks"))
+        .is_ok()
 }
 
 fn set_gateways(disk: &mut Disk, members: &[Helper]) {
