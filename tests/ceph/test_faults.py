@@ -11,7 +11,7 @@ from ceph.load import Load, attentions, retryable
 from harness import wait
 from initiator import reservations as pr
 from initiator import scsi
-from initiator.connection import Closed
+from initiator.connection import Closed, Silent
 from wire.support import pattern, read, write
 
 #: A block that the load does not use.
@@ -129,7 +129,9 @@ def test_commands_queued_at_a_frozen_gateway(group, role):
     assert read(stalled, 0, 8) == old
     with frozen.frozen():
         writes = [stalled.start(scsi.write10(lba, 1), out=pattern(512)) for lba in range(8)]
-        wait_for_lost_link(other, frozen)
+        # The initiator's timeout must be longer than the 1.8 s after which a silent gateway is cut off.
+        with pytest.raises(Silent):
+            stalled.wait(writes[0], 2)
         group.owner(target, other_than=frozen)
         attentions(live)
         write(live, 0, new).good()
