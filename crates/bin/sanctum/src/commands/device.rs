@@ -339,6 +339,9 @@ async fn remove(
         ", including its RBD image"
     } else if delete_file {
         ", including its image file"
+    } else if is_rbd && view.device.encryption.is_some() {
+        "; its data is kept, but gateways that join or are rebuilt later do not get its encryption key\n\
+         next: save the key with `sanctum settings export FILE --with-secrets`"
     } else if is_rbd || view.device.backing.path().is_some() {
         "; its data is kept"
     } else {

@@ -225,7 +225,7 @@ async fn create(context: &Context, pool: Option<String>, member: Member) -> Resu
 async fn join(context: &Context, token: String, member: Member) -> Result<(), Failure> {
     let token = match token.as_str() {
         "-" if prompt::interactive() => prompt::hidden_once("Join token")?,
-        "-" => prompt::secret_from_stdin()?,
+        "-" => prompt::first_line("-".as_ref())?,
         _ => Secret::new(token),
     };
     let join = JoinGatewayGroup {
