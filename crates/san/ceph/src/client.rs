@@ -1,6 +1,5 @@
 //! A connection to a Ceph cluster.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 use crate::calls::Calls;
+use crate::config_file;
 use crate::error::Error;
 use crate::limits::CONNECT_TIMEOUT;
 use crate::pool::Pool;
@@ -152,14 +152,7 @@ fn connect(
         reason,
     };
     let cluster = Cluster::new(library, user).map_err(connect_error)?;
-    cluster
-        .read_configuration(conf)
-        .map_err(|errno| match errno {
-            libc::EINVAL => {
-                invalid("it has a syntax error, or does not end with a newline".to_owned())
-            }
-            _ => invalid(io::Error::from_raw_os_error(errno).to_string()),
-        })?;
+    config_file::load(&cluster, conf).map_err(|error| invalid(error.to_string()))?;
     let set = |option: &str, value: &[u8]| {
         let failed = |errno| Error::new(format!("set the Ceph option {option}"), errno);
         cluster.set(option, value).map_err(failed)
@@ -175,12 +168,13 @@ fn connect(
         set("keyring", b"/dev/null")?;
         set("key", key)?;
     }
+    config_file::check_keyrings(&cluster).map_err(|error| invalid(error.to_string()))?;
     match cluster.connect() {
         Ok(()) => Ok(cluster),
         Err(libc::EPERM | libc::EACCES) => Err(rejected(
             "the key is wrong or missing, or the user does not exist",
         )),
-        Err(libc::ENOENT) if !cluster.is_set("mon_host") => {
+        Err(libc::ENOENT) if cluster.get("mon_host").is_ok_and(|hosts| hosts.is_empty()) => {
             Err(invalid("it names no monitors (mon_host)".to_owned()))
         }
         Err(libc::ENOENT | libc::EOPNOTSUPP) => Err(rejected("no key was found")),

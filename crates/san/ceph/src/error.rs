@@ -17,8 +17,8 @@ pub enum Error {
     )]
     Configuration { path: PathBuf, reason: String },
     #[error(
-        "cannot authenticate to Ceph as client.{user}: {reason}. Use the keyring that \
-         `ceph auth get client.{user}` prints"
+        "cannot authenticate to Ceph as client.{user}: {reason}. Pass the keyring of the gateway's Ceph user \
+         (from `ceph auth get`) with --keyring"
     )]
     Authentication { user: String, reason: &'static str },
     #[error(

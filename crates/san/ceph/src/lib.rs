@@ -20,6 +20,7 @@ pub mod limits;
 
 mod calls;
 mod client;
+mod config_file;
 mod error;
 mod image;
 mod pool;

@@ -28,3 +28,6 @@ pub const REMOVE_ATTEMPTS: u32 = 10;
 
 /// Time between those attempts.
 pub const REMOVE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Size of ceph.conf.
+pub const CONFIG_BYTES_MAX: u64 = 1 << 20;

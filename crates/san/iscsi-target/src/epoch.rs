@@ -91,6 +91,10 @@ impl Service {
             }
             Err(refusal) => Err(refused(&unit, refusal)),
         };
+        if done.is_ok() && signed.call.machine.is_some() {
+            // Every gateway must know the initiators of VMs, which get one session at a time.
+            self.inner.control.refresh_peers(&unit).await;
+        }
         if let Err(ServiceError::Gate { device, refusal }) = &done {
             self.shared().tell(Notice::OwnerRefused {
                 device: device.clone(),

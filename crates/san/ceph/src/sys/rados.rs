@@ -54,13 +54,20 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn is_set(&self, option: &str) -> bool {
-        c_string(option).is_ok_and(|option| {
-            // SAFETY: the buffer has the stated length, which only an empty value fits.
-            let status =
-                unsafe { (self.library.rados_conf_get)(self.handle, option.as_ptr(), &mut 0, 1) };
-            status == -libc::ENAMETOOLONG
-        })
+    pub(crate) fn get(&self, option: &str) -> Outcome<String> {
+        let (option, mut value) = (c_string(option)?, [0_u8; 4096]);
+        // SAFETY: the handle is open, and the buffer has the stated length.
+        check(unsafe {
+            (self.library.rados_conf_get)(
+                self.handle,
+                option.as_ptr(),
+                value.as_mut_ptr().cast(),
+                value.len(),
+            )
+        })?;
+        Ok(String::from_utf8_lossy(&value)
+            .trim_end_matches('\0')
+            .to_owned())
     }
 
     pub(crate) fn connect(&self) -> Outcome<()> {

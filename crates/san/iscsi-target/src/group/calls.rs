@@ -29,6 +29,8 @@ pub(crate) enum Call {
     /// Ends one session with a target, or all, and waits for their commands.
     End(String, Option<Nexus>),
     Abort(Unsent),
+    /// Reloads the state of the LUN with this ID.
+    Reload(String),
 }
 
 /// Commands that a gateway has not forwarded yet.
@@ -118,6 +120,16 @@ impl Control {
             Failure::Gate(refusal) => ServiceError::Gate { device, refusal },
             Failure::Other(reason) => ServiceError::Gateway { reason },
         })
+    }
+
+    /// Makes the other gateways reload a unit's state now, rather than after the next heartbeat.
+    pub(crate) async fn refresh_peers(&self, unit: &LogicalUnit) {
+        if let Some((shared, group)) = unit.shared.as_ref().zip(self.shared.group.load_full()) {
+            let reload = Call::Reload(shared.id.clone());
+            for gateway in group.running_peers() {
+                let _ = timeout(gateway::limits::RETRY, call(&group, gateway, &reload)).await;
+            }
+        }
     }
 
     /// The group, if it serves this target.
@@ -257,6 +269,7 @@ impl Service {
                     self.turn().await;
                     Ok(Value::Null)
                 }
+                Ok(Call::Reload(id)) => self.reload(&id).await,
                 Ok(Call::Sessions(target)) => {
                     let sessions = control.shared.registry.all();
                     let of_target = sessions.iter().filter(|session| session.target == target);
@@ -277,6 +290,15 @@ impl Service {
                 serde_json::to_vec(&result).unwrap_or_default(),
             ));
         })
+    }
+
+    async fn reload(&self, id: &str) -> Result<Value, Failure> {
+        let group = self.group()?;
+        let unit = group.unit(id).ok_or(Failure::Busy)?;
+        Box::pin(group.follow(&unit))
+            .await
+            .map_err(ServiceError::from)?;
+        Ok(Value::Null)
     }
 
     async fn operate(&self, id: &str, operation: Operation) -> Result<Value, Failure> {
