@@ -72,6 +72,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod ceph_probe;
 pub mod check;
 pub mod collect;
 pub mod facts;

@@ -47,7 +47,7 @@ pub const RBD_LEASES_MAX: usize = 256;
 pub const RBD_EXACT_CHANGES_MAX: u64 = 16 << 30;
 
 /// Time that commands wait for an RBD device to get an owner. After that, they get NOT READY.
-pub const HOLD_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+pub const HOLD_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Unit attentions that are kept for the sessions of an RBD device. A session that has missed older ones gets a
 /// power-on unit attention.

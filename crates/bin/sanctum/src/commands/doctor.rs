@@ -144,7 +144,7 @@ impl Doctor {
         if self.probe_ceph {
             let (wishes, settings) = self.wishes();
             output.one(&ceph::probe(&wishes.data_dir, settings), Vec::new())?;
-            ::ceph::exit(0);
+            ::doctor::ceph_probe::exit(0);
         }
         let report = self.look();
         if self.fix {

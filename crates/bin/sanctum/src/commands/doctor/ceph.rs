@@ -28,7 +28,15 @@ pub(super) fn probe(data_dir: &Path, settings: Option<Ceph>) -> CephAccess {
             .as_ref()
             .map(|name| stored_key(&secrets, name))
             .transpose()?;
-        connect(settings, key.as_ref()).map_err(|error| error.to_string())
+        let key = key.as_ref().map(|key| key.expose().as_bytes());
+        ::doctor::ceph_probe::connect(
+            &settings.conf,
+            settings.user,
+            key,
+            settings.pool,
+            &settings.group,
+        )
+        .map_err(|error| error.to_string())
     });
     result.unwrap_or_else(|error| CephAccess::Failed { error })
 }
@@ -41,22 +49,4 @@ fn stored_key(path: &Path, name: &str) -> Result<Secret, String> {
         .and_then(|text| toml::from_str(&text).ok());
     let key = secrets.and_then(|mut secrets| secrets.remove(name));
     key.ok_or_else(|| format!("cannot read the secret {name} from {}", path.display()))
-}
-
-fn connect(settings: Ceph, key: Option<&Secret>) -> Result<CephAccess, ::ceph::Error> {
-    let Ceph {
-        conf,
-        user,
-        pool,
-        group,
-        ..
-    } = settings;
-    let client = ::ceph::Client::connect(&conf, &user, key.map(|key| key.expose().as_bytes()))?;
-    client
-        .pool(&pool)?
-        .read_map(&format!("sanctum.group.{group}"))?;
-    Ok(match client.may_blocklist()? {
-        true => CephAccess::Complete { user, pool },
-        false => CephAccess::NoBlocklist { user },
-    })
 }

@@ -1,0 +1,62 @@
+"""A new host serves a group that an earlier release left in Ceph.
+
+`format-1.json.xz` has a join token and `rados export` of a pool with an encrypted LUN, a reservation and a snapshot.
+`SANCTUM_RECORD=FILE` records such a file first. Never replace the file of a released format.
+"""
+
+import base64
+import json
+import lzma
+import os
+from pathlib import Path
+
+from ceph import network
+from ceph.cluster import POOL, Ceph
+from ceph.group import Gateway, Group
+from harness.model import Target
+from initiator import reservations as pr
+from wire.support import read, write
+
+DATA = b"kept" * 128
+
+
+def _record(context, path):
+    with Ceph(context.directory / "old", network.CEPH) as ceph:
+        group = Group(ceph, context.directory / "old", context.cleanup)
+        owner, other = group.gateways
+        target = group.disk(owner, encrypted=True)
+        device = target.luns[0].device.name
+        winner, loser = (group.log_in(gateway, target) for gateway in group.gateways)
+        write(winner, 0, DATA).good()
+        pr.register(loser, 1).good()
+        pr.register(winner, 2).good()
+        pr.reserve(loser, 1, pr.WRITE_EXCLUSIVE).good()
+        pr.preempt(winner, 2, 1, pr.WRITE_EXCLUSIVE).good()
+        owner.cli.run("snapshot", "create", device, "--name", "kept")
+        stored = {"token": owner.cli.run("gateway", "token")["token"], "target": target.name, "device": device}
+        owner.kill()
+        other.kill()
+        stored["pool"] = base64.b64encode(ceph.run("rados", "-p", POOL, "export", "-")).decode()
+    path.write_bytes(lzma.compress(json.dumps(stored).encode()))
+
+
+def test_format_1_is_served(bridge, context):
+    path = Path(os.environ.get("SANCTUM_RECORD", Path(__file__).with_name("format-1.json.xz")))
+    if "SANCTUM_RECORD" in os.environ:
+        _record(context, path)
+    stored, dump = json.loads(lzma.decompress(path.read_bytes())), context.directory / "pool"
+    dump.write_bytes(base64.b64decode(stored["pool"]))
+    ceph = context.cleanup.enter_context(Ceph(context.directory / "ceph"))
+    ceph.run("rados", "-p", POOL, "import", str(dump))
+    group = Group(ceph, context.directory, context.cleanup, 0)
+    gateway = Gateway(context.directory / "gw1", "gw1", None, "127.0.0.1")
+    context.cleanup.callback(gateway.kill)
+    gateway.start()
+    gateway.cli.run("gateway", "join", stored["token"], "--name", "gw1", "--address", gateway.link, *ceph.flags)
+    group.gateways.append(gateway)
+    group.settle()
+    session = group.log_in(gateway, Target(stored["target"], ()))
+    assert read(session, 0, 1) == DATA
+    assert pr.read_reservation(session) == pr.Holder(2, pr.WRITE_EXCLUSIVE, 0)
+    write(session, 0, DATA).conflict()
+    assert "kept" in json.dumps(gateway.cli.run("snapshot", "list", stored["device"]))
