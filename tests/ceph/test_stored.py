@@ -24,7 +24,7 @@ def _record(context, path):
     with Ceph(context.directory / "old", network.CEPH) as ceph:
         group = Group(ceph, context.directory / "old", context.cleanup)
         owner, other = group.gateways
-        target = group.disk(owner, encrypted=True)
+        target = group.disk(owner, more={"encrypt": True})
         device = target.luns[0].device.name
         winner, loser = (group.log_in(gateway, target) for gateway in group.gateways)
         write(winner, 0, DATA).good()
@@ -32,7 +32,7 @@ def _record(context, path):
         pr.register(winner, 2).good()
         pr.reserve(loser, 1, pr.WRITE_EXCLUSIVE).good()
         pr.preempt(winner, 2, 1, pr.WRITE_EXCLUSIVE).good()
-        owner.cli.run("snapshot", "create", device, "--name", "kept")
+        owner.cli.run("snapshot", "create", device, "kept")
         stored = {"token": owner.cli.run("gateway", "token")["token"], "target": target.name, "device": device}
         owner.kill()
         other.kill()

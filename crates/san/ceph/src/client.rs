@@ -152,7 +152,8 @@ fn connect(
         reason,
     };
     let cluster = Cluster::new(library, user).map_err(connect_error)?;
-    config_file::load(&cluster, conf).map_err(|error| invalid(error.to_string()))?;
+    config_file::load(&cluster, conf, key.is_none().then_some(user))
+        .map_err(|error| invalid(error.to_string()))?;
     let set = |option: &str, value: &[u8]| {
         let failed = |errno| Error::new(format!("set the Ceph option {option}"), errno);
         cluster.set(option, value).map_err(failed)
@@ -165,10 +166,9 @@ fn connect(
         CONNECT_TIMEOUT.as_secs().to_string().as_bytes(),
     )?;
     if let Some(key) = key {
-        set("keyring", b"/dev/null")?;
         set("key", key)?;
     }
-    config_file::check_keyrings(&cluster).map_err(|error| invalid(error.to_string()))?;
+
     match cluster.connect() {
         Ok(()) => Ok(cluster),
         Err(libc::EPERM | libc::EACCES) => Err(rejected(

@@ -12,7 +12,8 @@ use crate::limits::CONFIG_BYTES_MAX;
 use crate::sys::Cluster;
 
 /// Gives librados the file, or a cleaned copy of it.
-pub(crate) fn load(cluster: &Cluster, path: &Path) -> io::Result<()> {
+/// `keyring_user` is the user whose key comes from a keyring, if any.
+pub(crate) fn load(cluster: &Cluster, path: &Path, keyring_user: Option<&str>) -> io::Result<()> {
     let bytes = read(path)?;
     let mut clean = Zeroizing::new(String::new());
     for (number, mut line) in (1..).zip(
@@ -30,6 +31,12 @@ pub(crate) fn load(cluster: &Cluster, path: &Path) -> io::Result<()> {
         }
         clean.extend([line, "\n"]);
     }
+    match keyring_user {
+        Some(user) => check_keyrings(cluster, &clean, user)?,
+        None => cluster
+            .set("keyring", b"/dev/null")
+            .map_err(io::Error::from_raw_os_error)?,
+    }
     // librados takes the cluster's name from the file's name, so the original is preferred.
     let loaded = if clean.as_bytes() == *bytes {
         cluster.read_configuration(path)
@@ -44,9 +51,18 @@ pub(crate) fn load(cluster: &Cluster, path: &Path) -> io::Result<()> {
     })
 }
 
-/// Checks the keyrings that the configuration names, which librados reads with the same parser.
-pub(crate) fn check_keyrings(cluster: &Cluster) -> io::Result<()> {
-    let paths = cluster.get("keyring").unwrap_or_default();
+/// Checks the keyrings that the configuration names, which librados parses as soon as it has the file.
+fn check_keyrings(cluster: &Cluster, conf: &str, user: &str) -> io::Result<()> {
+    let mut paths = cluster.get("keyring").unwrap_or_default();
+    for (key, value) in conf.lines().filter_map(|line| line.split_once('=')) {
+        if key.trim() == "keyring" {
+            paths.extend([",", value.trim()]);
+        }
+    }
+    let paths = paths
+        .replace("$cluster", "ceph")
+        .replace("$name", "client.$id")
+        .replace("$id", user);
     match paths
         .split([',', ';', ' '])
         .find(|path| read(Path::new(path)).is_ok_and(|bytes| !bytes.is_ascii()))
