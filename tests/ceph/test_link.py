@@ -28,7 +28,7 @@ def _receive(link):
 def test_only_a_peer_with_the_secret_gets_a_link(group):
     gateway = group.gateways[0]
     secrets = next(gateway.directory.rglob("secrets.toml"))
-    name = tomllib.loads((secrets.parent.parent / "sanctum.toml").read_text())["iscsi"]["ceph"]["secret"]
+    name = tomllib.loads((secrets.parent.parent / "settings/current.toml").read_text())["iscsi"]["ceph"]["secret"]
     with _connect(gateway, b"another secret") as link:
         assert _receive(link) == b""
     with _connect(gateway, tomllib.loads(secrets.read_text())[name].encode()) as link:

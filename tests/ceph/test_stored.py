@@ -13,9 +13,9 @@ from pathlib import Path
 from ceph import network
 from ceph.cluster import POOL, Ceph
 from ceph.group import Gateway, Group
-from harness.model import Target
+from harness.model import MIB, Device, Lun, Target
 from initiator import reservations as pr
-from wire.support import read, write
+from wire.support import LUN, read, write
 
 DATA = b"kept" * 128
 
@@ -24,8 +24,13 @@ def _record(context, path):
     with Ceph(context.directory / "old", network.CEPH) as ceph:
         group = Group(ceph, context.directory / "old", context.cleanup)
         owner, other = group.gateways
-        target = group.disk(owner, more={"encrypt": True})
-        device = target.luns[0].device.name
+        device = "disk"
+        target = Target("iqn.2026-12.test:stored", (Lun(LUN, Device(device, MIB)),))
+        owner.cli.run("device", "create", "rbd", device, "--pool", POOL, "--size", "1M", "--encrypt")
+        owner.add_target(Target(target.name, ()))
+        owner.cli.add_lun(target.name, device, LUN)
+        group.wait_for(target)
+        group.move(target, owner)
         winner, loser = (group.log_in(gateway, target) for gateway in group.gateways)
         write(winner, 0, DATA).good()
         pr.register(loser, 1).good()
