@@ -101,10 +101,9 @@ impl Shared {
         }
     }
 
+    /// [`DiskError::Busy`] makes the gateway reopen the image, which repeats the undo.
     fn broken(&self) -> Option<DiskError> {
-        self.atomic
-            .is_torn()
-            .then_some(DiskError::Medium { offset: 0 })
+        self.atomic.is_torn().then_some(DiskError::Busy)
     }
 
     async fn run(self: Arc<Self>, request: Request) -> Result<Reply, DiskError> {

@@ -52,12 +52,7 @@ impl AtomicWrites {
             self.log.remove(offset).await.map(|()| buffer)
         };
         let written = write.await;
-        if written.is_err()
-            && self
-                .undo(offset, &old)
-                .await
-                .is_err_and(|error| error != Error::Fenced)
-        {
+        if written.is_err() && self.undo(offset, &old).await.is_err() {
             self.is_torn.store(true, Ordering::Release);
         }
         written

@@ -40,8 +40,15 @@ impl Participant for Peers {
                 });
                 tokio::spawn(async move {
                     for gateway in group.running_peers() {
-                        // A gateway that has lost its link never forwards its older commands.
-                        let _ = call(&group, gateway, &abort).await;
+                        let called = tokio::time::timeout(
+                            gateway::limits::SILENCE,
+                            call(&group, gateway, &abort),
+                        )
+                        .await;
+                        if !matches!(called, Ok(Ok(_))) {
+                            // A gateway that has lost its link never forwards its older commands.
+                            group.disconnect(gateway).await;
+                        }
                     }
                     let _ = done.send(());
                 });

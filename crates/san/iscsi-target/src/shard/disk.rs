@@ -249,13 +249,15 @@ impl Shard {
             tracing::error!("internal error: a disk operation completed that was never started");
             return;
         };
-        if running.aborted {
-            return self.end_aborted(index);
-        }
         if let (Err(DiskError::Busy), Some(shared)) = (&result, &running.unit.shared) {
             // This gateway is fenced, or about to be.
             shared.set_failed(true);
-            return self.hold(index, true);
+            if !running.aborted {
+                return self.hold(index, true);
+            }
+        }
+        if running.aborted {
+            return self.end_aborted(index);
         }
         let counts = running.unit.counters.of(self.index);
         let step = match result {

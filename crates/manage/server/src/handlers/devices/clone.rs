@@ -94,8 +94,14 @@ pub(super) async fn register(
         .unwrap_or_default();
     let rbd = match ImageName::of(&device) {
         Some(mut image) => {
-            let client = admin.ceph_client().await?;
-            image.identify(admin, &client, &mut device).await?;
+            let remains = |problem: Problem| {
+                problem.detail("the new RBD image remains; delete it with `rbd rm`".to_owned())
+            };
+            let client = admin.ceph_client().await.map_err(remains)?;
+            image
+                .identify(admin, &client, &mut device)
+                .await
+                .map_err(remains)?;
             Some((name.clone(), image, client))
         }
         None => None,

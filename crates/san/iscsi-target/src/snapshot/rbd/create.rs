@@ -177,6 +177,9 @@ impl Service {
     }
 
     async fn create_in_ceph(&self, unit: &Arc<LogicalUnit>, id: CheckpointId) -> Result<()> {
+        if unit.disk().is_some_and(|disk| disk.broken().is_some()) {
+            return interrupted(&unit.name);
+        }
         let size = unit.published().blocks * u64::from(unit.published().block_size);
         self.as_owner(unit, move |owner| {
             owner.apply(Change::Begin { id, size })?;
