@@ -120,3 +120,16 @@ def test_a_node_gets_new_addresses_and_a_new_host_name(context):
         sanctum(first, "cluster", "node", "resume", other.label)
         wait.until("all nodes take part", lambda: is_whole(place), 60, step=0.5)
         sanctum(first, "cluster", "role", "move", "data", "--to", other.label)
+
+
+@case(seconds=300)
+def test_long_commands_work_while_a_node_applies_a_heartbeat_timeout(context):
+    with site(context) as place:
+        first, _ = with_file_system(place)
+        sanctum(first, "cluster", "set", "--heartbeat-timeout", "relaxed")
+
+        def has_restarted():
+            assert "relaxed" in str(first.cli.run("cluster", "show"))
+            return "restarted the cluster service" in first.service.output()
+
+        wait.until("the node has restarted", has_restarted, 60, 0)

@@ -162,6 +162,13 @@ impl ClusterHost {
         })
     }
 
+    /// Waits briefly while the node restarts to apply a setting. Meanwhile the host would appear to be in no cluster.
+    pub async fn restarted(&self) {
+        if self.node().is_none() && self.0.trouble.read().is_none() {
+            drop(tokio::time::timeout(node::limits::TRY_AGAIN, self.0.changing.lock()).await);
+        }
+    }
+
     /// Whether other machines can know this host.
     pub fn is_itself(&self) -> Result<(), Error> {
         match &self.0.lost {

@@ -8,7 +8,7 @@ use auth::Address;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Method;
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::{from_fn, from_fn_with_state, map_request_with_state};
 use axum::response::{IntoResponse, Response};
 use changes::Admin;
 use tower::ServiceExt as _;
@@ -23,12 +23,25 @@ pub(crate) fn router(app: App) -> Router {
     Router::new()
         .nest(api::PREFIX, handlers::routes(&app).into_router())
         .fallback(unknown_path)
+        .layer(map_request_with_state(app.clone(), after_node_restart))
         .layer(from_fn_with_state(app.clone(), idempotency::do_once))
         .layer(from_fn(in_time))
         .layer(from_fn_with_state(Admin::clone(&app), reauthorize))
         .layer(from_fn_with_state(Admin::clone(&app), add_headers))
         .layer(from_fn(authorize))
         .with_state(app)
+}
+
+async fn after_node_restart(app: axum::extract::State<App>, request: Request) -> Request {
+    let path = request
+        .uri()
+        .path()
+        .strip_prefix(api::PREFIX)
+        .unwrap_or_default();
+    if path.starts_with("/cluster") {
+        app.cluster().restarted().await;
+    }
+    request
 }
 
 /// Answers a request that came over the network; says first when whoever sent it is known.
