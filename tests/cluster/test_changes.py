@@ -129,7 +129,7 @@ def test_long_commands_work_while_a_node_applies_a_heartbeat_timeout(context):
         sanctum(first, "cluster", "set", "--heartbeat-timeout", "relaxed")
 
         def has_restarted():
-            assert "relaxed" in str(first.cli.run("cluster", "show"))
+            assert first.cli.run("cluster", "show")["sensitivity"] == "wide"
             return "restarted the cluster service" in first.service.output()
 
         wait.until("the node has restarted", has_restarted, 60, 0)
