@@ -73,6 +73,12 @@ def test_vms(site):
     san.write("guest.raw", boot_sector().ljust(1 << 20, b"\0"))
     san.check("qemu-img convert -f raw -O qcow2 guest.raw debian.qcow2")
     iso.write(san.home / "debian.iso", "INSTALL", {"README.TXT": bytes(1 << 20)})
+
+    def have_qemu():
+        nodes = json.loads(site.host("node1").check("sanctum cluster status --json"))["nodes"]
+        return all("qemu" in json.dumps(node) for node in nodes)
+
+    wait.until("the nodes have reported their QEMU", have_qemu, SECONDS, step=0.2)
     commands = pages.commands("vms")
     (migration,) = pages.starting("vms", "sanctum vm migrate")
     image = san.machine.srv / "luns/mail.img"
