@@ -55,24 +55,29 @@ EXCLUDED = [
     test_copy.test_holes_stay_holes,
     # One of its opcodes is RETIRE SESSION on an rbd device.
     test_commands.test_unknown_command_is_refused,
-    # They expect all initiators on one target port.
+    # It expects exactly two target ports; test_paths.py covers the ports of other gateways.
     matrix.test_5_13_7_through_other_target_ports,
+    # It adds a target without LUNs, which is not shared.
+    test_epoch.test_owners_outlive_the_service_and_the_target,
+    # It expects a restart to drop reservations without APTPL, which gateways keep.
+    test_windows.test_aptpl_survives_kill,
+]
+ONE_GATEWAY = [
+    # They expect all initiators on one target port.
     matrix.test_7_6_4_6_transport_ids_of_both_formats,
     test_reservations.test_full_status_names_the_nexus,
     test_reservations.test_register_and_move,
     test_reservations.test_specify_initiator_ports,
     # They restart the server.
     matrix.test_reservations_by_initiator,
-    test_epoch.test_owners_outlive_the_service_and_the_target,
     test_guests.test_guests_are_a_cluster_wherever_they_are,
     test_windows.test_aptpl_status_is_durable_at_once,
-    test_windows.test_aptpl_survives_kill,
 ]
 
 
 def cases(*modules):
     found = (each for module in modules for each in vars(module).values() if isinstance(each, Case))
-    return [case for case in found if case not in EXCLUDED]
+    return [case for case in found if case not in EXCLUDED + ONE_GATEWAY]
 
 
 def name(case):
@@ -92,3 +97,28 @@ def test_reservation_basics(group, context, case):
 def test_long_forwarded(group, context, case):
     """The first two initiators use gateways that do not own the LUN."""
     case.function(replace(context, server=Spread(group, owner=2)))
+
+
+class Forwarder(Spread):
+    """All initiators use the first gateway, and the second owns the LUNs. A restart restarts the whole group."""
+
+    def endpoint(self, initiator):
+        return self.group.gateways[0].endpoint(initiator)
+
+    def kill(self):
+        for gateway in self.group.running():
+            gateway.kill()
+
+    def stop(self):
+        for gateway in self.group.running():
+            gateway.stop()
+
+    def start(self):
+        for gateway in self.group.gateways:
+            gateway.start()
+        self.group.settle()
+
+
+@pytest.mark.parametrize("case", ONE_GATEWAY, ids=name)
+def test_long_through_one_forwarder(group, context, case):
+    case.function(replace(context, server=Forwarder(group, owner=1)))

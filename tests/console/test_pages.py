@@ -269,7 +269,7 @@ def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, tuple[str
             if path in pictures and not dark:
                 window.picture(*pictures[path])
         # The browser logs the 404 of a host without Ceph.
-        faults += window.unforeseen("/api/v1/gateways")
+        faults += [each for each in window.complaints if not ("/api/v1/gateways" in each and "status of 404" in each)]
     narrow = people.window("anna", width=400)
     title = ""
     for path in pages:
