@@ -32,6 +32,7 @@ _SERVERLESS = (
     "units",
     "branch",
     "machines",
+    "vms",
     "shares",
     "snapshots",
     "backup",

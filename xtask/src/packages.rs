@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 56] = [
+const PACKAGES: [&str; 60] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -73,6 +73,10 @@ const PACKAGES: [&str; 56] = [
     "udev",
     "dmsetup",
     "liburcu8",
+    "ovmf",
+    "swtpm",
+    "mtools",
+    "dosfstools",
 ];
 
 /// What only measurements run.

@@ -16,10 +16,11 @@ use crate::tidy;
 use crate::workspace::target_dir;
 
 /// The Python suites, in the order in which they start: long files first, so that no worker finishes late.
-pub(super) const SUITES: [&str; 25] = [
+pub(super) const SUITES: [&str; 26] = [
     "branch",
     "cluster",
     "unattended",
+    "vms",
     "ceph",
     "manual",
     "shares",

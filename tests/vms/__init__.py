@@ -1,0 +1,1 @@
+"""VMs on pool disks: creation, import, Windows hardware, clones, backups and hot-plug."""
