@@ -34,6 +34,8 @@ enum Subject {
     Snapshots(Options),
     /// LUNs on Ceph: `rates` beside fio and tgt, the `pause` of a takeover, and `memory` with 200 images (root)
     Ceph(Options),
+    /// VMs: an import beside `qemu-img convert`, and ten clones of a template (root)
+    Vms(Options),
 }
 
 /// How.
@@ -169,6 +171,22 @@ const CEPH: Needs = Needs {
     build: &["-p", "loadgen", "-p", "initiator", "--example", "lun"],
 };
 
+const VMS: Needs = Needs {
+    name: "vms",
+    packages: &[
+        "iproute2",
+        "libssl-dev",
+        "nftables",
+        "pkgconf",
+        "python3-venv",
+        "qemu-block-extra",
+        "qemu-system-x86",
+        "qemu-utils",
+        "xfsprogs",
+    ],
+    ..SAN
+};
+
 impl Bench {
     /// Installs, builds, measures; `false` when a promise does not hold.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
@@ -178,6 +196,7 @@ impl Bench {
             Some(Subject::Branch(options)) => measure(root, &BRANCH, options, &[])?,
             Some(Subject::Snapshots(options)) => measure(root, &SNAPSHOTS, options, &[])?,
             Some(Subject::Ceph(options)) => measure(root, &CEPH, options, &[])?,
+            Some(Subject::Vms(options)) => measure(root, &VMS, options, &[])?,
             Some(Subject::San(san)) => measure(root, &SAN, &san.options, &san.words())?,
         };
         Ok(held)
