@@ -44,6 +44,7 @@ export const pages: Record<string, Page[]> = {
   "iSCSI SAN": [
     { path: "/targets", title: "Targets", help: "san", view: lazy(() => import("./pages/targets")), of: DISKS },
     { path: "/devices", title: "Devices", help: "san", view: lazy(() => import("./pages/devices")), of: DISKS },
+    { path: "/pools", title: "Storage pools", help: "pools", view: lazy(() => import("./pages/pools")), of: DISKS },
     { path: "/access", title: "Access rules", help: "san", view: lazy(() => import("./pages/access")), of: DISKS },
     { path: "/chap", title: "CHAP accounts", help: "san", view: lazy(() => import("./pages/chap")), of: DISKS },
     { path: "/network", title: "Network", help: "san", view: lazy(() => import("./pages/network")), of: DISKS },
@@ -82,6 +83,21 @@ export const pages: Record<string, Page[]> = {
       title: "Virtual machines",
       help: "vms",
       view: lazy(() => import("./pages/machines")),
+      of: DISKS,
+    },
+    {
+      path: "/storage",
+      title: "Cluster storage",
+      help: "pools",
+      view: lazy(() => import("./pages/storage")),
+      of: DISKS,
+    },
+    { path: "/isos", title: "ISO library", help: "vm-import", view: lazy(() => import("./pages/isos")), of: DISKS },
+    {
+      path: "/vm-backups",
+      title: "VM backups",
+      help: "vm-backup",
+      view: lazy(() => import("./pages/vm-backups")),
       of: DISKS,
     },
     {

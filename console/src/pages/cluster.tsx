@@ -80,6 +80,19 @@ export function Within({ children, without }: WithinProps) {
   );
 }
 
+/** A page that only a node of a cluster can show. */
+export function OnNode({ title, children }: { title: string; children: WithinProps["children"] }) {
+  const isNode = api.useQuery("get", "/api/v1/host").data?.cluster;
+  const without = (
+    <View title={title}>
+      <Nothing title="This host is not a cluster node">
+        Open this page on a node, or <a href="#/cluster">set up a cluster</a>.
+      </Nothing>
+    </View>
+  );
+  return <Within without={without}>{(cluster) => (isNode ? children(cluster) : without)}</Within>;
+}
+
 function Overview({ cluster }: { cluster: Cluster }) {
   const administrator = useMayAct("administrator");
   const [changing, setChanging] = useState(false);
@@ -298,15 +311,27 @@ function Disks({ cluster, ask }: { cluster: Cluster; ask: Asked }) {
       keyOf={(disk) => disk.name}
       columns={[
         { title: "Name", by: (disk) => disk.name, cell: (disk) => disk.name },
-        { title: "Target and LUN", cell: (disk) => <span className="exact">{disk.unit}</span> },
+        {
+          title: "Target and LUN",
+          cell: (disk) =>
+            disk.pool ? (
+              <a href={disk.iso ? "#/isos" : "#/storage"}>{`In pool ${disk.pool}`}</a>
+            ) : (
+              <span className="exact">{disk.unit}</span>
+            ),
+        },
         { title: "Owner", cell: (disk) => disk.owner ?? "None" },
         { title: "Role", cell: (disk) => disk.role ?? "None" },
         { title: "SAN", cell: (disk) => disk.gateways?.join(", ") || disk.san || "Third-party" },
       ]}
       actions={(disk) =>
-        administrator ? [{ title: "Remove", isDanger: true, onClick: () => ask(removal(disk.name)) }] : []
+        administrator && !disk.pool ? [{ title: "Remove", isDanger: true, onClick: () => ask(removal(disk.name)) }] : []
       }
-      empty="Add a LUN that all nodes can reach."
+      empty={
+        <>
+          Add a LUN that all nodes can reach, or <a href="#/storage">create a disk in a pool</a>.
+        </>
+      }
     />
   );
 }

@@ -5,21 +5,24 @@ import { type ReactNode, useState } from "react";
 import { Link, Route, Switch } from "wouter";
 import { api, type Schemas } from "../api/client";
 import { Details } from "../parts/details";
-import { Ask, type Question } from "../parts/dialog";
+import { useDialog } from "../parts/job";
 import { Listing } from "../parts/listing";
 import { Answered, Nothing } from "../parts/trouble";
 import { View } from "../parts/view";
 import { bytes } from "../parts/words";
-import { Within } from "./cluster";
+import { OnNode, Within } from "./cluster";
 import { type Cluster, useMayAct } from "./cluster/acts";
 import { MaintenanceNotices } from "./cluster/maintenance";
 import { stateOf, useActions } from "./cluster/roles";
 import { Part } from "./cluster/shown";
 import { Create } from "./machines/create";
+import { Import } from "./machines/import";
+import { useLifecycle } from "./machines/lifecycle";
 import { MachinePage } from "./machines/machine";
 import { Move } from "./machines/move";
 import { Moves } from "./machines/moves";
 import { ScreenPage, SerialPage } from "./machines/screen";
+import { VmTasks } from "./storage/shared";
 
 export default function MachinePages() {
   const named =
@@ -30,7 +33,10 @@ export default function MachinePages() {
   return (
     <Switch>
       <Route path="/new">
-        <InCluster>{(cluster) => <Create cluster={cluster} />}</InCluster>
+        <OnNode title="Create virtual machine">{(cluster) => <Create cluster={cluster} />}</OnNode>
+      </Route>
+      <Route path="/new/import">
+        <OnNode title="Import virtual machine">{(cluster) => <Import cluster={cluster} />}</OnNode>
       </Route>
       <Route path="/:name/screen">
         {named((_, name) => (
@@ -68,23 +74,32 @@ function InCluster({ children }: { children: (cluster: Cluster) => ReactNode }) 
 function Overview({ cluster }: { cluster: Cluster }) {
   const administrator = useMayAct("administrator");
   const machines = api.useQuery("get", "/api/v1/cluster/machines", {}, { refetchInterval: 2000 });
-  const [question, setQuestion] = useState<Question>();
+  const dialogs = useDialog();
+  const lifecycle = useLifecycle(cluster, dialogs);
   const [moving, setMoving] = useState<Cluster["roles"][number]>();
-  const actions = useActions(cluster, setQuestion, { move: setMoving });
+  const actions = useActions(cluster, dialogs.ask, { move: setMoving });
   return (
     <View
       title="Virtual machines"
       about="VMs can be live-migrated between nodes. If a node fails, its VMs restart on another node."
       actions={
         administrator && (
-          <Link href="/new" asChild>
-            <Button component="a">Create VM</Button>
-          </Link>
+          <>
+            <Link href="/new" asChild>
+              <Button component="a">Create VM</Button>
+            </Link>
+            <Link href="/new/import" asChild>
+              <Button component="a" variant="secondary">
+                Import VM
+              </Button>
+            </Link>
+          </>
         )
       }
     >
       <Stack hasGutter>
         <MaintenanceNotices cluster={cluster} />
+        <VmTasks />
         <StackItem>
           <Answered of={machines}>
             {(machines) => (
@@ -118,9 +133,9 @@ function Overview({ cluster }: { cluster: Cluster }) {
                 ]}
                 actions={({ role }) => {
                   const known = cluster.roles.find(({ name }) => name === role);
-                  return known ? actions(known) : [];
+                  return known ? lifecycle(known, actions(known)) : [];
                 }}
-                empty="A VM needs a cluster disk and, for networking, a bridge that exists on every node."
+                empty="A VM needs a pool or a cluster disk and, for networking, a bridge that exists on every node."
               />
             )}
           </Answered>
@@ -130,7 +145,7 @@ function Overview({ cluster }: { cluster: Cluster }) {
         </Part>
       </Stack>
       {moving && <Move role={moving} onClose={() => setMoving(undefined)} />}
-      {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
+      {dialogs.dialog}
     </View>
   );
 }
@@ -138,6 +153,7 @@ function Overview({ cluster }: { cluster: Cluster }) {
 /** How a machine stands; where it goes, if it does. */
 function standOf(machine: Schemas["MachineView"], { roles }: Cluster) {
   const { moves_to, waits } = machine;
+  if (machine.machine.template) return <Label color="purple">Template</Label>;
   if (moves_to) return <Label color="blue">Migrating to {moves_to}</Label>;
   if (!waits) return stateOf({ ...machine, maintenance: roles.find(({ name }) => name === machine.role)?.maintenance });
   return (

@@ -9,7 +9,7 @@ import { TextField } from "./fields";
 import { Trouble } from "./trouble";
 
 /** Closes a dialog that is still open: work may end when it was closed, and another one is open by then. */
-function useClose(onClose: () => void) {
+export function useClose(onClose: () => void) {
   const here = useRef(true);
   useEffect(() => {
     here.current = true;
@@ -32,6 +32,8 @@ interface FormProps {
   about?: ReactNode;
   /** On the button. */
   save: string;
+  /** On the button that closes the dialog. */
+  cancel?: string;
   /** Why it cannot be saved yet: shown fields say more. */
   wrong?: boolean;
   /** There is nothing left to be given up. */
@@ -42,7 +44,17 @@ interface FormProps {
   children?: ReactNode;
 }
 
-export function FormDialog({ title, about, save, wrong = false, done = false, onSave, onClose, children }: FormProps) {
+export function FormDialog({
+  title,
+  about,
+  save,
+  cancel = "Cancel",
+  wrong = false,
+  done = false,
+  onSave,
+  onClose,
+  children,
+}: FormProps) {
   const label = useId();
   const queries = useQueryClient();
   const close = useClose(onClose);
@@ -86,7 +98,7 @@ export function FormDialog({ title, about, save, wrong = false, done = false, on
         </Button>
         {!done && (
           <Button variant="link" onClick={onClose}>
-            Cancel
+            {cancel}
           </Button>
         )}
       </ModalFooter>

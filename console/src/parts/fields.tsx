@@ -9,6 +9,7 @@ import {
   HelperText,
   HelperTextItem,
   Radio,
+  TextArea,
   TextInput,
 } from "@patternfly/react-core";
 import { type ReactNode, useId } from "react";
@@ -124,5 +125,44 @@ export function CheckField({ label, help, value, onChange }: CheckProps) {
   const id = useId();
   return (
     <Checkbox id={id} label={label} description={help} isChecked={value} onChange={(_, value) => onChange(value)} />
+  );
+}
+
+export function LinesField({ label, help, value, onChange }: Pick<TextProps, "label" | "help" | "value" | "onChange">) {
+  const id = useId();
+  return (
+    <FormGroup label={label} fieldId={id}>
+      <TextArea
+        id={id}
+        value={value}
+        onChange={(_, value) => onChange(value)}
+        resizeOrientation="vertical"
+        spellCheck={false}
+      />
+      <Below id={`${id}-below`} help={help} />
+    </FormGroup>
+  );
+}
+
+interface ChecksProps {
+  label: string;
+  names: string[];
+  value: string[];
+  onChange: (value: string[]) => void;
+}
+
+/** Selects any number of names. */
+export function ChecksField({ label, names, value, onChange }: ChecksProps) {
+  return (
+    <FormGroup role="group" label={label} fieldId={useId()} isStack>
+      {[...new Set([...names, ...value])].map((name) => (
+        <CheckField
+          key={name}
+          label={name}
+          value={value.includes(name)}
+          onChange={(checked) => onChange(checked ? [...value, name] : value.filter((other) => other !== name))}
+        />
+      ))}
+    </FormGroup>
   );
 }

@@ -16,6 +16,7 @@ interface Props<T> {
 
 export function Rows<T extends object>({ one, rows, onChange, fresh, fields }: Props<T>) {
   const id = useId();
+  const noun = one === one.toUpperCase() ? one : one.toLowerCase();
   // They have no identity but their place.
   const placed = rows.map((row, place) => ({ row, place }));
   const change = (place: number) => (to: Partial<T>) =>
@@ -30,7 +31,7 @@ export function Rows<T extends object>({ one, rows, onChange, fresh, fields }: P
               titleText={{ text: `${one} ${place + 1}`, id: `${id}-${place}` }}
               actions={
                 <Button variant="link" onClick={() => onChange(rows.filter((_, other) => other !== place))}>
-                  {`Remove ${one.toLowerCase()} ${place + 1}`}
+                  {`Remove ${noun} ${place + 1}`}
                 </Button>
               }
             />
@@ -41,7 +42,7 @@ export function Rows<T extends object>({ one, rows, onChange, fresh, fields }: P
       ))}
       <div>
         <Button variant="secondary" onClick={() => onChange([...rows, fresh])}>
-          {`Add ${one.toLowerCase()}`}
+          {`Add ${noun}`}
         </Button>
       </div>
     </>

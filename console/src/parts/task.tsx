@@ -16,7 +16,7 @@ export async function followed(task: Task, tell: (task?: Task) => void): Promise
   }
   if (now.state !== "done") {
     tell(undefined);
-    throw now.problem ?? new Error(now.state);
+    throw now.problem ?? { code: "refused", what: `Canceled: ${now.what}` };
   }
   tell(now);
   return now;

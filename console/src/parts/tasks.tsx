@@ -21,12 +21,21 @@ export function watch(task: Task) {
   watched.add(keyOf(task));
 }
 
+/** The tasks that a dialog or wizard shows itself. */
+const shownElsewhere = new Set<string>();
+
+export function setHidden(task: Task, hidden: boolean) {
+  watch(task);
+  if (hidden) shownElsewhere.add(keyOf(task));
+  else shownElsewhere.delete(keyOf(task));
+}
+
 /** Shows the tasks that `filter` selects, including those of other users. A failure stays until it is dismissed. */
 export function Tasks({ filter }: { filter: (task: Task) => boolean }) {
   const all = api.useQuery("get", "/api/v1/tasks", {}, { refetchInterval: 1000 }).data ?? [];
   const queries = useQueryClient();
   const [, render] = useReducer((count: number) => count + 1, 0);
-  const tasks = all.filter(filter).sort((a, b) => a.id - b.id);
+  const tasks = all.filter((task) => filter(task) && !shownElsewhere.has(keyOf(task))).sort((a, b) => a.id - b.id);
   const running = tasks.filter((task) => task.state === "running");
   const ended = tasks.filter((task) => task.state !== "running" && watched.has(keyOf(task)));
   const endedIds = ended.map((task) => task.id).join();
@@ -53,7 +62,7 @@ export function Tasks({ filter }: { filter: (task: Task) => boolean }) {
   );
 }
 
-function Running({ task }: { task: Task }) {
+export function Running({ task }: { task: Task }) {
   const operator = useMay("operator");
   const act = useAct();
   const cancel = () => answerOf(client.DELETE("/api/v1/tasks/{id}", { params: { path: { id: task.id } } }));

@@ -9,8 +9,12 @@ export type Asked = (question: Question) => void;
 /** The role that holds the cluster's own addresses and DNS name. */
 export const CORE = "cluster";
 
-export const isMachine = (role: Schemas["RoleView"]) =>
-  Object.values(role.role.resources).some(({ kind }) => kind.type === "machine");
+export function machineOf(role?: Schemas["RoleText"]): Schemas["VirtualMachine"] | undefined {
+  for (const { kind } of Object.values(role?.resources ?? {})) if (kind.type === "machine") return kind.machine;
+  return undefined;
+}
+
+export const isMachine = ({ role }: Schemas["RoleView"]) => machineOf(role) !== undefined;
 
 /** Whether this host is a node, by which things are done; a witness only looks. */
 export const Acts = createContext(true);

@@ -95,7 +95,7 @@ export function AddRole({ cluster, onClose }: { cluster: Cluster; onClose: () =>
 
 function AddressAndDisk({ cluster, ...form }: Fields & { cluster: Cluster }) {
   const { values, change } = form;
-  const free = cluster.disks.filter((disk) => !disk.role);
+  const free = cluster.disks.filter((disk) => !disk.role && !disk.iso);
   const isShare = values.type === "share";
   return (
     <>

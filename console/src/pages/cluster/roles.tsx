@@ -15,7 +15,7 @@ import { Listing } from "../../parts/listing";
 import { Theirs } from "../../parts/theirs";
 import { Nothing } from "../../parts/trouble";
 import { View } from "../../parts/view";
-import { type Asked, type Cluster, CORE, isMachine, useMayAct } from "./acts";
+import { type Asked, type Cluster, CORE, isMachine, machineOf, useMayAct } from "./acts";
 import { MaintenanceNotices, useMaintenanceAction } from "./maintenance";
 import { isPlace, PlaceFields, placeOf, textOf } from "./places";
 import { Output, Resources } from "./resources";
@@ -32,7 +32,7 @@ function stays(role: Role, { disks }: Cluster): string {
   const own = disks.filter((disk) => disk.role === role.name);
   const all = own.map(({ name, unit, san }) => `${name} (${unit}${san ? ` of ${san}` : ""})`);
   if (!all.length) return "";
-  return ` The data on these cluster disks is kept: ${all.join(", ")}. To delete the data, remove the disks from the cluster, then delete their LUNs and devices on the SAN.`;
+  return ` The data on these cluster disks is kept: ${all.join(", ")}. Delete pool disks under Cluster storage. Remove other disks from the cluster, then delete their LUNs and devices on the SAN.`;
 }
 
 /** Whether something of it may still run where nobody sees it. */
@@ -92,7 +92,13 @@ export function useActions(cluster: Cluster, ask: Asked, { change, move }: More 
       ...(movable && !move && !isMachine(role) ? moves : []),
       ...(movable && move ? [{ title: "Migrate", onClick: () => move(role) }] : []),
       ...(role.state === "offline" && !role.why
-        ? [{ title: "Start", onClick: () => void act(`Starting ${role.name}`, start) }]
+        ? [
+            {
+              title: "Start",
+              isDisabled: machineOf(role.role)?.template,
+              onClick: () => void act(`Starting ${role.name}`, start),
+            },
+          ]
         : [{ title: "Stop", onClick: () => ask(stopping) }]),
       ...(role.state === "failed" || (role.maintenance && role.state === "offline" && role.why)
         ? [{ title: "Retry", onClick: () => void act(`Starting ${role.name}`, start) }]

@@ -14,8 +14,8 @@ export const wrongToken = (token: string, purpose: string) =>
   `Enter a token that starts with sanctum-${purpose}-`;
 
 /** Makes a token with which another host asks one thing of this one. */
-export function MakeToken({ onClose }: { onClose: () => void }) {
-  const [purpose, setPurpose] = useState<Purpose>("join");
+export function MakeToken({ only, onClose }: { only?: Purpose; onClose: () => void }) {
+  const [purpose, setPurpose] = useState<Purpose>(only ?? "join");
   const [token, setToken] = useState<string>();
   const save = async () => {
     if (token) return true;
@@ -31,20 +31,23 @@ export function MakeToken({ onClose }: { onClose: () => void }) {
       onSave={save}
       onClose={onClose}
     >
-      <ChoiceField
-        label="Purpose"
-        value={purpose}
-        onChange={(purpose) => {
-          setPurpose(purpose);
-          setToken(undefined);
-        }}
-        options={[
-          ["join", "Join this host to a cluster"],
-          ["witness", "Use this host as a witness", "A witness has a quorum vote but runs no roles."],
-          ["disk", "Use a LUN on this host as a cluster disk"],
-          ["validate", "Include this host in a validation"],
-        ]}
-      />
+      {!only && (
+        <ChoiceField
+          label="Purpose"
+          value={purpose}
+          onChange={(purpose) => {
+            setPurpose(purpose);
+            setToken(undefined);
+          }}
+          options={[
+            ["join", "Join this host to a cluster"],
+            ["witness", "Use this host as a witness", "A witness has a quorum vote but runs no roles."],
+            ["disk", "Use a LUN on this host as a cluster disk"],
+            ["pool", "Grant a storage pool of this host to a cluster"],
+            ["validate", "Include this host in a validation"],
+          ]}
+        />
+      )}
       {token && (
         <Alert isInline variant="success" title="Token created">
           <ClipboardCopy isReadOnly hoverTip="Copy" clickTip="Copied" textAriaLabel="Token">

@@ -7,15 +7,10 @@ import { FormDialog } from "../../parts/dialog";
 import { useEdit } from "../../parts/edit";
 import { CheckField } from "../../parts/fields";
 import { Theirs } from "../../parts/theirs";
-import type { Cluster } from "../cluster/acts";
+import { type Cluster, machineOf } from "../cluster/acts";
 import { isSize, memoryText, SizeFields, sizeText } from "./size";
 
 type RoleText = Schemas["RoleText"];
-
-function machineOf(role?: RoleText): Schemas["VirtualMachine"] | undefined {
-  for (const { kind } of Object.values(role?.resources ?? {})) if (kind.type === "machine") return kind.machine;
-  return undefined;
-}
 
 /** The same role, whose machine has something else. */
 const withMachine = (role: RoleText, to: Partial<Schemas["VirtualMachine"]>): RoleText => ({
@@ -61,7 +56,7 @@ export function Change({ cluster, name, onClose }: Props) {
   return (
     <FormDialog
       title={`Edit VM ${name}`}
-      about="Changes take effect when the VM is restarted. To change disks and NICs, use `sanctum vm set`."
+      about="Changes take effect when the VM is restarted."
       save="Save"
       wrong={!isSize(values)}
       onSave={edit.submit}

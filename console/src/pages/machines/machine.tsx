@@ -6,17 +6,21 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { api, client, type Schemas } from "../../api/client";
 import { answerOf, useAct } from "../../parts/act";
-import { Ask, type Question } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
-import { labelOf } from "../../parts/labels";
+import { completed, useDialog } from "../../parts/job";
 import { Answered, Nothing } from "../../parts/trouble";
 import { VmUsage } from "../../parts/usage";
 import { View } from "../../parts/view";
 import { bytes, some } from "../../parts/words";
-import { type Asked, type Cluster, useMayAct } from "../cluster/acts";
+import { type Asked, type Cluster, machineOf, useMayAct } from "../cluster/acts";
 import { startsAfter, stateOf, useActions } from "../cluster/roles";
 import { Actions, EventsOf, Part } from "../cluster/shown";
+import { VmTasks } from "../storage/shared";
+import { Backups } from "../vm-backups/backups";
+import { VmSnapshots } from "../vm-backups/snapshots";
 import { Change } from "./change";
+import { Drives, Nics } from "./devices";
+import { ownDisks, useLifecycle } from "./lifecycle";
 import { Move } from "./move";
 import { CallOff, MoveProgress, Moves } from "./moves";
 
@@ -110,16 +114,37 @@ function useWishes(name: string, ask: Asked) {
   };
 }
 
+/** The first hardware revision with hot-plug. */
+const HOT_PLUG = 2;
+
+function useUpgrade(ask: Asked) {
+  const administrator = useMayAct("administrator");
+  return ({ name, role }: Schemas["RoleView"]): IAction[] => {
+    if (!administrator || (machineOf(role)?.hardware ?? 0) >= HOT_PLUG) return [];
+    const question = {
+      title: `Upgrade the hardware of ${name}?`,
+      lost: "After the VM's next start, you can add and remove disks and NICs while it runs. The guest may detect its devices as new.",
+      act: "Upgrade",
+      done: `${name} gets the new hardware at its next start`,
+      work: () =>
+        completed(client.POST("/api/v1/cluster/machines/{role}/upgrade", { params: { path: { role: name } } })),
+    };
+    return [{ title: "Upgrade hardware", onClick: () => ask(question) }];
+  };
+}
+
 export function MachinePage({ cluster, name }: { cluster: Cluster; name: string }) {
-  const [question, setQuestion] = useState<Question>();
+  const dialogs = useDialog();
+  const lifecycle = useLifecycle(cluster, dialogs);
+  const upgrade = useUpgrade(dialogs.ask);
   const operator = useMayAct("operator");
   const [moving, setMoving] = useState(false);
   const [changing, setChanging] = useState(false);
-  const roleActions = useActions(cluster, setQuestion, {
+  const roleActions = useActions(cluster, dialogs.ask, {
     move: () => setMoving(true),
     change: () => setChanging(true),
   });
-  const wishes = useWishes(name, setQuestion);
+  const wishes = useWishes(name, dialogs.ask);
   const at = { params: { path: { role: name } } };
   const machine = api.useQuery("get", "/api/v1/cluster/machines/{role}", at, { refetchInterval: 1000 });
   const role = cluster.roles.find((role) => role.name === name);
@@ -143,17 +168,18 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
         <>
           {runs && machine.data?.machine.screen && <To page={`${encoded}/screen`} title="Console" />}
           {runs && <To page={`${encoded}/serial`} title="Serial console" />}
-          <Actions items={[...wishes(machine.data), ...roleActions(role)]} />
+          <Actions items={lifecycle(role, [...wishes(machine.data), ...upgrade(role), ...roleActions(role)])} />
         </>
       }
     >
       <Answered of={machine}>
         {(machine) => (
           <Stack hasGutter>
+            <VmTasks />
             <Part title="Summary">
               <Stand machine={machine} />
             </Part>
-            {isNode && (
+            {isNode && !machine.machine.template && (
               <StackItem>
                 <VmUsage key={name} name={name} />
               </StackItem>
@@ -161,6 +187,14 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
             <Part title="Hardware">
               <Has machine={machine} role={role.role} />
             </Part>
+            <Drives cluster={cluster} vm={machine} />
+            <Nics cluster={cluster} vm={machine} />
+            {isNode && ownDisks(cluster, role).length > 0 && (
+              <>
+                <VmSnapshots role={name} />
+                <Backups cluster={cluster} vm={name} />
+              </>
+            )}
             <Part title="Migration history">
               <Moves machine={name} />
             </Part>
@@ -172,7 +206,7 @@ export function MachinePage({ cluster, name }: { cluster: Cluster; name: string 
       </Answered>
       {moving && <Move role={role} onClose={() => setMoving(false)} />}
       {changing && <Change cluster={cluster} name={name} onClose={() => setChanging(false)} />}
-      {question && <Ask question={question} onClose={() => setQuestion(undefined)} />}
+      {dialogs.dialog}
     </View>
   );
 }
@@ -192,7 +226,7 @@ function Stand({ machine }: { machine: Machine }) {
     <>
       <Facts
         facts={[
-          ["Status", stateOf(machine)],
+          ["Status", machine.machine.template ? "Template" : stateOf(machine)],
           ["Node", machine.node ?? "None"],
           ["Guest", guest ? GUEST[guest.state] : untold && `Unknown: ${untold}`],
           ["Guest host name", guest?.inside?.name],
@@ -214,12 +248,9 @@ function Stand({ machine }: { machine: Machine }) {
   );
 }
 
-function Has({ machine: { machine, disks, next, role: name }, role }: { machine: Machine; role: RoleText }) {
-  const { firmware, variables, cards } = machine;
+function Has({ machine: { machine, next, role: name }, role }: { machine: Machine; role: RoleText }) {
+  const { firmware, variables, tpm } = machine;
   const memoryOn = machine["memory-on"];
-  const drives = machine.drives.map(
-    ({ number, on, bus }, place) => `${number}: ${disks[place] ?? on} (${labelOf(bus)})`,
-  );
   return (
     <Facts
       facts={[
@@ -227,9 +258,10 @@ function Has({ machine: { machine, disks, next, role: name }, role }: { machine:
         ["CPU model", machine.model],
         ["Memory", bytes(machine.memory * 2 ** 20)],
         ["State disk", memoryOn && diskOf(role, memoryOn)],
-        ["Disks", drives.join(", ") || "None"],
-        ["NICs", cards?.map(({ bridge, address }) => `${bridge} (${address})`).join(", ") || "None"],
         ["Firmware", firmware === "uefi" ? `UEFI${variables ? `, EFI disk ${diskOf(role, variables)}` : ""}` : "BIOS"],
+        ["Secure Boot", machine["secure-boot"] && "Enabled"],
+        ["TPM", tpm && `2.0, TPM disk ${diskOf(role, tpm)}`],
+        ["Hyper-V enlightenments", machine.hyperv && "Enabled under KVM"],
         ["RTC", machine["local-time"] && "Local time"],
         ["Machine type", machine.kind],
         ["Pending (after restart)", next && `${some(next.processors, "vCPU")}, ${bytes(next.memory * 2 ** 20)}`],
