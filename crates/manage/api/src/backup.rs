@@ -102,6 +102,29 @@ pub struct BackupInfo {
     /// Identifier shared by the backups of one consistency group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
+    /// Present if this is one disk in the backup of a VM, whose ID is `group`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<VmLabels>,
+}
+
+/// Identifies a device's backup as one disk in the backup of a VM.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct VmLabels {
+    /// VM name.
+    pub name: String,
+    /// UUID of the VM.
+    pub uuid: String,
+    /// ID of the cluster that made the backup.
+    pub cluster: String,
+    /// Resource name of the disk in the VM's definition.
+    pub disk: String,
+    /// Number of disks in the complete backup.
+    pub disks: usize,
+    /// Consistency of the data.
+    pub consistency: san_config::snapshot::Consistency,
+    /// The cluster's schedule that made the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
 }
 
 impl BackupInfo {

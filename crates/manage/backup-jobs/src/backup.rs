@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use api::backup::NewBackup;
+use api::backup::{NewBackup, VmLabels};
 use api::{Code, Problem};
 use backup_protocol::{
     BackupJob, BackupReport, Handler, Operation, Outcome, PIECE_SIZE, Plan, Source, pieces_of,
@@ -16,11 +16,13 @@ use events::Draft;
 use iscsi_target::Service;
 use iscsi_target::snapshot::{Opened, SnapshotError};
 use jiff::Timestamp;
+use san_config::snapshot::SnapshotLabels;
 use user_text::size;
 
 use crate::catalog::{self, GROUP_LABEL, SCHEDULE_LABEL};
 use crate::details::Details;
 use crate::queue::Job;
+use crate::sets;
 use crate::worker::unexpected;
 
 /// One run of [`Job::back_up`].
@@ -29,9 +31,61 @@ struct Run<'a> {
     service: &'a Service,
     request: &'a NewBackup,
     labels: BTreeMap<String, String>,
+    /// What the manifest stores if there is no named snapshot.
+    snapshot_labels: SnapshotLabels,
+}
+
+/// One disk of a VM to back up.
+#[derive(Debug)]
+pub struct VmDisk {
+    /// Device name.
+    pub device: String,
+    /// The disk's place in the set.
+    pub labels: VmLabels,
+    /// The temporary snapshot.
+    pub snapshot: Opened,
 }
 
 impl Job {
+    /// Backs up the disks of a VM as one [set](sets). The first failure ends the job.
+    pub async fn back_up_vm(
+        &self,
+        service: &Service,
+        disks: Vec<VmDisk>,
+        definition: &str,
+        full: bool,
+    ) -> Result<(), Problem> {
+        let request = NewBackup {
+            devices: disks.iter().map(|disk| disk.device.clone()).collect(),
+            snapshot: None,
+            full,
+        };
+        let group = disks
+            .first()
+            .map(|disk| (GROUP_LABEL.to_owned(), disk.snapshot.checkpoint.clone()));
+        for disk in disks {
+            let run = Run {
+                job: self,
+                service,
+                request: &request,
+                labels: sets::to_labels(&disk.labels).chain(group.clone()).collect(),
+                snapshot_labels: SnapshotLabels {
+                    schedule: None,
+                    consistency: disk.labels.consistency,
+                    vm: Some(disk.labels.name),
+                    vm_definition: Some(definition.to_owned()),
+                },
+            };
+            let result = Box::pin(run.one(&disk.device, disk.snapshot)).await;
+            if let Err(problem) = &result {
+                run.record_failure(&disk.device, problem);
+            }
+            self.results.save(&self.admin).await;
+            result?;
+        }
+        Ok(())
+    }
+
     /// Backs up the devices from one point in time. If one device fails, the others are still backed up.
     pub async fn back_up(
         &self,
@@ -46,6 +100,7 @@ impl Job {
             service,
             request,
             labels,
+            snapshot_labels: SnapshotLabels::default(),
         };
         let repository = &self.worker.repository;
         self.results.edit(repository, |record| {
@@ -183,7 +238,7 @@ impl Run<'_> {
             serial: live.serial,
             encrypted: settings.encryption.is_some(),
             group: self.request.devices.clone(),
-            snapshot: named.map(|named| named.labels).unwrap_or_default(),
+            snapshot: named.map_or_else(|| self.snapshot_labels.clone(), |named| named.labels),
         };
         Ok(BackupJob {
             source: Source {

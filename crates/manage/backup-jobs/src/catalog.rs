@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use san_config::schedule::Retention;
 
 use crate::limits::ID_DIGITS_MIN;
+use crate::sets;
 use crate::worker::unexpected;
 
 pub(crate) const SCHEDULE_LABEL: &str = "schedule";
@@ -27,6 +28,7 @@ pub(crate) fn info(repository: &str, backup: Backup) -> BackupInfo {
         stored_bytes: backup.stored_bytes,
         schedule: source.labels.remove(SCHEDULE_LABEL),
         group: source.labels.remove(GROUP_LABEL),
+        vm: sets::from_labels(source.labels),
     }
 }
 
@@ -119,12 +121,13 @@ pub(crate) fn find<'a>(
 }
 
 /// The backups that the policy does not keep, oldest first. The newest backup of each device is always kept.
+/// The backups of a VM expire as whole sets.
 pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
-    let mut expired = Vec::new();
+    let mut expired = sets::expired(backups, keep);
     let now = Timestamp::now();
     for mut device in by_device(backups) {
         // Backups that a wrong clock dated in the future must not displace the real ones.
-        device.retain(|backup| backup.created <= now);
+        device.retain(|backup| backup.created <= now && backup.vm.is_none());
         let times = Vec::from_iter(device.iter().map(|backup| backup.created));
         let indexes = tasks::retention::expired(keep, &times);
         expired.extend(indexes.into_iter().map(|index| device[index].clone()));
@@ -158,9 +161,11 @@ pub fn to_prune(
         ids.insert(backup.id.clone());
     }
     // The policy must not count on a backup that this request deletes.
-    let (mut deleted, others): (Vec<_>, Vec<_>) = backups
+    let (mut deleted, mut others): (Vec<_>, Vec<_>) = backups
         .into_iter()
         .partition(|backup| ids.contains(&backup.id));
+    // The backups of one device do not show which sets are complete.
+    others.retain(|backup| request.device.is_none() || backup.vm.is_none());
     deleted.extend(expired(&others, &request.keep));
     Ok(deleted)
 }

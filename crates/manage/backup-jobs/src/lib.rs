@@ -17,7 +17,9 @@ mod maintenance;
 mod queue;
 mod restore;
 mod results;
+pub mod sets;
 mod worker;
 
+pub use backup::VmDisk;
 pub use queue::{Job, Jobs, repository};
 pub use restore::Restore;

@@ -173,6 +173,13 @@ impl Job {
         found.await
     }
 
+    /// Puts the VM definition of a backup into the task's report.
+    pub async fn report_definition(&self, backup: &BackupInfo) -> Result<(), Problem> {
+        let definition = self.details(backup).await?.snapshot.vm_definition;
+        self.task.report(|report| report.vm_definition = definition);
+        Ok(())
+    }
+
     async fn details(&self, backup: &BackupInfo) -> Result<Details, Problem> {
         let id = backup.id.clone();
         let Outcome::Described(details) = self.worker.run(Operation::Describe { id }).await? else {

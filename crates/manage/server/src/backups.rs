@@ -83,15 +83,7 @@ pub(crate) async fn run_scheduled(
     {
         return Ok(());
     }
-    // New backups can share the damaged data, so an old backup may be the only good one.
-    let view = views(app)
-        .into_iter()
-        .find(|view| view.settings.name == repository);
-    if view.and_then(|view| view.verification?.error).is_some() {
-        let what = "the backup was stored, but old backups are kept because the repository failed verification";
-        let next = format!("repair it, then run `sanctum backup verify --repository {repository}`");
-        return Err(Problem::new(Code::Refused, what).next(next));
-    }
+    check_verified(app, repository)?;
     let pruned = match job
         .list()
         .await
@@ -104,6 +96,19 @@ pub(crate) async fn run_scheduled(
         problem.what = format!("the backup succeeded, but pruning failed: {}", problem.what);
         problem
     })
+}
+
+/// Refuses expiry in a damaged repository. New backups can share the damaged data, so an old backup may be the only good one.
+pub(crate) fn check_verified(app: &App, repository: &str) -> Result<(), Problem> {
+    let view = views(app)
+        .into_iter()
+        .find(|view| view.settings.name == repository);
+    if view.and_then(|view| view.verification?.error).is_some() {
+        let what = "the backup was stored, but old backups are kept because the repository failed verification";
+        let next = format!("repair it, then run `sanctum backup verify --repository {repository}`");
+        return Err(Problem::new(Code::Refused, what).next(next));
+    }
+    Ok(())
 }
 
 /// The backups that the retention policy of a schedule would delete now.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Once;
+use std::sync::{Once, Weak};
 use std::{fs, io};
 
 use api::Problem;
@@ -11,7 +11,7 @@ use changes::limits::CLOCK_JUMP_SECONDS;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 const FILE_NAME: &str = "schedules.json";
 const VERSION: u32 = 1;
@@ -57,6 +57,10 @@ impl Record {
 pub(crate) struct State {
     pub(crate) records: Mutex<Records>,
     pub(crate) run_ended: Notify,
+    /// On a node: the names of the VM schedules that this process runs.
+    pub(crate) vm_runs: Mutex<Vec<Weak<str>>>,
+    /// On a SAN: the VM backups that wait to learn whether the guest was frozen, by task ID and description.
+    pub(crate) thaws: Mutex<BTreeMap<(u64, String), oneshot::Sender<bool>>>,
     loaded: Once,
     /// What this process last wrote. Locked during a write.
     saved: tokio::sync::Mutex<Records>,
@@ -67,6 +71,8 @@ impl State {
         Self {
             records: Mutex::default(),
             run_ended: Notify::new(),
+            vm_runs: Mutex::default(),
+            thaws: Mutex::default(),
             loaded: Once::new(),
             saved: Records::new().into(),
         }

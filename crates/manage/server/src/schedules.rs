@@ -85,7 +85,7 @@ fn next_run(schedule: &Schedule, after: Timestamp) -> Option<Timestamp> {
 }
 
 /// The service as the author of a schedule's actions.
-fn by_service(why: String) -> By {
+pub(crate) fn by_service(why: String) -> By {
     By {
         caller: accounts::service(),
         expect: None,

@@ -25,6 +25,9 @@ use tasks::Running;
 
 use crate::{cluster_view, limits};
 
+/// Starts the schedule label of a cluster's snapshots, so that a SAN schedule with the same name does not expire them.
+pub(crate) const SCHEDULE_PREFIX: &str = "cluster:";
+
 /// A snapshot of a VM, as the hosts describe it to each other.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Group {
@@ -37,6 +40,9 @@ pub(crate) struct Group {
     disks: BTreeSet<String>,
     /// The VM's role as JSON.
     definition: String,
+    /// The cluster's schedule that takes the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) schedule: Option<String>,
 }
 
 /// What a node asks of the SAN.
@@ -89,6 +95,9 @@ impl Group {
                     .next("check the name with `sanctum vm list`"),
             );
         };
+        state
+            .check_rollback(vm, &format!("snapshot VM {vm}"))
+            .map_err(pool_ops::refusal)?;
         let refused = |why: &str| {
             Problem::new(Code::Refused, format!("cannot snapshot VM {vm}: {why}"))
                 .next("put all disks of the VM on one Sanctum SAN")
@@ -126,6 +135,7 @@ impl Group {
                 .ok_or_else(|| refused("it has no disks"))?
                 .clone(),
             disks,
+            schedule: None,
             definition: serde_json::to_string(&definition)
                 .map_err(|error| tasks::internal(&error))?,
         };

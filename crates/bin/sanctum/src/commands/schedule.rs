@@ -148,7 +148,7 @@ impl KeepArgs {
         self.applied_to(Retention::default())
     }
 
-    fn applied_to(self, policy: Retention) -> Retention {
+    pub(super) fn applied_to(self, policy: Retention) -> Retention {
         Retention {
             last: self.keep_last.unwrap_or(policy.last),
             hourly: self.keep_hourly.unwrap_or(policy.hourly),
@@ -161,7 +161,7 @@ impl KeepArgs {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Every {
+pub(crate) enum Every {
     /// Every hour
     #[value(alias = "hourly")]
     Hour,
@@ -282,7 +282,11 @@ impl Create {
         }
         context.output.done(
             &applied,
-            &format!("schedule {} created: {}", schedule.name, when(&schedule)),
+            &format!(
+                "schedule {} created: {}",
+                schedule.name,
+                when(schedule.every, schedule.at)
+            ),
         )
     }
 }
@@ -327,9 +331,8 @@ fn warn_if_suspended(context: &Context, view: &ScheduleView) {
     capacity::warn(context, view.expiry_suspended.then_some(warning));
 }
 
-fn when(schedule: &Schedule) -> String {
-    let at = schedule.at;
-    match schedule.every {
+pub(super) fn when(every: Period, at: TimeOfDay) -> String {
+    match every {
         Period::Hour => format!("hourly at :{:02}", at.minute),
         Period::Day => format!("daily at {at}"),
         Period::Week => format!("Sundays at {at}"),
@@ -338,7 +341,20 @@ fn when(schedule: &Schedule) -> String {
     }
 }
 
-const COLUMNS: [&str; 7] = [
+pub(super) fn rules(keep: Retention) -> Vec<String> {
+    let rules = [
+        (keep.last, "last"),
+        (keep.hourly, "hourly"),
+        (keep.daily, "daily"),
+        (keep.weekly, "weekly"),
+        (keep.monthly, "monthly"),
+        (keep.yearly, "yearly"),
+    ];
+    let rules = rules.iter().filter(|(count, _)| *count > 0);
+    Vec::from_iter(rules.map(|(count, rule)| format!("{rule} {count}")))
+}
+
+pub(super) const COLUMNS: [&str; 7] = [
     "name",
     "job",
     "when",
@@ -357,16 +373,6 @@ fn row(view: &ScheduleView) -> Vec<String> {
         ScheduleJob::Backup => (format!("back up {devices} to {repository}"), "all"),
         ScheduleJob::Verify => (format!("verify {repository}"), "-"),
     };
-    let rules = [
-        (keep.last, "last"),
-        (keep.hourly, "hourly"),
-        (keep.daily, "daily"),
-        (keep.weekly, "weekly"),
-        (keep.monthly, "monthly"),
-        (keep.yearly, "yearly"),
-    ];
-    let rules = rules.iter().filter(|(count, _)| *count > 0);
-    let rules = Vec::from_iter(rules.map(|(count, rule)| format!("{rule} {count}")));
     let state = match &view.problem {
         _ if view.task.is_some() => "running".to_owned(),
         _ if schedule.paused => "paused".to_owned(),
@@ -376,8 +382,8 @@ fn row(view: &ScheduleView) -> Vec<String> {
     vec![
         schedule.name.clone(),
         job,
-        when(schedule),
-        listed(&rules, without_rules),
+        when(schedule.every, schedule.at),
+        listed(&rules(keep), without_rules),
         view.last_success
             .map_or_else(|| "never".to_owned(), local_time),
         view.next_run.map_or_else(|| "-".to_owned(), local_time),

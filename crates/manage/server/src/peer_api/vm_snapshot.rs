@@ -5,6 +5,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use node::links::NUMBER;
+use node::node::Node;
 use node::trust::Caller;
 use serde::Serialize;
 
@@ -20,15 +21,20 @@ pub(super) async fn freeze(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Bytes, Failed> {
-    of_node(&peer, &caller, &cluster)?;
+    let node = own_node(&peer, &caller, &cluster)?;
+    let group: Group = parsed(&body)?;
+    let work = Box::pin(async move { group.freeze_and_cut(&node).await });
+    once(&peer, &caller, &headers, work).await
+}
+
+/// This host's node, if the caller is a node of its cluster.
+pub(super) fn own_node(peer: &PeerState, caller: &Caller, cluster: &str) -> Result<Node, Failed> {
+    of_node(peer, caller, cluster)?;
     let node = peer
         .clustered
         .node()
         .filter(|node| node.cluster() == cluster);
-    let node = node.ok_or_else(|| refused("this host is not a node of that cluster"))?;
-    let group: Group = parsed(&body)?;
-    let work = Box::pin(async move { group.freeze_and_cut(&node).await });
-    once(&peer, &caller, &headers, work).await
+    node.ok_or_else(|| refused("this host is not a node of that cluster"))
 }
 
 /// A request to the SAN.
@@ -49,7 +55,7 @@ pub(super) async fn step(
 }
 
 /// Runs `work` once, although a slow request arrives again over each network.
-async fn once(
+pub(super) async fn once(
     peer: &PeerState,
     caller: &Caller,
     headers: &HeaderMap,

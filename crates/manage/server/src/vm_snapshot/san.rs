@@ -1,4 +1,5 @@
-//! The SAN's part of a VM snapshot. A cluster can snapshot its own disks, but cannot delete or roll back snapshots.
+//! The SAN's part of a VM snapshot. A cluster can snapshot all its disks. It deletes and rolls back snapshots only in its
+//! pools, through `vm_backups`.
 
 use std::sync::Arc;
 
@@ -12,13 +13,14 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::{Group, Step};
-use crate::limits;
+use super::{Group, SCHEDULE_PREFIX, Step};
+use crate::app::App;
 use crate::snapshots::{self, call};
+use crate::{limits, pools};
 
 /// Performs a step for an authenticated member of `cluster`.
 pub(crate) async fn perform(
-    admin: &Admin,
+    admin: &App,
     cluster: &str,
     group: Group,
     step: Step,
@@ -31,6 +33,9 @@ pub(crate) async fn perform(
         devices: devices(admin, cluster, &group)?,
         name: group.name,
         labels: SnapshotLabels {
+            schedule: group
+                .schedule
+                .map(|name| format!("{SCHEDULE_PREFIX}{name}")),
             vm: Some(group.vm),
             vm_definition: Some(group.definition),
             ..SnapshotLabels::default()
@@ -52,6 +57,7 @@ pub(crate) async fn perform(
             Ok(json!(estimates))
         }
         Step::Check => {
+            pools::reserve_snapshots(admin, &new.devices).await?;
             call(admin, |san| async move { san.check_snapshot(&new).await }).await?;
             Ok(Value::Null)
         }
@@ -105,7 +111,8 @@ fn devices(admin: &Admin, cluster: &str, group: &Group) -> Result<Vec<String>, P
 }
 
 /// Returns the task's ID after the cut, or after a failure that prevents it.
-async fn cut(admin: Admin, what: String, new: NewSnapshot) -> Result<u64, Problem> {
+async fn cut(admin: App, what: String, new: NewSnapshot) -> Result<u64, Problem> {
+    let quota = pools::reserve_snapshots(&admin, &new.devices).await?;
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
     let (cut, was_cut) = oneshot::channel();
     tokio::spawn(async move {
@@ -115,6 +122,7 @@ async fn cut(admin: Admin, what: String, new: NewSnapshot) -> Result<u64, Proble
             san.create_snapshot(new, progress, Some(cut)).await
         });
         let result = create.await.map(drop);
+        drop(quota);
         if let Err(problem) = &result {
             snapshots::record_failure(
                 &admin,
@@ -136,7 +144,12 @@ async fn cut(admin: Admin, what: String, new: NewSnapshot) -> Result<u64, Proble
     Ok(task.id)
 }
 
-async fn follow(admin: &Admin, what: &str, id: u64, cancel: bool) -> Result<Task, Problem> {
+pub(crate) async fn follow(
+    admin: &Admin,
+    what: &str,
+    id: u64,
+    cancel: bool,
+) -> Result<Task, Problem> {
     let tasks = admin.tasks();
     // Task IDs repeat after a restart, and a cluster must not reach other tasks.
     if !tasks
@@ -145,8 +158,8 @@ async fn follow(admin: &Admin, what: &str, id: u64, cancel: bool) -> Result<Task
         .is_ok_and(|task| task.what == what)
     {
         return Err(
-            Problem::new(Code::NotFound, "the SAN restarted during the snapshot")
-                .next("check `sanctum snapshot list` on the SAN"),
+            Problem::new(Code::NotFound, "the SAN restarted during the task")
+                .next("check `sanctum event list` on the SAN, then try again"),
         );
     }
     if cancel {

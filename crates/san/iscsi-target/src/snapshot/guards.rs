@@ -43,6 +43,15 @@ impl Service {
         Ok(())
     }
 
+    /// Checks that no snapshot, backup or rollback copies data from or to a device.
+    ///
+    /// # Errors
+    ///
+    /// The reason why `action` must wait.
+    pub fn check_idle(&self, device: &str, action: &str) -> Result<(), ServiceError> {
+        self.check_not_copying(&*self.unit(device)?, action)
+    }
+
     /// Refuses `action` while a snapshot or rollback copies data from or to the device.
     pub(crate) fn check_not_copying(
         &self,

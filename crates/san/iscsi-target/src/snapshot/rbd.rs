@@ -37,6 +37,8 @@ pub(super) enum Request {
     Resume(CheckpointId),
     /// Returns the safety snapshot as soon as the rollback is recorded.
     StartRollback(String),
+    /// The same for a cluster that has fenced the device at this epoch.
+    StartFencedRollback(String, u32),
     /// Returns the done and total bytes, or nothing after the end.
     RollbackProgress,
     PrepareRemoval,

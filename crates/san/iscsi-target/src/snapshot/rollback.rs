@@ -36,9 +36,34 @@ impl Service {
         progress: Progress,
     ) -> Result<SnapshotInfo> {
         if self.is_rbd(device) {
-            return self.roll_back_rbd(device, name, progress).await;
+            return self.roll_back_rbd(device, name, None, progress).await;
         }
-        self.roll_back_here(device, name, progress).await
+        self.roll_back_here(device, name, None, progress).await
+    }
+
+    /// Rolls a device back for its cluster, without a safety snapshot. Initiators may stay logged in.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InUse`] unless the epoch gate is at `epoch` and admits no writer.
+    pub async fn rollback_fenced(
+        &self,
+        device: &str,
+        name: &str,
+        epoch: u32,
+        progress: Progress,
+    ) -> Result<()> {
+        let result = match self.is_rbd(device) {
+            true => {
+                self.roll_back_rbd(device, name, Some(epoch), progress)
+                    .await
+            }
+            false => {
+                self.roll_back_here(device, name, Some(epoch), progress)
+                    .await
+            }
+        };
+        result.map(drop)
     }
 
     /// Rolls back a device that is open on this host.
@@ -46,6 +71,7 @@ impl Service {
         &self,
         device: &str,
         name: &str,
+        fenced: Option<u32>,
         progress: Progress,
     ) -> Result<SnapshotInfo> {
         let (service, device, name) = (self.clone(), device.to_owned(), name.to_owned());
@@ -57,12 +83,19 @@ impl Service {
                 (Some(service.open_snapshot(&device, &name).await?), None)
             };
             service.check_usable(&unit).await?;
-            service.check_rollback(&unit).await?;
+            service.check_rollback(&unit, fenced).await?;
             let medium = service.go_not_ready(&unit, &name).await?;
             let restored = async {
-                let safety = service
-                    .safety_snapshot(&unit, &name, Arc::clone(&progress))
-                    .await?;
+                // An initiator may have logged in before the LUN became NOT READY.
+                service.check_rollback(&unit, fenced).await?;
+                let safety = match fenced {
+                    Some(_) => service.snapshot(&device, &name)?,
+                    None => {
+                        service
+                            .safety_snapshot(&unit, &name, Arc::clone(&progress))
+                            .await?
+                    }
+                };
                 service.restore(&unit, name.clone(), progress).await?;
                 Ok(safety)
             };
@@ -145,7 +178,7 @@ impl Service {
         })
     }
 
-    async fn check_rollback(&self, unit: &Arc<LogicalUnit>) -> Result<()> {
+    async fn check_rollback(&self, unit: &Arc<LogicalUnit>, fenced: Option<u32>) -> Result<()> {
         let (exports, published) = (
             self.shared().exports.load_full(),
             Arc::clone(&unit.published()),
@@ -161,6 +194,17 @@ impl Service {
         }
         if unit.snapshots.is_filling() {
             return cannot(ErrorKind::InUse, Operation::Backup.describe());
+        }
+        if let Some(epoch) = fenced {
+            let is_fenced = published.gate.as_ref().is_some_and(|gate| {
+                gate.epoch == epoch
+                    && gate.writers.names().next().is_none()
+                    && gate.machines.is_empty()
+            });
+            return match is_fenced {
+                true => Ok(()),
+                false => cannot(ErrorKind::InUse, "its owner has changed since the request"),
+            };
         }
         // A role keeps its registration while its paths are down, and removes it when it stops. Where guests keep the
         // reservations, they outlast a stopped VM.
@@ -210,8 +254,6 @@ impl Service {
         name: &str,
         progress: Progress,
     ) -> Result<SnapshotInfo> {
-        // An initiator may have logged in before the LUN became NOT READY.
-        self.check_rollback(unit).await?;
         let all = unit.snapshots.list();
         if unit.snapshots.pending_rollback().is_some() {
             return newest_safety_snapshot(unit)

@@ -36,7 +36,10 @@ impl Service {
             Request::Cut(id) => self.cut_and_pause(device, id).await?,
             Request::Resume(id) => self.end_pause(device, id)?,
             Request::StartRollback(name) => {
-                return Ok(json!(self.start_rollback(&unit, name).await?));
+                return Ok(json!(self.start_rollback(&unit, name, None).await?));
+            }
+            Request::StartFencedRollback(name, epoch) => {
+                return Ok(json!(self.start_rollback(&unit, name, Some(epoch)).await?));
             }
             Request::RollbackProgress => return Ok(json!(self.rollback_progress(&unit)?)),
         }

@@ -20,12 +20,15 @@ impl Service {
         &self,
         device: &str,
         name: &str,
+        fenced: Option<u32>,
         progress: Progress,
     ) -> Result<SnapshotInfo> {
         self.ask_owner::<()>(device, Request::Refresh).await?;
-        let safety = self
-            .ask_owner(device, Request::StartRollback(name.to_owned()))
-            .await?;
+        let start = match fenced {
+            Some(epoch) => Request::StartFencedRollback(name.to_owned(), epoch),
+            None => Request::StartRollback(name.to_owned()),
+        };
+        let safety = self.ask_owner(device, start).await?;
         let (mut polls, mut last_running) = (interval(RBD_ROLLBACK_POLL), Instant::now());
         loop {
             polls.tick().await;
@@ -68,6 +71,7 @@ impl Service {
         &self,
         unit: &LogicalUnit,
         name: String,
+        fenced: Option<u32>,
     ) -> Result<SnapshotInfo> {
         let (snapshot, _) = self.complete_snapshot(&unit.name, &name)?;
         let recorded = Arc::new(Notify::new());
@@ -77,7 +81,7 @@ impl Service {
             true
         });
         tokio::select! {
-            result = self.roll_back_here(&unit.name, &name, progress) => result,
+            result = self.roll_back_here(&unit.name, &name, fenced, progress) => result,
             () = recorded.notified() => Ok(newest_safety_snapshot(unit).unwrap_or(snapshot)),
         }
     }

@@ -1,0 +1,141 @@
+//! `sanctum vm snapshots`, `vm rollback`, `vm delete-snapshot` and `cluster disk snapshot`.
+
+use api::machine::NewVmSnapshot;
+use api::vm_backups::PoolSnapshot;
+use clap::{Args, Subcommand};
+
+use crate::cli::Context;
+use crate::commands::nothing_done;
+use crate::commands::snapshot::view::local_time;
+use crate::failure::Failure;
+use crate::progress;
+use crate::prompt::Consent;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum VmSnapshot {
+    /// List the snapshots of a VM on pool disks, oldest first
+    #[command(after_help = "Examples:\n  sanctum vm snapshots mail")]
+    Snapshots {
+        /// VM name
+        vm: String,
+    },
+    /// Roll the disks and hardware of a stopped VM back to a snapshot
+    ///
+    /// The current data and any saved memory are lost. All snapshots are kept.
+    #[command(after_help = "Examples:\n  sanctum vm rollback mail before-upgrade")]
+    Rollback {
+        /// VM name
+        vm: String,
+        /// Snapshot name
+        name: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Delete a snapshot of a VM
+    #[command(after_help = "Examples:\n  sanctum vm delete-snapshot mail before-upgrade")]
+    DeleteSnapshot {
+        /// VM name
+        vm: String,
+        /// Snapshot name
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DiskSnapshot {
+    /// List the snapshots of a pool disk, oldest first
+    #[command(after_help = "Examples:\n  sanctum cluster disk snapshot list data")]
+    List {
+        /// Cluster disk name
+        disk: String,
+    },
+    /// Take a crash-consistent snapshot of a pool disk
+    #[command(after_help = "Examples:\n  sanctum cluster disk snapshot create data monday")]
+    Create(Name),
+    /// Roll a pool disk back to a snapshot; its role must be stopped, and the current data is lost
+    #[command(after_help = "Examples:\n  sanctum cluster disk snapshot rollback data monday")]
+    Rollback {
+        #[command(flatten)]
+        snapshot: Name,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Delete a snapshot of a pool disk
+    #[command(after_help = "Examples:\n  sanctum cluster disk snapshot delete data monday")]
+    Delete(Name),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Name {
+    /// Cluster disk name
+    disk: String,
+    /// Snapshot name
+    name: String,
+}
+
+impl VmSnapshot {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let client = &context.client;
+        let task = match self {
+            Self::Snapshots { vm } => return list(context, &client.vm_snapshots(&vm).await?),
+            Self::DeleteSnapshot { vm, name } => client.remove_vm_snapshot(&vm, &name).await?,
+            Self::Rollback { vm, name, consent } => {
+                if !confirm(consent, &format!("VM {vm}"), &name)? {
+                    return nothing_done(context);
+                }
+                client.roll_back_vm(&vm, &name).await?
+            }
+        };
+        progress::report(context, task).await
+    }
+}
+
+impl DiskSnapshot {
+    pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let client = &context.client;
+        let task = match self {
+            Self::List { disk } => return list(context, &client.disk_snapshots(&disk).await?),
+            Self::Create(Name { disk, name }) => {
+                client
+                    .add_disk_snapshot(&disk, &NewVmSnapshot { name })
+                    .await?
+            }
+            Self::Delete(Name { disk, name }) => client.remove_disk_snapshot(&disk, &name).await?,
+            Self::Rollback {
+                snapshot: Name { disk, name },
+                consent,
+            } => {
+                if !confirm(consent, &format!("disk {disk}"), &name)? {
+                    return nothing_done(context);
+                }
+                client.roll_back_disk(&disk, &name).await?
+            }
+        };
+        progress::report(context, task).await
+    }
+}
+
+fn confirm(consent: Consent, object: &str, name: &str) -> Result<bool, Failure> {
+    let what = format!(
+        "This discards all changes to {object} since snapshot {name}. To keep them, take a snapshot first."
+    );
+    consent.given(&what, "Roll back?")
+}
+
+fn list(context: &Context, all: &[PoolSnapshot]) -> Result<(), Failure> {
+    let row = |one: &PoolSnapshot| {
+        vec![
+            one.name.clone(),
+            local_time(one.created),
+            one.consistency.to_string(),
+            one.disks.join(", "),
+            one.problem
+                .as_ref()
+                .map_or_else(|| "complete".to_owned(), |why| format!("incomplete: {why}")),
+        ]
+    };
+    let columns = ["name", "created", "consistency", "disks", "state"];
+    context
+        .output
+        .list(&all, &columns, all.iter().map(row).collect())
+}

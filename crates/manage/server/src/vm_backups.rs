@@ -1,0 +1,20 @@
+//! Snapshots, backups and schedules of VMs on pool disks, managed from any node.
+//!
+//! The SAN and its repositories are the only record of snapshots and backups. The cluster database holds the
+//! schedules, and a mark on each disk whose rollback is unfinished.
+
+pub(crate) mod backup;
+pub(crate) mod catalog;
+mod definition;
+mod health;
+mod limits;
+mod remote;
+pub(crate) mod restore;
+pub(crate) mod rollback;
+pub(crate) mod san;
+pub(crate) mod scheduler;
+pub(crate) mod schedules;
+pub(crate) mod snapshots;
+
+pub(crate) use self::health::checks;
+pub use self::scheduler::follow;

@@ -1,0 +1,149 @@
+//! Finds the repositories of the cluster's pools, and the backups in them.
+
+use std::collections::BTreeSet;
+
+use api::vm_backups::{PoolRepository, VmBackup};
+use api::{Code, Problem};
+use cluster_ops::members::look;
+use futures_util::future::join_all;
+use node::node::Node;
+use tasks::Running;
+
+use super::limits::ID_DIGITS_MIN;
+use super::remote::{Remote, Request};
+
+impl From<&PoolRepository> for Remote {
+    fn from(repository: &PoolRepository) -> Self {
+        Self {
+            pool: repository.pool.clone(),
+            san: repository.san.clone(),
+        }
+    }
+}
+
+/// The repositories that match. A SAN that is down is an error only if no other has one: a restore must work without it.
+pub(crate) async fn repositories(
+    node: &Node,
+    pool: Option<&str>,
+    name: Option<&str>,
+) -> Result<Vec<PoolRepository>, Problem> {
+    let mut hosts = Vec::new();
+    for (own, known) in look(node, |state| state.pools.clone()) {
+        if pool.is_none_or(|pool| pool == own) {
+            hosts.extend(known.sans.into_iter().map(|san| Remote {
+                pool: own.clone(),
+                san,
+            }));
+        }
+    }
+    let answers = join_all(
+        hosts
+            .iter()
+            .map(|host| host.ask::<Vec<String>>(node, Request::Repositories)),
+    )
+    .await;
+    let mut found = Vec::<PoolRepository>::new();
+    for (Remote { pool, san }, answer) in hosts.into_iter().zip(&answers) {
+        for own in answer
+            .iter()
+            .flatten()
+            .filter(|own| name.is_none_or(|name| name == *own))
+        {
+            found.push(PoolRepository {
+                name: own.clone(),
+                pool: pool.clone(),
+                san: san.clone(),
+            });
+        }
+    }
+    match answers.into_iter().find_map(Result::err) {
+        Some(problem) if found.is_empty() => Err(problem),
+        _ if found.is_empty() && name.is_some() => Err(not_granted(pool, name)),
+        _ => Ok(found),
+    }
+}
+
+pub(super) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
+    let to = pool.map_or_else(
+        || "a pool of this cluster".to_owned(),
+        |pool| format!("pool {pool}"),
+    );
+    let what = match name {
+        Some(name) => format!("repository {name} is not granted to {to}"),
+        None => format!("no backup repository is granted to {to}"),
+    };
+    Problem::new(Code::NotFound, what)
+        .next("on the SAN, create one with `sanctum backup repository create`, and run `sanctum pool set POOL --repository NAME`")
+}
+
+/// The backups, oldest first, each with the pools that reach it.
+pub(crate) async fn list(
+    node: &Node,
+    repositories: &[PoolRepository],
+) -> Result<Vec<(VmBackup, Vec<PoolRepository>)>, Problem> {
+    let (mut all, mut asked) = (Vec::new(), BTreeSet::new());
+    for one in repositories {
+        if asked.insert((&one.san, &one.name)) {
+            let request = Request::Backups {
+                repository: one.name.clone(),
+            };
+            let backups: Vec<VmBackup> = Remote::from(one).ask(node, request).await?;
+            let mut same = repositories.to_vec();
+            same.retain(|other| other.san == one.san && other.name == one.name);
+            all.extend(backups.into_iter().map(|backup| (backup, same.clone())));
+        }
+    }
+    all.sort_by_key(|(backup, _)| (backup.created, backup.id.clone(), backup.repository.clone()));
+    all.dedup_by_key(|(backup, _)| (backup.id.clone(), backup.repository.clone()));
+    Ok(all)
+}
+
+fn has_id(backup: &VmBackup, id: &str) -> bool {
+    id.len() >= ID_DIGITS_MIN && backup.id.starts_with(&id.to_ascii_lowercase())
+}
+
+/// The backup with this ID, or the newest backup of the VM with this name.
+pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T), Problem> {
+    let by_id = all.iter().any(|(backup, _)| has_id(backup, wanted));
+    all.retain(|(backup, _)| {
+        if by_id {
+            has_id(backup, wanted)
+        } else {
+            backup.vm == wanted
+        }
+    });
+    let (newest, place) = all.pop().ok_or_else(|| {
+        Problem::new(Code::NotFound, format!("no VM backup matches {wanted}")).next(format!(
+            "see `sanctum vm backup list`; an ID needs at least {ID_DIGITS_MIN} digits"
+        ))
+    })?;
+    let why = if by_id && all.iter().any(|(other, _)| other.id != newest.id) {
+        format!("several backup IDs start with {wanted}")
+    } else if all
+        .iter()
+        .any(|(other, _)| (&other.uuid, &other.cluster) != (&newest.uuid, &newest.cluster))
+    {
+        format!("several VMs named {wanted} have backups")
+    } else {
+        return Ok((newest, place));
+    };
+    Err(Problem::new(Code::InvalidRequest, why)
+        .next("give a backup ID from `sanctum vm backup list`"))
+}
+
+pub(crate) async fn delete(
+    node: &Node,
+    repository: String,
+    id: &str,
+    running: &Running,
+) -> Result<VmBackup, Problem> {
+    let mut all = list(node, &repositories(node, None, Some(&repository)).await?).await?;
+    all.retain(|(backup, _)| has_id(backup, id));
+    let (backup, places) = find(all, id)?;
+    let request = Request::DeleteBackup {
+        repository,
+        id: backup.id.clone(),
+    };
+    Remote::from(&places[0]).run(node, request, running).await?;
+    Ok(backup)
+}

@@ -1,0 +1,133 @@
+//! The part of a role that snapshots and backups bring back: the VM and its disk resources.
+
+use std::collections::BTreeMap;
+
+use api::cluster::RoleText;
+use api::{Code, Problem};
+use cluster::State;
+use cluster::machine::{Bus, Machine};
+use cluster::model::{Kind, Resource};
+use pool_ops::volume_of;
+
+use crate::cluster_view;
+
+#[derive(Clone, Debug)]
+pub(super) struct Definition {
+    pub(super) role: RoleText,
+    /// [`Self::resources`] includes the changes to this copy.
+    pub(super) machine: Machine,
+}
+
+impl Definition {
+    fn new(role: RoleText) -> Option<Self> {
+        let machine = role
+            .resources
+            .values()
+            .find_map(|resource| match &resource.kind {
+                Kind::Machine { machine } => Some(Machine::clone(machine)),
+                _ => None,
+            })?;
+        Some(Self { role, machine })
+    }
+
+    /// The definition in effect, without changes that wait for a restart and without the parameters of agents.
+    pub(super) fn of(state: &State, vm: &str) -> Result<Self, Problem> {
+        let found = state.roles.get(vm).and_then(|standing| {
+            let mut role = cluster_view::text(state, &standing.role);
+            cluster_view::without_parameters(&mut role);
+            Self::new(role)
+        });
+        found.ok_or_else(|| {
+            Problem::new(Code::NotFound, format!("VM {vm} does not exist"))
+                .next("check the name with `sanctum vm list`")
+        })
+    }
+
+    pub(super) fn parse(json: &str) -> Option<Self> {
+        Self::new(serde_json::from_str(json).ok()?)
+    }
+
+    /// The resource name and cluster disk of each disk of the VM.
+    pub(super) fn disks(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.machine
+            .disks()
+            .filter_map(|on| match &self.role.resources.get(on)?.kind {
+                Kind::Disk { disk } => Some((on, disk.as_str())),
+                _ => None,
+            })
+    }
+
+    pub(super) fn is_cdrom(&self, on: &str) -> bool {
+        self.machine
+            .drives
+            .iter()
+            .any(|drive| drive.on == on && drive.bus == Bus::Optical)
+    }
+
+    /// Whether a disk is neither a CD-ROM nor the state disk.
+    pub(super) fn has_data(&self, on: &str) -> bool {
+        !self.is_cdrom(on) && self.machine.memory_on.as_deref() != Some(on)
+    }
+
+    /// Empties the CD-ROM drives, and removes the state disk, for which `keep(resource, disk)` is false.
+    /// Returns a note about each.
+    pub(super) fn retain_optional(&mut self, keep: impl Fn(&str, &str) -> bool) -> Vec<String> {
+        let (mut machine, mut notes) = (self.machine.clone(), Vec::new());
+        for (on, disk) in self
+            .disks()
+            .filter(|(on, disk)| !self.has_data(on) && !keep(on, disk))
+        {
+            if let Some(index) = machine.drives.iter().position(|drive| drive.on == on) {
+                machine
+                    .empty_cdroms
+                    .insert(machine.drives.remove(index).number);
+                notes.push(format!(
+                    "the CD-ROM drive is empty, because {disk} is not available"
+                ));
+            } else {
+                machine.memory_on = None;
+                notes.push(format!(
+                    "the VM has no state disk, because {disk} is not available"
+                ));
+            }
+        }
+        self.machine = machine;
+        notes
+    }
+
+    /// Tells the guest that it has gone back in time.
+    pub(super) fn renew_generation(&mut self) -> Result<(), Problem> {
+        if let Some(id) = &mut self.machine.generation_id {
+            *id = pool_ops::new_uuid()?;
+        }
+        Ok(())
+    }
+
+    /// The resources of the VM and its disks.
+    pub(super) fn resources(&self) -> BTreeMap<String, Resource> {
+        let mut resources = self.role.resources.clone();
+        resources.retain(|name, resource| match &mut resource.kind {
+            Kind::Machine { machine } => {
+                Machine::clone_from(machine, &self.machine);
+                true
+            }
+            _ => self.machine.disks().any(|on| on == name),
+        });
+        resources
+    }
+}
+
+/// Removes dependencies on resources that do not exist.
+pub(super) fn drop_missing_needs(resources: &mut BTreeMap<String, Resource>) {
+    let names = Vec::from_iter(resources.keys().cloned());
+    for resource in resources.values_mut() {
+        resource.needs.retain_mut(|any| {
+            any.retain(|name| names.contains(name));
+            !any.is_empty()
+        });
+    }
+}
+
+pub(super) fn is_iso(state: &State, disk: &str) -> bool {
+    volume_of(state, disk).is_ok_and(|volume| volume.iso)
+}

@@ -1,0 +1,73 @@
+//! Health checks of VM schedules and rollbacks.
+
+use api::health::{HealthCheck, HealthStatus};
+use api::vm_backups::VmScheduleView;
+use cluster::State;
+use cluster_ops::members::look;
+use jiff::Timestamp;
+
+use super::schedules;
+use crate::app::App;
+
+/// The failing checks, from this node's replica.
+pub(crate) fn checks(app: &App) -> Vec<HealthCheck> {
+    let Some(node) = app.cluster().node() else {
+        return Vec::new();
+    };
+    let mut checks = look(&node, rollbacks);
+    for view in schedules::views(&node)
+        .iter()
+        .flatten()
+        .filter(|view| !view.schedule.paused)
+    {
+        let remedy = format!(
+            "fix the cause, then run `sanctum vm schedule run {}`",
+            view.schedule.name
+        );
+        checks.extend(
+            failed(view)
+                .into_iter()
+                .chain(overdue(view))
+                .map(|check| check.remedy(&remedy)),
+        );
+    }
+    checks
+}
+
+fn failed(view: &VmScheduleView) -> Option<HealthCheck> {
+    let (name, cause) = (&view.schedule.name, view.problem.as_ref()?);
+    let message = format!("the last run of VM schedule {name} failed");
+    Some(HealthCheck::new(HealthStatus::Warning, "vm-schedule-failed", name, message).cause(cause))
+}
+
+fn overdue(view: &VmScheduleView) -> Option<HealthCheck> {
+    let (name, since) = (
+        &view.schedule.name,
+        view.last_success.unwrap_or(view.created),
+    );
+    let age = u64::try_from(Timestamp::now().as_second() - since.as_second()).ok()?;
+    let period = view.schedule.every.seconds();
+    (age > period + period.min(health::limits::SCHEDULE_GRACE_MAX.as_secs())).then(|| {
+        let message = format!("VM schedule {name} has had no successful run since {since:.0}");
+        HealthCheck::new(HealthStatus::Warning, "vm-schedule-overdue", name, message)
+            .cause("its runs failed, were canceled or have not ended")
+    })
+}
+
+fn rollbacks(state: &State) -> Vec<HealthCheck> {
+    let check = |(name, disk): (&String, &cluster::model::Disk)| {
+        let snapshot = disk.volume.as_ref()?.rollback.as_ref()?;
+        let task = format!(" to snapshot {snapshot}");
+        let is_running = state
+            .intents
+            .values()
+            .any(|intent| !intent.discard && intent.what.ends_with(&task));
+        let message =
+            format!("the rollback of disk {name}{task} is unfinished, so its role cannot start");
+        let check = HealthCheck::new(HealthStatus::Critical, "rollback-unfinished", name, message)
+            .cause("a node or the SAN failed during the rollback")
+            .remedy("repeat `sanctum vm rollback` or `sanctum cluster disk snapshot rollback`");
+        (!is_running).then_some(check)
+    };
+    state.disks.iter().filter_map(check).collect()
+}

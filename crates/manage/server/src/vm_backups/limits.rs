@@ -1,0 +1,24 @@
+//! Limits of VM backups and schedules.
+
+use std::time::Duration;
+
+/// How long a SAN waits to learn whether the guest was frozen. After that, the backup is labeled crash-consistent.
+pub(super) const THAW_REPORT_TIME: Duration = Duration::from_secs(60);
+
+/// Shortest accepted prefix of a backup ID.
+pub(super) const ID_DIGITS_MIN: usize = 8;
+
+/// VM schedules in a cluster.
+pub(super) const SCHEDULES_MAX: usize = 64;
+
+/// Length of a schedule's name, which is the start of its snapshots' names.
+pub(super) const SCHEDULE_NAME_MAX: usize = 40;
+
+/// Characters of a failed run's message that the cluster database keeps.
+pub(super) const PROBLEM_CHARS_MAX: usize = 500;
+
+/// How often the leader looks for schedules that are due.
+pub(super) const SCHEDULE_TICK: Duration = Duration::from_secs(5);
+
+/// Attempts to update a shared record that other nodes change at the same time.
+pub(super) const RECORD_ATTEMPTS: usize = 8;

@@ -1,0 +1,214 @@
+//! Restores a backup as a VM on new disks, and adapts its definition to this cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::cluster::RoleText;
+use api::vm_backups::{RestoreVm, VmBackup};
+use api::{Code, Problem};
+use cluster::State;
+use cluster::machine::Machine;
+use cluster::model::Kind;
+use cluster::pool::Lock;
+use cluster_ops::members::look;
+use node::node::Node;
+use node::pool::Source;
+use tasks::Running;
+
+use super::catalog;
+use super::definition::{Definition, drop_missing_needs, is_iso};
+use super::remote::{Remote, Request};
+use crate::vm_create::Draft;
+
+/// Returns a description of the result.
+pub(crate) async fn run(
+    node: &Node,
+    request: RestoreVm,
+    running: &Running,
+) -> Result<String, Problem> {
+    running.step("reading the backup");
+    let (backup, remote) = locate(node, &request).await?;
+    let describe = Request::Describe {
+        repository: backup.repository.clone(),
+        id: backup.id.clone(),
+    };
+    let report = remote.run(node, describe, running).await?.report;
+    let mut stored = report
+        .and_then(|report| Definition::parse(&report.vm_definition?))
+        .ok_or_else(|| {
+            Problem::new(
+                Code::Refused,
+                "the VM definition in the backup cannot be read",
+            )
+            .next("upgrade to the release that made the backup")
+        })?;
+    stored.renew_generation()?;
+    let disks = sources(&backup, &stored.machine);
+    look(node, |state| {
+        map_bridges(state, &mut stored.machine, &request.bridges)
+    })?;
+    let is_copy =
+        request.new_identity || look(node, |state| is_identity_used(state, &stored.machine));
+    let mut notes = look(node, |state| {
+        stored.retain_optional(|on, disk| disks.contains_key(on) || is_iso(state, disk))
+    });
+    if let Some((_, disk)) = stored
+        .disks()
+        .find(|(on, _)| stored.has_data(on) && !disks.contains_key(*on))
+    {
+        return Err(
+            Problem::new(Code::Refused, format!("the backup lacks disk {disk}"))
+                .next("restore another backup"),
+        );
+    }
+    let role = look(node, |state| adapt(state, &stored, &mut notes));
+    let name = request.name.unwrap_or_else(|| {
+        match look(node, |state| state.roles.contains_key(&backup.vm)) {
+            true => format!("{}-restored", backup.vm),
+            false => backup.vm.clone(),
+        }
+    });
+    let mut draft = Draft::of_role(node, &name, Some(&remote.pool), role, disks, request.start)?;
+    if is_copy {
+        draft.renew_identity()?;
+    }
+    draft
+        .create(node, Lock::None, running)
+        .await?
+        .commit()
+        .await?;
+    let identity = if is_copy {
+        "a new UUID and new"
+    } else {
+        "its original UUID and"
+    };
+    let (id, time) = (backup.short_id(), backup.created.strftime("%F %T UTC"));
+    notes.insert(
+        0,
+        format!("restored backup {id} from {time} as VM {name}, with {identity} MAC addresses"),
+    );
+    Ok(notes.join("; "))
+}
+
+async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, Remote), Problem> {
+    let pool = request.pool.as_deref();
+    if pool.is_some() {
+        pool_ops::choose(node, pool)?;
+    }
+    let repositories = catalog::repositories(node, pool, request.repository.as_deref()).await?;
+    if repositories.is_empty() {
+        return Err(catalog::not_granted(pool, None));
+    }
+    let (backup, places) =
+        catalog::find(catalog::list(node, &repositories).await?, &request.backup)?;
+    if let [only] = &places[..] {
+        return Ok((backup, only.into()));
+    }
+    let pools = Vec::from_iter(places.into_iter().map(|place| place.pool)).join(", ");
+    Err(Problem::new(
+        Code::InvalidRequest,
+        format!(
+            "several pools have repository {}: {pools}",
+            backup.repository
+        ),
+    )
+    .next("choose the pool for the disks with --pool"))
+}
+
+/// The size and content of each new disk, by resource name.
+fn sources(backup: &VmBackup, machine: &Machine) -> BTreeMap<String, (u64, Source)> {
+    let mut disks = BTreeMap::new();
+    for (on, disk) in &backup.disks {
+        let source = Source::Backup {
+            repository: backup.repository.clone(),
+            id: disk.id.clone(),
+        };
+        disks.insert(on.clone(), (disk.size, source));
+    }
+    if let Some(on) = &machine.memory_on {
+        // The memory plus 10 %, and 64 MiB for video memory and firmware.
+        let mebibytes = u64::from(machine.memory) * 11 / 10 + 64;
+        disks.insert(on.clone(), (mebibytes << 20, Source::Blank));
+    }
+    disks
+}
+
+fn map_bridges(
+    state: &State,
+    machine: &mut Machine,
+    bridges: &BTreeMap<String, String>,
+) -> Result<(), Problem> {
+    let used = Vec::from_iter(machine.cards.iter().map(|card| card.bridge.clone()));
+    if let Some(unused) = bridges.keys().find(|old| !used.contains(old)) {
+        return Err(Problem::new(
+            Code::InvalidRequest,
+            format!("the VM in the backup has no NIC on bridge {unused}"),
+        )
+        .next(format!(
+            "correct --bridge; the VM's bridges are [{}]",
+            used.join(", ")
+        )));
+    }
+    let capacities = state
+        .nodes
+        .values()
+        .filter_map(|node| node.capacity.as_ref());
+    let known = BTreeSet::from_iter(capacities.flat_map(|capacity| &capacity.bridges));
+    for card in &mut machine.cards {
+        let new = bridges.get(&card.bridge).unwrap_or(&card.bridge).clone();
+        if !known.contains(&new) {
+            return Err(
+                Problem::new(Code::Refused, format!("no node has bridge {new}")).next(format!(
+                    "create the bridge, or choose another with `--bridge {}=BRIDGE`",
+                    card.bridge
+                )),
+            );
+        }
+        card.bridge = new;
+    }
+    Ok(())
+}
+
+fn is_identity_used(state: &State, machine: &Machine) -> bool {
+    let conflicts = |other: &Machine| {
+        other.identity.eq_ignore_ascii_case(&machine.identity)
+            || other
+                .cards
+                .iter()
+                .any(|card| machine.cards.iter().any(|own| own.address == card.address))
+    };
+    state.roles.values().any(|standing| {
+        standing.role.machine().is_some_and(conflicts)
+            || standing.wanted().machine().is_some_and(conflicts)
+    })
+}
+
+/// The role without references to nodes and roles that this cluster lacks. Resources other than the VM and its disks
+/// are left out: a backup from elsewhere must not run programs on the nodes.
+fn adapt(state: &State, stored: &Definition, notes: &mut Vec<String>) -> RoleText {
+    let mut role = RoleText {
+        resources: stored.resources(),
+        ..stored.role.clone()
+    };
+    drop_missing_needs(&mut role.resources);
+    for (name, resource) in &stored.role.resources {
+        if !matches!(resource.kind, Kind::Disk { .. } | Kind::Machine { .. }) {
+            notes.push(format!("resource {name} of the role is not restored"));
+        }
+    }
+    let is_foreign = |name: &mut String| state.nodes.values().all(|node| node.name != *name);
+    let nodes = role
+        .possible
+        .extract_if(.., is_foreign)
+        .chain(role.preferred.extract_if(.., is_foreign));
+    let roles = role
+        .after
+        .extract_if(.., |name| !state.roles.contains_key(name));
+    let unknown = Vec::from_iter(BTreeSet::from_iter(nodes.chain(roles))).join(", ");
+    if !unknown.is_empty() {
+        notes.push(format!(
+            "its placement rules no longer name {unknown}, which this cluster does not have"
+        ));
+    }
+    role.delay = role.delay.filter(|_| !role.after.is_empty());
+    role
+}

@@ -1,0 +1,205 @@
+//! Rolls a VM or a pool disk back to a snapshot.
+//!
+//! One commit marks all disks before the first of them changes, and no role starts with a marked disk. A second commit
+//! clears the marks and sets the definition. After a failure in between, the user repeats the rollback. Each disk is
+//! first fenced at the operation's epoch, so the SAN refuses the late request of an abandoned rollback.
+
+use api::{Code, Problem};
+use cluster::model::Role;
+use cluster::pool::{Lock, PoolCommand};
+use cluster::{Command, State};
+use cluster_ops::members::look;
+use iscsi_target::{Advance, Hex, Signed};
+use node::node::Node;
+use pool_ops::Operation;
+use tasks::Running;
+
+use super::definition::{Definition, drop_missing_needs, is_iso};
+use super::remote::{Remote, Request};
+use super::snapshots::{self, Part, Snapshot};
+
+/// Returns notes about disks that differ from the snapshot's.
+pub(crate) async fn vm(
+    node: &Node,
+    vm: &str,
+    name: &str,
+    running: &Running,
+) -> Result<Vec<String>, Problem> {
+    look(node, |state| Definition::of(state, vm))?;
+    let what = format!("roll back VM {vm} to snapshot {name}");
+    let operation = Operation::begin(node, &what, Lock::Stopped(vm.to_owned())).await?;
+    let mut snapshot = usable(snapshots::of_vm(node, vm).await?, name)?;
+    let stored = snapshot
+        .definition
+        .take()
+        .ok_or_else(|| Problem::new(Code::Internal, "the snapshot has no VM definition"))?;
+    snapshot.parts.retain(|part| {
+        stored
+            .disks()
+            .any(|(on, disk)| disk == part.disk && stored.has_data(on))
+    });
+    let (role, notes) = look(node, |state| redefine(state, vm, stored))?;
+    let set = Command::SetRole {
+        name: vm.to_owned(),
+        role: Box::new(role),
+    };
+    run(node, operation, &snapshot, Some(set), running).await?;
+    Ok(notes)
+}
+
+pub(crate) async fn disk(
+    node: &Node,
+    disk: &str,
+    name: &str,
+    running: &Running,
+) -> Result<(), Problem> {
+    look(node, |state| snapshots::single_volume(state, disk))?;
+    let lock = look(node, |state| {
+        state.roles_of_disk(disk).next().map(str::to_owned)
+    })
+    .map_or(Lock::None, Lock::Stopped);
+    let what = format!("roll back disk {disk} to snapshot {name}");
+    let operation = Operation::begin(node, &what, lock).await?;
+    let snapshot = usable(snapshots::of_disk(node, disk).await?, name)?;
+    run(node, operation, &snapshot, None, running).await
+}
+
+fn usable(all: Vec<Snapshot>, name: &str) -> Result<Snapshot, Problem> {
+    let snapshot = snapshots::find(all, name)?;
+    match &snapshot.view.problem {
+        None => Ok(snapshot),
+        Some(why) => Err(Problem::new(
+            Code::Refused,
+            format!("snapshot {name} is incomplete: {why}"),
+        )
+        .next("choose another snapshot, or restore a backup")),
+    }
+}
+
+/// The VM's role with the stored hardware. Its placement and other resources stay.
+fn redefine(
+    state: &State,
+    vm: &str,
+    mut stored: Definition,
+) -> Result<(Role, Vec<String>), Problem> {
+    let current = Definition::of(state, vm)?;
+    let other_user = |disk: &str| {
+        state
+            .roles_of_disk(disk)
+            .find(|role| *role != vm)
+            .map(str::to_owned)
+    };
+    let is_attached = |disk: &str| current.disks().any(|(_, own)| own == disk);
+    // A former state disk may hold other data by now.
+    let state_disk = stored.machine.memory_on.clone();
+    let mut role = state.roles[vm].role.clone();
+    let mut notes = stored.retain_optional(|on, disk| match state_disk.as_deref() == Some(on) {
+        true => role.memory_disk() == Some(disk),
+        false => {
+            is_iso(state, disk) || (state.disks.contains_key(disk) && other_user(disk).is_none())
+        }
+    });
+    for (on, disk) in stored.disks().filter(|(on, _)| stored.has_data(on)) {
+        if let Some(other) = other_user(disk) {
+            return Err(Problem::new(
+                Code::InUse,
+                format!("disk {disk} of the snapshot is in use by {other}"),
+            )
+            .next(format!("detach the disk from {other} first")));
+        }
+        if !is_attached(disk) {
+            notes.push(format!("disk {disk} is attached again as {on}"));
+        }
+    }
+    for (on, disk) in current.disks() {
+        if !current.is_cdrom(on) && stored.disks().all(|(_, old)| old != disk) {
+            notes.push(format!(
+                "disk {disk} was added after the snapshot, so it is detached and keeps its data"
+            ));
+        }
+    }
+    stored.renew_generation()?;
+    stored.machine.template = current.machine.template;
+    let replaced = current.resources();
+    role.resources
+        .retain(|name, _| !replaced.contains_key(name));
+    role.resources.extend(stored.resources());
+    drop_missing_needs(&mut role.resources);
+    Ok((role, notes))
+}
+
+async fn run(
+    node: &Node,
+    operation: Operation,
+    snapshot: &Snapshot,
+    set: Option<Command>,
+    running: &Running,
+) -> Result<(), Problem> {
+    let name = &snapshot.view.name;
+    let mark = |name: Option<&String>| {
+        Command::from(PoolCommand::MarkRollback {
+            intent: operation.id().to_owned(),
+            disks: snapshot
+                .parts
+                .iter()
+                .map(|part| part.disk.clone())
+                .collect(),
+            snapshot: name.cloned(),
+        })
+    };
+    // The marks need the open intent, and the new definition needs its lock released.
+    let close = PoolCommand::Commit(operation.id().to_owned()).into();
+    let finish = Command::Each {
+        commands: [mark(None), close].into_iter().chain(set).collect(),
+    };
+    // A definition that the cluster would refuse must not cost the current data.
+    look(node, State::clone)
+        .apply(0, &finish)
+        .map_err(pool_ops::refusal)?;
+    for Part { volume, .. } in &snapshot.parts {
+        let request = Request::CheckIdle {
+            volume: volume.id.clone(),
+        };
+        Remote::of(node, &volume.pool)
+            .await
+            .ask::<()>(node, request)
+            .await?;
+    }
+    pool_ops::ask(node, mark(Some(name))).await?;
+    let unfinished = |problem: Problem| {
+        problem.next("fix the cause and repeat the rollback; until then, the disks cannot be used")
+    };
+    for part in &snapshot.parts {
+        running.step(&format!("rolling back disk {}", part.disk));
+        let fence = Box::new(fence(node, &part.disk, operation.epoch().0));
+        let request = Request::RollBack {
+            volume: part.volume.id.clone(),
+            name: name.clone(),
+            fence,
+        };
+        let remote = Remote::of(node, &part.volume.pool).await;
+        remote
+            .run(node, request, running)
+            .await
+            .map_err(unfinished)?;
+    }
+    pool_ops::ask(node, finish).await.map_err(unfinished)
+}
+
+/// The call that leaves a disk without a writer.
+fn fence(node: &Node, disk: &str, epoch: u32) -> Signed {
+    let lun = look(node, |state| Some(state.disks.get(disk)?.identity.clone())).unwrap_or_default();
+    #[expect(
+        clippy::default_trait_access,
+        reason = "the type is in the protocol layer"
+    )]
+    let call = Advance {
+        lun,
+        epoch,
+        writers: Default::default(),
+        after: None,
+        machine: None,
+    };
+    let signature = Hex(node.keyring().sign(call.to_be_signed().as_bytes()));
+    Signed { call, signature }
+}
