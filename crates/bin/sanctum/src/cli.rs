@@ -17,7 +17,7 @@ use crate::commands::{
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
     status, target, token, trace, user,
 };
-use crate::commands::{backup, capacity, gateway, health, schedule, snapshot};
+use crate::commands::{backup, capacity, gateway, health, pool, schedule, snapshot};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
@@ -125,6 +125,9 @@ enum Noun {
     /// Back up and restore devices with restic repositories
     #[command(subcommand)]
     Backup(Box<backup::Command>),
+    /// Manage storage pools, in which a cluster creates its own disks
+    #[command(subcommand)]
+    Pool(Box<pool::Command>),
     /// Schedule snapshots and backups, with retention
     #[command(subcommand)]
     Schedule(Box<schedule::Command>),
@@ -298,6 +301,7 @@ impl Cli {
             Noun::Device(command) => command.run(&context).await,
             Noun::Snapshot(command) => Box::pin(command.run(&context)).await,
             Noun::Backup(command) => Box::pin(command.run(&context)).await,
+            Noun::Pool(command) => Box::pin(command.run(&context)).await,
             Noun::Schedule(command) => Box::pin(command.run(&context)).await,
             Noun::Portal(command) => command.run(&context).await,
             Noun::Alert(command) => Box::pin(command.run(&context)).await,

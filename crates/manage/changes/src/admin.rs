@@ -19,6 +19,7 @@ mod ceph_calls;
 mod disk_claim;
 mod keys;
 mod policy;
+mod pools;
 mod reconcile;
 mod scheduling;
 mod sharing;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use api::cluster::{ClusterView, Kind, Reached};
-use api::health::{CheckScope, FileSystemSpace, HealthStatus, StorageCapacity};
+use api::health::{CheckScope, FileSystemSpace, HealthCheck, HealthStatus, StorageCapacity};
 use changes::Admin;
 use cluster_ops::{ClusterHost, Error};
 use jiff::Timestamp;
@@ -38,6 +38,8 @@ pub struct Sources {
     pub view: Box<dyn Fn(&Member) -> ClusterView + Send + Sync>,
     /// The state of snapshots, backups and schedules, from memory.
     pub protection: Box<dyn Fn() -> Protection + Send + Sync>,
+    /// The failing checks of the cluster's pools and VM schedules, from memory.
+    pub cluster_checks: Box<dyn Fn() -> Vec<HealthCheck> + Send + Sync>,
 }
 
 impl fmt::Debug for Sources {
@@ -234,6 +236,13 @@ impl Evaluator {
                 return self.probes.peers();
             }
         };
+        if node.is_some() {
+            let checks = (self.sources.cluster_checks)().into_iter();
+            findings.checks.extend(checks.map(|check| HealthCheck {
+                scope: CheckScope::Cluster,
+                ..check
+            }));
+        }
         self.probes.update(node.as_ref(), &cluster_host.trust());
         let (peers, lost_portals) = (self.probes.peers(), self.probes.lost_portals());
         let witness = cluster_host.witness();

@@ -3,6 +3,7 @@
 mod branch;
 mod checks;
 mod gateways;
+mod pools;
 mod protection;
 
 use std::collections::{HashMap, HashSet};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use api::Problem;
 use api::cluster::ClusterView;
+use api::pools::PoolView;
 use api::view::LunPlace;
 use changes::Admin;
 use health::Snapshot;
@@ -27,9 +29,10 @@ pub fn render(
     admin: &Admin,
     cluster: Option<ClusterView>,
     health: Option<Arc<Snapshot>>,
+    pools: Vec<PoolView>,
 ) -> Result<String, Problem> {
     let mut registry = Registry::with_prefix("sanctum");
-    registry.register_collector(Box::new(Metrics::of(admin, cluster, health)?));
+    registry.register_collector(Box::new(Metrics::of(admin, cluster, health, pools)?));
     let mut text = String::new();
     encode(&mut text, &registry).map_err(|error| tasks::internal(&error))?;
     Ok(text)
@@ -63,6 +66,7 @@ struct Metrics {
     gateways: Option<san_config::GroupInfo>,
     cluster: Option<ClusterView>,
     health: Option<Arc<Snapshot>>,
+    pools: Vec<PoolView>,
     branch: Option<api::branch::Status>,
 }
 
@@ -76,6 +80,7 @@ impl Metrics {
         admin: &Admin,
         cluster: Option<ClusterView>,
         health: Option<Arc<Snapshot>>,
+        pools: Vec<PoolView>,
     ) -> Result<Self, Problem> {
         let current = admin.current()?;
         let service = admin.san();
@@ -92,6 +97,7 @@ impl Metrics {
             gateways: service.gateways(),
             cluster,
             health,
+            pools,
             branch: admin
                 .branch_cache()
                 .ok()
@@ -288,6 +294,7 @@ impl Collector for Metrics {
         if let Some(group) = &self.gateways {
             gateways::write(group, &mut to)?;
         }
+        pools::write(&self.pools, &mut to)?;
         if let Some(snapshot) = &self.health {
             checks::write(snapshot, &mut to)?;
             protection::write(&snapshot.protection, &mut to)?;

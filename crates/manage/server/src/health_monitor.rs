@@ -7,11 +7,11 @@ use changes::Admin;
 use health::{DeviceSnapshots, Protection};
 
 use crate::app::App;
-use crate::{backups, cluster_view, schedules};
+use crate::{backups, cluster_view, pools, schedules, vm_backups};
 
 /// Evaluates the health checks until the future is dropped.
 pub async fn follow_health(app: App) {
-    let monitor = Arc::clone(app.health());
+    let (monitor, own) = (Arc::clone(app.health()), app.clone());
     let sources = health::Sources {
         admin: Admin::clone(&app),
         host: app.cluster().clone(),
@@ -19,12 +19,19 @@ pub async fn follow_health(app: App) {
             let app = app.clone();
             move || protection(&app)
         }),
+        cluster_checks: Box::new({
+            let app = app.clone();
+            move || [app.pool_monitor().checks(), vm_backups::checks(&app)].concat()
+        }),
         view: Box::new(move |member| match app.cluster().node() {
             Some(node) => cluster_view::of_node(&app, &node),
             None => cluster_view::of_witness(&app, member),
         }),
     };
-    health::follow(monitor, sources).await;
+    tokio::join!(
+        Box::pin(health::follow(monitor, sources)),
+        Box::pin(pools::monitor::follow(&own))
+    );
 }
 
 fn protection(app: &App) -> Protection {

@@ -203,7 +203,11 @@ impl Store {
         let mut loaded = self.generation(number)?;
         let current = self.current();
         let notes = current.map_or_else(Vec::new, |now| {
-            rollback::keep_sizes(&mut loaded, &now.document)
+            let pools = rollback::keep_pools(&mut loaded, &now.document);
+            pools
+                .into_iter()
+                .chain(rollback::keep_sizes(&mut loaded, &now.document))
+                .collect()
         });
         let mut plan = self.plan(
             loaded.document,

@@ -54,7 +54,9 @@ fn tables(path: &str, old: &Table, new: &Table, changes: &mut Vec<Change>) {
 }
 
 /// Lists that are left out of the document when they are empty, so that absent means the same.
-const LISTS: [&str; 15] = [
+const LISTS: [&str; 17] = [
+    "pool",
+    "disk",
     "portal",
     "device",
     "chap",
@@ -149,9 +151,11 @@ fn names(values: &[Value]) -> Option<Vec<String>> {
     let mut names = Vec::with_capacity(values.len());
     for value in values {
         let table = value.as_table()?;
-        let name = ["name", "user", "number", "seen", "tag", "path", "listen"]
-            .iter()
-            .find_map(|key| table.get(*key))?;
+        let name = [
+            "name", "user", "number", "seen", "tag", "path", "listen", "device",
+        ]
+        .iter()
+        .find_map(|key| table.get(*key))?;
         names.push(match name {
             Value::String(text) => text.clone(),
             other => other.to_string(),

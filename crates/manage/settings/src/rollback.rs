@@ -1,4 +1,4 @@
-//! What a rollback cannot take back: the growth of a device.
+//! What a rollback cannot take back: the growth of a device, and the disks of storage pools.
 
 use std::ops::Range;
 
@@ -55,4 +55,28 @@ fn size_spans(text: &str) -> Option<Vec<Option<Range<usize>>>> {
             .map(|device| Some(device.get_ref().get("size")?.span()))
             .collect(),
     )
+}
+
+/// Gives an old revision the current pools, whose disks only their cluster changes. Returns a note if that was needed.
+pub(crate) fn keep_pools(old: &mut Loaded, now: &Document) -> Option<String> {
+    let mut kept = now.iscsi.clone();
+    for pool in &mut kept.pools {
+        if let Some(earlier) = old
+            .document
+            .iscsi
+            .pools
+            .iter()
+            .find(|earlier| earlier.id == pool.id)
+        {
+            pool.quota = earlier.quota;
+            pool.repositories.clone_from(&earlier.repositories);
+        }
+    }
+    if old.document.iscsi.pools == kept.pools {
+        return None;
+    }
+    let mut document = old.document.clone();
+    document.iscsi.copy_pools_from(&kept);
+    (old.text, old.document) = (document.to_text().ok()?, document);
+    Some("storage pools, their clusters and their disks are not rolled back".to_owned())
 }

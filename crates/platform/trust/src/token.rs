@@ -25,10 +25,18 @@ pub enum Purpose {
     Witness,
     /// To give a cluster one of its LUNs.
     Disk,
+    /// To grant a cluster one of its storage pools.
+    Pool,
 }
 
 impl Purpose {
-    const ALL: [Self; 4] = [Self::Join, Self::Validate, Self::Witness, Self::Disk];
+    const ALL: [Self; 5] = [
+        Self::Join,
+        Self::Validate,
+        Self::Witness,
+        Self::Disk,
+        Self::Pool,
+    ];
 
     const fn word(self) -> &'static str {
         match self {
@@ -36,6 +44,7 @@ impl Purpose {
             Self::Validate => "validate",
             Self::Witness => "witness",
             Self::Disk => "disk",
+            Self::Pool => "pool",
         }
     }
 }

@@ -12,6 +12,7 @@
 //! file is made under its name and removed on failure; a crash then leaves a file that is shorter
 //! than the settings say or not locked, which opening tells.
 
+pub(crate) mod copy;
 pub(crate) mod writer;
 
 use std::io::ErrorKind;

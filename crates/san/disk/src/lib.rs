@@ -106,6 +106,7 @@ mod tests;
 mod wanted;
 
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
+pub use create::copy::copy_image;
 pub use create::writer::{ImageWriter, clone_image, write_image};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};

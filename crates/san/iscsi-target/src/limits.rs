@@ -50,6 +50,9 @@ pub const INITIATOR_SHARE: usize = 4;
 pub const DATA_OUT_TIME_MAX: Duration = Duration::from_secs(60);
 /// Sessions per initiator and target. A further login is refused.
 pub const SESSIONS_PER_INITIATOR_MAX: usize = 32;
+/// Sessions per initiator and target of a storage pool. A node has one for each path to each disk of a VM, and to an
+/// ISO image for each VM that uses it.
+pub const POOL_SESSIONS_PER_INITIATOR_MAX: usize = 2048;
 /// Time that the tasks of a lost connection are kept for reassignment at error recovery level 2. It starts after
 /// DefaultTime2Wait (2 s unless the initiator requests more).
 pub const RETAIN_SECONDS: u16 = 20;

@@ -14,6 +14,8 @@
 //! may leave the document; no later image of that name takes its identity, it is refused
 //! ([`Fault::Leftover`]).
 
+pub mod pool;
+
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -145,7 +145,11 @@ impl Registry {
         let own = |entry: &&Entry| {
             entry.session.target == login.target && entry.session.nexus.initiator == nexus.initiator
         };
-        if inside.entries.values().filter(own).count() >= limits::SESSIONS_PER_INITIATOR_MAX {
+        let most = match login.target.starts_with(san_config::pool::TARGET_PREFIX) {
+            true => limits::POOL_SESSIONS_PER_INITIATOR_MAX,
+            false => limits::SESSIONS_PER_INITIATOR_MAX,
+        };
+        if inside.entries.values().filter(own).count() >= most {
             return Err(Obstacle::Refused(Refusal::Enough));
         }
         let tsih = inside

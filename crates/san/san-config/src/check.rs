@@ -69,6 +69,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<()
         check_routes(n, target, &config.portals)?;
     }
     ceph::check(config, secret_exists)?;
+    crate::pool::check(config)?;
     if let Some(isns) = &config.isns {
         check_isns(isns)?;
     }

@@ -7,6 +7,7 @@ use crate::chap::{Authentication, ChapAccount};
 use crate::device::Device;
 use crate::gateway::Ceph;
 use crate::limits::GATEWAY_TAG_STEP;
+use crate::pool::Pool;
 use crate::portal::{Isns, Portal};
 use crate::target::Target;
 
@@ -35,6 +36,9 @@ pub struct Config {
     /// Ceph cluster and gateway group of the RBD devices. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ceph: Option<Ceph>,
+    /// Storage pools, at most 64. The `sanctum pool` commands and the pools' clusters write these settings.
+    #[serde(rename = "pool", skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<Pool>,
     /// Addresses (URLs) of the service's own console, which initiators can tell a person. No setting: whoever starts
     /// the service knows where people reach it.
     #[serde(skip)]

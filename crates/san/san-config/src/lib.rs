@@ -10,6 +10,7 @@
 //! | [`access`] | evaluation of access rules |
 //! | [`pattern`] | initiator patterns as users type them |
 //! | [`redirect`] | login redirection |
+//! | [`pool`] | storage pools |
 //! | [`backup`] | backup repositories |
 //! | [`schedule`] | schedules and retention policies |
 //! | [`gateway`] | settings and status of a Ceph gateway group |
@@ -25,6 +26,7 @@ pub mod gateway;
 pub mod info;
 pub mod limits;
 pub mod pattern;
+pub mod pool;
 pub mod redirect;
 pub mod schedule;
 pub mod snapshot;

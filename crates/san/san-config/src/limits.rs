@@ -10,6 +10,10 @@ pub const PORTALS_MAX: usize = 256;
 pub const TARGETS_MAX: usize = 1024;
 /// Devices per host.
 pub const DEVICES_MAX: usize = 4096;
+/// Storage pools per host.
+pub const POOLS_MAX: usize = 64;
+/// Deleted disks that a pool remembers, in order to refuse a delayed request to create them.
+pub const POOL_DELETED_MAX: usize = 256;
 /// RBD devices per gateway group.
 pub const RBD_DEVICES_MAX: usize = 512;
 /// Largest RBD device. The object map of an image holds at most 256 million objects of 4 MiB.

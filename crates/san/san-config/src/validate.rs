@@ -69,3 +69,13 @@ pub(crate) fn refer(
     }
     fail(path, format!("{what} `{name}` does not exist"))
 }
+
+pub(crate) fn check_ceph_name(path: &str, name: &str) -> Result<(), ConfigError> {
+    if name.is_empty() || name.contains(|c: char| c.is_control() || matches!(c, '/' | '@')) {
+        return fail(
+            path,
+            "must not be empty or contain `/`, `@` or control characters",
+        );
+    }
+    no_longer(path, name, crate::limits::CEPH_NAME_BYTES_MAX)
+}

@@ -115,6 +115,8 @@ pub(crate) enum Purpose {
     Witness,
     /// Use a LUN of this host as a cluster disk
     Disk,
+    /// Grant a storage pool of this host to a cluster
+    Pool,
 }
 
 impl From<Purpose> for TokenPurpose {
@@ -124,6 +126,7 @@ impl From<Purpose> for TokenPurpose {
             Purpose::Validate => Self::Validate,
             Purpose::Witness => Self::Witness,
             Purpose::Disk => Self::Disk,
+            Purpose::Pool => Self::Pool,
         }
     }
 }
@@ -136,6 +139,7 @@ impl Purpose {
             Self::Validate => "validate",
             Self::Witness => "witness",
             Self::Disk => "disk",
+            Self::Pool => "pool",
         }
     }
 
@@ -150,6 +154,7 @@ impl Purpose {
                 "`sanctum cluster create --witness TOKEN` or `sanctum cluster witness set TOKEN`"
             }
             Self::Disk => "`sanctum cluster disk add NAME --san TOKEN`",
+            Self::Pool => "`sanctum cluster pool add NAME --san TOKEN`",
         }
     }
 }

@@ -40,6 +40,9 @@ impl Admin {
         check_membership(document, now)?;
         self.check_ring(document, now)?;
         now.map_or(Ok(()), |now| self.check_locks(document, now))?;
+        now.map_or(Ok(()), |now| {
+            self.check_pools(&document.iscsi, &now.iscsi, secrets)
+        })?;
         let known = now.map_or(&[][..], |now| &now.iscsi.devices);
         // First, because the size of a file in another format is often invalid too.
         new_images(document, known).try_for_each(|(n, path)| {

@@ -25,6 +25,9 @@ pub struct Member {
     portals: BTreeSet<String>,
     /// The devices that a schedule uses.
     scheduled: BTreeSet<String>,
+    /// The directory pools. Absent if the gateway runs a release without pools.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pools: Option<BTreeSet<String>>,
 }
 
 impl Member {
@@ -43,6 +46,14 @@ impl Member {
             .filter(|account| !shared.accounts.contains_key(&account.user));
         Self {
             name: name.to_owned(),
+            pools: Some(
+                config
+                    .pools
+                    .iter()
+                    .filter(|pool| pool.path.is_some())
+                    .map(|pool| pool.name.clone())
+                    .collect(),
+            ),
             devices: devices.map(|device| device.name.clone()).collect(),
             targets: targets.map(|target| target.name.clone()).collect(),
             accounts: accounts
@@ -64,12 +75,26 @@ impl Member {
     /// Refuses a change of the shared settings that conflicts with this gateway's local settings.
     pub fn check(&self, old: &Shared, new: &Shared) -> Result<(), Problem> {
         let gateway = &self.name;
+        if self.pools.is_none() && added(&old.pools, &new.pools).next().is_some() {
+            let what = format!(
+                "cannot create a Ceph pool: gateway {gateway} runs a release without pools"
+            );
+            return Err(Problem::new(Code::Refused, what).next("upgrade all gateways first"));
+        }
         let differs = |user: &&String| {
             self.accounts
                 .get(*user)
                 .is_some_and(|local| *local != hash(new.accounts[*user].expose()))
         };
         for (kind, name) in [
+            (
+                "pool",
+                added(&old.pools, &new.pools).find(|name| {
+                    self.pools
+                        .as_ref()
+                        .is_some_and(|local| local.contains(*name))
+                }),
+            ),
             (
                 "device",
                 added(&old.devices, &new.devices).find(|name| self.devices.contains(*name)),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use api::{Code, Problem, Secret};
 use iscsi_target::provision;
+use san_config::pool::Pool;
 use san_config::{Authentication, Backing, ChapAccount, Config, Device, Target};
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub struct Shared {
     pub(super) targets: BTreeMap<String, Target>,
     /// CHAP secrets by user name.
     pub(super) accounts: BTreeMap<String, Secret>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) pools: BTreeMap<String, Pool>,
 }
 
 impl Shared {
@@ -28,6 +31,10 @@ impl Shared {
     pub fn of(config: &Config, secret: SecretLookup<'_>) -> Self {
         let value = |name: &str| Secret::new(secret(name).unwrap_or_default());
         let mut shared = Self::default();
+        let pools = config.pools.iter().filter(|pool| pool.ceph_pool.is_some());
+        shared
+            .pools
+            .extend(pools.map(|pool| (pool.name.clone(), pool.clone())));
         for device in config
             .devices
             .iter()
@@ -82,6 +89,10 @@ impl Shared {
                 // Its image may have returned under another device name.
                 None => !has_new,
             });
+        for pool in step.pools.values_mut() {
+            pool.volumes
+                .retain(|volume| step.devices.contains_key(&volume.device));
+        }
         for target in step.targets.values_mut() {
             target
                 .luns
@@ -111,6 +122,12 @@ impl Shared {
         config
             .targets
             .retain(|target| !target.shared || self.targets.contains_key(&target.name));
+        config
+            .pools
+            .retain(|pool| pool.ceph_pool.is_none() || self.pools.contains_key(&pool.name));
+        for pool in self.pools.values() {
+            put(&mut config.pools, pool.clone(), |pool| &pool.name);
+        }
         for target in self.targets.values() {
             put(&mut config.targets, target.clone(), |target| &target.name);
         }
@@ -168,6 +185,11 @@ impl Shared {
         for device in &config.devices {
             if !device.backing.is_rbd() && self.devices.contains_key(&device.name) {
                 return clash("device", "device", &device.name);
+            }
+        }
+        for pool in &config.pools {
+            if pool.ceph_pool.is_none() && self.pools.contains_key(&pool.name) {
+                return clash("pool", "pool", &pool.name);
             }
         }
         for target in &config.targets {

@@ -42,6 +42,7 @@ async fn enrol(
 /// Takes a disk away from its cluster, which may be gone for good: its nodes are let in no more, then the disk is
 /// anybody's.
 async fn release(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
+    crate::pools::check_not_pooled(&admin.current()?.document, &name, "release")?;
     let lun = lun_of(&admin, &name)?;
     let mut devices = admin.san().devices().into_iter();
     let cluster = devices.find(|device| device.name == name);

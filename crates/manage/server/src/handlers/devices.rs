@@ -369,6 +369,7 @@ async fn remove(
     by: By,
     Params(DeviceRemoval { delete_file }): Params<DeviceRemoval>,
 ) -> Answer<Applied> {
+    crate::pools::check_not_pooled(&admin.current()?.document, &name, "delete")?;
     let image = admin
         .current()?
         .document

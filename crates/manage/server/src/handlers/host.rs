@@ -146,6 +146,7 @@ async fn make_token(State(app): State<App>, Body(new): Body<NewToken>) -> Answer
         TokenPurpose::Validate => Purpose::Validate,
         TokenPurpose::Witness => Purpose::Witness,
         TokenPurpose::Disk => Purpose::Disk,
+        TokenPurpose::Pool => Purpose::Pool,
     };
     let token = app.cluster().make_token(purpose)?;
     let message = format!(

@@ -36,8 +36,9 @@ async fn of_devices(State(app): State<App>) -> Answer<BTreeMap<String, Rates>> {
 
 async fn metrics(State(app): State<App>, headers: HeaderMap) -> Result<impl IntoResponse, Failed> {
     let health = app.health().current(&app).await.ok();
+    let pools = app.pools().views.lock().clone();
     // A host that is not a cluster member has no cluster metrics.
-    let text = monitoring::metrics::render(&app, known(&app).ok(), health)?;
+    let text = monitoring::metrics::render(&app, known(&app).ok(), health, pools)?;
     let accept = headers
         .get(header::ACCEPT)
         .and_then(|value| value.to_str().ok());

@@ -12,7 +12,7 @@ use axum::{Extension, Json};
 use changes::{By, errors};
 use iscsi_target::{Enrolment, ServiceError, Signed};
 use node::node::{initiator_prefix, machine_names};
-use node::trust::{Caller, Purpose};
+use node::trust::{Caller, Membership, Purpose};
 use node::wire::{DiskGrant, DiskGranted, GatewayInvitation, SanAddresses, Sealed, TargetPortals};
 use san_config::access::advertised_address;
 use secrecy::{ExposeSecret, SecretString};
@@ -31,7 +31,7 @@ pub(super) async fn disk(
     body: Bytes,
 ) -> Result<Json<DiskGranted>, Failed> {
     let mut grant: DiskGrant = parsed(&body)?;
-    let enrolment = enrolment(&grant)?;
+    let enrolment = enrolment(&grant.membership, grant.tag, &grant.key)?;
     // A typing error does not use the token up.
     with_token(&machine, &caller, &headers, Purpose::Disk, false)?;
     let app = &machine.app;
@@ -39,6 +39,7 @@ pub(super) async fn disk(
         grant.target = full_name(app, &grant.target)?;
     }
     let device = device(app, &grant)?;
+    crate::pools::check_not_pooled(&app.current()?.document, &device.name, "grant")?;
     let trust = machine.clustered.trust();
     trust.check(&grant.membership).map_err(|error| {
         Problem::new(Code::Refused, error.to_string()).next("check which host sent the request")
@@ -97,6 +98,11 @@ pub(super) async fn gateway(
             "the request is not signed by a cluster that has a disk on this gateway",
         ));
     }
+    Ok(Json(join_as_san(&machine, membership).await?))
+}
+
+/// Stores this host's certificate as a SAN of a cluster.
+pub(super) async fn join_as_san(machine: &PeerState, membership: Membership) -> Result<(), Failed> {
     let (host, cluster) = (&machine.clustered, &membership.cluster);
     // A node or witness keeps its voter's certificate.
     if host.node().is_none_or(|node| node.cluster() != cluster)
@@ -107,7 +113,7 @@ pub(super) async fn gateway(
             .await?
             .map_err(super::refused)?;
     }
-    Ok(Json(()))
+    Ok(())
 }
 
 /// Tells a cluster's node the current addresses of this SAN.
@@ -143,7 +149,11 @@ pub(super) async fn portals(
 }
 
 /// The addresses at which nodes reach a target. A portal that is down for now stays in the list if it is `known`.
-fn portals_of(app: &App, target: &str, known: &[SocketAddr]) -> Result<Vec<SocketAddr>, Problem> {
+pub(super) fn portals_of(
+    app: &App,
+    target: &str,
+    known: &[SocketAddr],
+) -> Result<Vec<SocketAddr>, Problem> {
     let current = app.current()?;
     let (iscsi, listen) = (&current.document.iscsi, &current.document.service.listen);
     let target = iscsi
@@ -184,7 +194,11 @@ fn portals_of(app: &App, target: &str, known: &[SocketAddr]) -> Result<Vec<Socke
     })
 }
 
-fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
+pub(super) fn enrolment(
+    membership: &Membership,
+    tag: u16,
+    key: &str,
+) -> Result<Enrolment, Problem> {
     let senseless = || {
         Problem::new(
             Code::InvalidRequest,
@@ -192,10 +206,10 @@ fn enrolment(grant: &DiskGrant) -> Result<Enrolment, Problem> {
         )
         .next("run the same release on all hosts")
     };
-    let key = node::wire::bytes(&grant.key).and_then(|key| key.try_into().ok());
+    let key = node::wire::bytes(key).and_then(|key| key.try_into().ok());
     Ok(Enrolment {
-        cluster: grant.membership.cluster.parse().map_err(|_| senseless())?,
-        tag: grant.tag.try_into().map_err(|_| senseless())?,
+        cluster: membership.cluster.parse().map_err(|_| senseless())?,
+        tag: tag.try_into().map_err(|_| senseless())?,
         key: iscsi_target::Hex(key.ok_or_else(senseless)?),
     })
 }

@@ -272,6 +272,7 @@ fn document() -> impl Strategy<Value = Document> {
                 discovery,
                 isns: isns.map(|(server, entity)| Isns { server, entity }),
                 ceph: None,
+                pools: Vec::new(),
                 management: Vec::new(),
             },
         );

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::gateway::Ceph;
 use crate::limits;
 use crate::target::Target;
-use crate::validate::{ConfigError, check_peer, fail, no_longer, no_more};
+use crate::validate::{ConfigError, check_ceph_name, check_peer, fail, no_more};
 
 const NOT_CONFIGURED: &str = "this host has no Ceph settings. Run `sanctum device create rbd`, `sanctum gateway create` or `sanctum gateway join`";
 
@@ -90,16 +90,6 @@ fn check_settings(ceph: &Ceph, secret_exists: &dyn Fn(&str) -> bool) -> Result<(
         }
     }
     Ok(())
-}
-
-fn check_ceph_name(path: &str, name: &str) -> Result<(), ConfigError> {
-    if name.is_empty() || name.contains(|c: char| c.is_control() || matches!(c, '/' | '@')) {
-        return fail(
-            path,
-            "must not be empty or contain `/`, `@` or control characters",
-        );
-    }
-    no_longer(path, name, limits::CEPH_NAME_BYTES_MAX)
 }
 
 /// Returns the names of the RBD devices.

@@ -1,0 +1,41 @@
+//! The running work on this SAN's pools, in memory.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use api::pools::PoolView;
+use parking_lot::Mutex;
+use tasks::Tasks;
+
+/// Creations, quota reservations and the last measurements.
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    pub(crate) creations: Mutex<Vec<Arc<Creation>>>,
+    /// Locked from measuring a pool until its new reservation is recorded.
+    pub(crate) reservations: tokio::sync::Mutex<Vec<Weak<Reservation>>>,
+    pub(crate) views: Mutex<Vec<PoolView>>,
+}
+
+/// A creation of volumes that is running, or whose failure the cluster has not fetched yet.
+#[derive(Debug)]
+pub(crate) struct Creation {
+    pub(crate) pool_id: String,
+    pub(crate) volume_ids: Vec<String>,
+    /// A registry with only this task, so that a cluster cannot use up the task slots of the SAN's users.
+    pub(crate) tasks: Tasks,
+    pub(crate) task: u64,
+    /// Total size of the finished volumes. The task has the progress of the current one.
+    pub(crate) finished: AtomicU64,
+    /// Upgradable while the creation runs.
+    pub(crate) running: Weak<tasks::Running>,
+}
+
+/// Space that counts against a pool's quota until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    pub(crate) pool_id: String,
+    /// IDs and future sizes of new or growing volumes.
+    pub(crate) volumes: Vec<(String, u64)>,
+    /// Bytes in new snapshots.
+    pub(crate) snapshots: u64,
+}

@@ -1,0 +1,225 @@
+//! Storage pools on the SAN: a cluster creates, grows and deletes its own disks by signed requests.
+//!
+//! The settings decide whether a volume exists. Its image is complete and has its epoch gate before one transaction
+//! adds the device, the LUN and the CHAP accounts. A deletion first removes them and records the ID as deleted, and
+//! then removes the files. A crash therefore leaves at most files that nothing serves. They are listed, and the
+//! cluster's repeated request replaces or removes them.
+
+pub(crate) mod create;
+mod layout;
+mod limits;
+pub(crate) mod monitor;
+mod quota;
+pub(crate) mod usage;
+pub(crate) mod volumes;
+
+use api::{Code, Problem};
+use axum::body::Bytes;
+use changes::{By, Changed, errors};
+use iscsi_target::Enrolment;
+use iscsi_target::provision::pool::{MARKER, Storage};
+use iscsi_target::snapshot::SnapshotError;
+use node::pool::SignedCall;
+use node::trust::Caller;
+use san_config::Device;
+use san_config::pool::Pool;
+use serde::de::DeserializeOwned;
+use settings::Document;
+
+pub(crate) use self::layout::accounts;
+pub(crate) use self::quota::reserve_snapshots;
+use crate::app::App;
+
+/// Decodes a request that the pool's cluster has signed, and that one of its members has sent.
+pub(crate) fn verify<T: DeserializeOwned>(
+    app: &App,
+    caller: &Caller,
+    cluster: &str,
+    route: &str,
+    body: &Bytes,
+) -> Result<(Pool, T), Problem> {
+    if !matches!(caller, Caller::Member { cluster: own, .. } if own == cluster) {
+        return Err(Problem::new(
+            Code::Forbidden,
+            "only members of the cluster may use its pools",
+        ));
+    }
+    let call: SignedCall = decode(body)?;
+    let text = SignedCall::to_be_signed(cluster, route, &call.pool, &call.request);
+    let is_signed = |owner: Enrolment| {
+        owner.cluster.to_string() == cluster
+            && node::trust::verify(&owner.key.0, text.as_bytes(), &call.signature.0)
+    };
+    let pool = find(app, &call.pool)
+        .ok()
+        .filter(|pool| enrolment(pool).is_ok_and(is_signed));
+    Ok((
+        pool.ok_or_else(|| not_granted(&call.pool))?,
+        decode(call.request.as_bytes())?,
+    ))
+}
+
+fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(json).map_err(|error| {
+        Problem::new(
+            Code::InvalidRequest,
+            format!("cannot decode the pool request: {error}"),
+        )
+        .next("run the same release on all hosts")
+    })
+}
+
+fn not_granted(pool: &str) -> Problem {
+    Problem::new(
+        Code::Forbidden,
+        format!("the SAN has not granted pool {pool} to this cluster"),
+    )
+    .next(
+        "run `sanctum host token --for pool` on the SAN, then `sanctum cluster pool add` on a node",
+    )
+}
+
+fn enrolment(pool: &Pool) -> Result<Enrolment, Problem> {
+    let parsed = pool.cluster.as_ref().and_then(|owner| {
+        Some(Enrolment {
+            cluster: owner.id.parse().ok()?,
+            tag: owner.tag.try_into().ok()?,
+            key: owner.public_key.parse().ok()?,
+        })
+    });
+    parsed.ok_or_else(|| not_granted(&pool.name))
+}
+
+/// The active settings of a pool.
+pub(crate) fn find(app: &App, name: &str) -> Result<Pool, Problem> {
+    let pool = app.current()?.document.iscsi.pool(name).cloned();
+    pool.ok_or_else(|| {
+        Problem::new(
+            Code::NotFound,
+            format!("pool {name} does not exist on the SAN"),
+        )
+        .next("run `sanctum pool list` on the SAN to list its pools")
+    })
+}
+
+/// The pool's cluster as the author of a change.
+pub(crate) fn by(pool: &Pool) -> By {
+    let caller = auth::Caller {
+        name: format!(
+            "cluster {}",
+            pool.cluster.as_ref().map_or("", |owner| &owner.name)
+        ),
+        role: Some(api::people::UserRole::Administrator),
+        proof: auth::Credential::Here,
+    };
+    By {
+        caller,
+        expect: None,
+        why: None,
+    }
+}
+
+/// The device name of a volume.
+pub(crate) fn device_of(app: &App, pool: &Pool, id: &str) -> Result<String, Problem> {
+    Ok(device(app, pool, id)?.name)
+}
+
+/// The active settings of a volume's device.
+pub(crate) fn device(app: &App, pool: &Pool, id: &str) -> Result<Device, Problem> {
+    let config = &app.current()?.document.iscsi;
+    let active = config
+        .pools
+        .iter()
+        .find(|active| active.id == pool.id && active.cluster == pool.cluster);
+    let volume = active.ok_or_else(|| not_granted(&pool.name))?.volume(id);
+    volume
+        .and_then(|volume| config.device(&volume.device))
+        .cloned()
+        .ok_or_else(|| no_volume(pool, id))
+}
+
+fn no_volume(pool: &Pool, id: &str) -> Problem {
+    let name = &pool.name;
+    Problem::new(
+        Code::NotFound,
+        format!("pool {name} has no disk with ID {id}"),
+    )
+    .next(format!(
+        "run `sanctum pool show {name}` on the SAN to list its disks"
+    ))
+}
+
+/// Refuses `action` on a device of a pool.
+pub(crate) fn check_not_pooled(
+    document: &Document,
+    device: &str,
+    action: &str,
+) -> Result<(), Problem> {
+    let Some(Pool { name, .. }) = document.iscsi.pool_of(device) else {
+        return Ok(());
+    };
+    Err(Problem::new(Code::InUse, format!("cannot {action} device {device}: it belongs to pool {name}"))
+        .next(format!("use `sanctum cluster disk` on a node. If the cluster no longer exists, run `sanctum pool release {name}`")))
+}
+
+/// Changes a pool in one transaction, if it still has the same cluster, and updates its access rules and accounts.
+pub(crate) async fn edit(
+    app: &App,
+    by: By,
+    pool: &Pool,
+    what: String,
+    change: impl FnOnce(&mut Pool, &mut Document) -> Result<(), Problem> + Send + 'static,
+) -> Result<Changed<()>, Problem> {
+    let (name, id, cluster) = (pool.name.clone(), pool.id.clone(), pool.cluster.clone());
+    let edit = move |document: &mut Document| {
+        let before = document.iscsi.clone();
+        let index = before
+            .pools
+            .iter()
+            .position(|pool| pool.id == id && pool.cluster == cluster);
+        let index = index.ok_or_else(|| {
+            Problem::new(
+                Code::Refused,
+                format!("pool {name} was granted, released or deleted meanwhile"),
+            )
+            .next("check `sanctum pool list` on the SAN")
+        })?;
+        let mut pool = before.pools[index].clone();
+        change(&mut pool, document)?;
+        let secrets = layout::update_access(&pool, &mut document.iscsi)?;
+        if pool != before.pools[index] || document.iscsi != before {
+            pool.revision = pool.revision.saturating_add(1);
+        }
+        document.iscsi.pools[index] = pool;
+        Ok(((), secrets))
+    };
+    app.alone_at_last(|admin| async move { Box::pin(admin.edit_all_alone(&by, &what, edit)).await })
+        .await
+}
+
+/// Opens a pool's storage and runs a short blocking operation on it, with a timeout.
+pub(crate) async fn with_storage<T: Send + 'static>(
+    app: &App,
+    pool: &Pool,
+    work: impl FnOnce(Storage) -> Result<T, SnapshotError> + Send + 'static,
+) -> Result<T, Problem> {
+    let (settings, service) = (pool.clone(), app.san().running().cloned());
+    let work = move || {
+        let storage = Storage::open(&settings, service.as_ref()).map_err(|error| {
+            Problem::new(
+                Code::Refused,
+                format!("pool {} is unavailable: {error}", settings.name),
+            )
+            .next(monitor::remedy(settings.path.is_some()))
+        })?;
+        work(storage).map_err(|error| errors::snapshot(&error))
+    };
+    if let Some(marker) = pool.path.as_ref().map(|path| path.join(MARKER)) {
+        return app
+            .look(move |admin| admin.paths().look(&marker, |_| work())?)
+            .await;
+    }
+    app.ceph_client().await?;
+
+    app.call_ceph(crate::limits::CEPH_CALL_TIME_MAX, work).await
+}

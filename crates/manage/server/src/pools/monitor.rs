@@ -1,0 +1,111 @@
+//! Measures the pools for health checks and metrics, and loads their devices after a late mount.
+
+use api::Problem;
+use api::health::HealthCheck;
+use api::health::HealthStatus::{Critical, Warning};
+use api::pools::PoolView;
+use san_config::info::DeviceState;
+use san_config::pool::Pool;
+use user_text::size::show;
+
+use super::{limits, usage};
+use crate::app::App;
+
+/// Runs until the future is dropped.
+pub(crate) async fn follow(app: &App) {
+    let mut ticks = tasks::ticks(limits::MONITOR_INTERVAL);
+    loop {
+        ticks.tick().await;
+        if let Ok(views) = measure(app).await {
+            app.health()
+                .report("pools", views.iter().flat_map(checks).collect());
+            *app.pools().views.lock() = views;
+        }
+    }
+}
+
+async fn measure(app: &App) -> Result<Vec<PoolView>, Problem> {
+    let mut views = Vec::new();
+    for pool in &app.current()?.document.iscsi.pools {
+        let view = usage::view(app, pool).await?;
+        let was_unavailable = app
+            .pools()
+            .views
+            .lock()
+            .iter()
+            .any(|last| last.name == pool.name && last.error.is_some());
+        if was_unavailable && view.error.is_none() && pool.path.is_some() {
+            load_devices(app, pool).await;
+        }
+        views.push(view);
+    }
+    Ok(views)
+}
+
+async fn load_devices(app: &App, pool: &Pool) {
+    for live in app.san().devices() {
+        if matches!(live.state, DeviceState::NotReady { .. })
+            && app.san().file_of(&live.name).is_none()
+            && pool.volumes.iter().any(|volume| volume.device == live.name)
+        {
+            let san = app.san().clone();
+            // The device's own health check reports a failure.
+            let _ = app
+                .ask(async move { san.load_device(&live.name).await })
+                .await;
+        }
+    }
+}
+
+/// What to do about an unavailable pool.
+pub(super) const fn remedy(is_directory: bool) -> &'static str {
+    match is_directory {
+        true => {
+            "mount the pool's file system on the SAN, and check that the service's user can write to the directory"
+        }
+        false => {
+            "check `ceph status`, that the Ceph pool exists, and that the gateways' Ceph user can write to it"
+        }
+    }
+}
+
+fn checks(pool: &PoolView) -> Vec<HealthCheck> {
+    let (name, mut checks) = (&pool.name, Vec::new());
+    // The gateway checks report a Ceph outage.
+    if let (Some(error), Some(_)) = (&pool.error, &pool.path) {
+        checks.push(
+            HealthCheck::new(
+                Critical,
+                "pool-unavailable",
+                name,
+                format!("pool {name} is unavailable"),
+            )
+            .cause(error)
+            .remedy(remedy(true)),
+        );
+    }
+    let Some(quota) = pool.quota else {
+        return checks;
+    };
+    let percent = u128::from(pool.provisioned) * 100 / u128::from(quota.max(1));
+    if percent >= limits::QUOTA_WARNING {
+        let message = format!(
+            "pool {name} uses {percent}% of its quota of {}",
+            show(quota)
+        );
+        checks.push(HealthCheck::new(Warning, "pool-quota", name, message)
+            .cause("disks and snapshots that would exceed the quota are refused")
+            .remedy(format!("delete disks or snapshots, or run `sanctum pool set {name} --quota SIZE` on the SAN")));
+    }
+    if let Some(capacity) = pool.capacity.filter(|capacity| quota > *capacity) {
+        let message = format!(
+            "pool {name} is overcommitted: its quota is {}, but its file system holds {}",
+            show(quota),
+            show(capacity)
+        );
+        checks.push(HealthCheck::new(Warning, "pool-overcommitted", name, message)
+            .cause("the file system can fill up before the quota is reached; writes then fail")
+            .remedy(format!("enlarge the file system, or run `sanctum pool set {name} --quota SIZE` on the SAN")));
+    }
+    checks
+}

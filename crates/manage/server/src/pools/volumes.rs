@@ -1,0 +1,262 @@
+//! Adopts, grows, seals and deletes volumes.
+
+use std::time::Duration;
+
+use api::{Code, Problem};
+use changes::{By, errors};
+use iscsi_target::provision::pool::Storage;
+use san_config::info::{DeviceInfo, DeviceState};
+use san_config::limits::{BLOCK_SIZE_DEFAULT, DEVICE_BYTES_MAX};
+use san_config::pool::{Pool, is_hex, volume_size};
+use san_config::{Backing, Device};
+
+use super::usage::snapshot_bytes;
+use super::{by, create, device, edit, enrolment, layout, limits, no_volume, quota, with_storage};
+use crate::app::App;
+use crate::ceph_access::retry;
+use crate::snapshots;
+
+/// An ID becomes part of a file name.
+pub(super) fn check_id(id: &str) -> Result<(), Problem> {
+    is_hex(id, 32).then_some(()).ok_or_else(|| {
+        Problem::new(
+            Code::InvalidRequest,
+            "invalid disk ID: expected 32 hexadecimal digits",
+        )
+    })
+}
+
+pub(super) fn check_size(size: u64) -> Result<(), Problem> {
+    if (1..=DEVICE_BYTES_MAX).contains(&size) && size.is_multiple_of(BLOCK_SIZE_DEFAULT.into()) {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Code::InvalidRequest,
+        format!("invalid disk size of {size} bytes"),
+    )
+    .next("give a positive multiple of 512 bytes, up to 1 EiB"))
+}
+
+/// Returns the status of a device that is served with its full size. Waits for the gateways to open an RBD image.
+pub(crate) async fn wait_until_ready(app: &App, device: &Device) -> Result<DeviceInfo, Problem> {
+    let limit = if device.backing.is_rbd() {
+        crate::limits::GATEWAY_READY_TIME_MAX
+    } else {
+        Duration::ZERO
+    };
+    let ready = || async {
+        let reason = match app
+            .san()
+            .devices()
+            .into_iter()
+            .find(|live| live.name == device.name)
+        {
+            Some(DeviceInfo {
+                state: DeviceState::NotReady { reason },
+                ..
+            }) => reason,
+            Some(live) if live.size >= volume_size(device) => return Ok(live),
+            _ => "it has not been opened or resized yet".to_owned(),
+        };
+        Err(Problem::new(
+            Code::Busy,
+            format!("device {} is not ready: {reason}", device.name),
+        )
+        .next("check `sanctum health` on the SAN"))
+    };
+    retry(Code::Busy, limit, ready).await
+}
+
+/// Gives the epoch gate of a volume to the pool's cluster, if an earlier cluster has it.
+pub(crate) async fn adopt(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
+    check_id(id)?;
+    if pool.volume(id).is_none() {
+        recover(app, pool, id).await?;
+    }
+    let (device, owner) = (device(app, pool, id)?, enrolment(pool)?);
+    let lun = format!("naa.{}", wait_until_ready(app, &device).await?.naa);
+    let gate = snapshots::service(app)?
+        .gate(&lun)
+        .map(|gate| gate.enrolment);
+    if gate == Some(owner) {
+        return Ok(());
+    }
+    let (service, entry) = (
+        snapshots::service(app)?.clone(),
+        changes::AuditEntry {
+            code: "device-enrolled",
+            subject: device.name.clone(),
+            what: format!("adopted device {} of pool {}", device.name, pool.name),
+        },
+    );
+    // The former cluster has no access any more, and the new one does not know the disk yet.
+    let replace = move |_| async move {
+        match service.gate(&lun) {
+            Some(gate) if gate.enrolment == owner => return Ok(()),
+            Some(_) => service.release(&lun).await?,
+            None => {}
+        }
+        service.clear_reservations(&device.name).await?;
+        service.enrol(&lun, &owner).await
+    };
+    app.act(by(pool), entry, replace).await
+}
+
+/// Serves a complete image file that the settings lack, for example after the SAN was reinstalled.
+async fn recover(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
+    let wanted = id.to_owned();
+    let found = with_storage(app, pool, move |storage| match storage.find(&wanted) {
+        Some(backing) => Ok(storage
+            .state(&backing)?
+            .and_then(|state| state.gate)
+            .map(|_| backing)),
+        None => Ok(None),
+    });
+    let backing = found
+        .await?
+        .filter(|_| create::creation_of(app, pool, id).is_none())
+        .ok_or_else(|| no_volume(pool, id))?;
+    let (id, snapshots) = (id.to_owned(), snapshot_bytes(app, pool).await?);
+    let added = edit(
+        app,
+        by(pool),
+        pool,
+        format!("recover disk {id} in pool {}", pool.name),
+        move |pool, document| {
+            layout::add(
+                pool,
+                &mut document.iscsi,
+                &id,
+                (&id, &format!("recovered-{id:.8}")),
+                backing,
+            )?;
+            quota::check(pool, &document.iscsi, snapshots, &[])
+        },
+    );
+    added.await.map(drop)
+}
+
+/// Makes a volume at least `wanted` bytes large.
+pub(crate) async fn grow(app: &App, pool: &Pool, id: &str, wanted: u64) -> Result<(), Problem> {
+    check_size(wanted)?;
+    let old = device(app, pool, id)?;
+    if wanted > volume_size(&old) {
+        // The file of a closed device would stay shorter than its settings say.
+        wait_until_ready(app, &old).await?;
+        let _reservation = quota::reserve(app, pool, vec![(id.to_owned(), wanted)], 0).await?;
+        let (id, snapshots) = (id.to_owned(), snapshot_bytes(app, pool).await?);
+        let what = format!(
+            "resize device {} to {}",
+            old.name,
+            user_text::size::show(wanted)
+        );
+        let grown = edit(app, by(pool), pool, what, move |pool, document| {
+            let volume = pool.volume(&id).ok_or_else(|| no_volume(pool, &id))?;
+            if volume.sealed {
+                return Err(Problem::new(
+                    Code::Refused,
+                    format!("cannot resize disk {}: it is read-only", volume.label),
+                ));
+            }
+            let device = document
+                .iscsi
+                .devices
+                .iter_mut()
+                .find(|device| device.name == volume.device);
+            if let Some(Backing::Image { size, .. } | Backing::Rbd { size, .. }) =
+                device.map(|device| &mut device.backing)
+            {
+                *size = wanted.max(*size);
+            }
+            quota::check(pool, &document.iscsi, snapshots, &[])
+        });
+        grown.await?;
+    }
+    wait_until_ready(app, &device(app, pool, id)?)
+        .await
+        .map(drop)
+}
+
+/// Makes a volume read-only and durable, and removes the reservation of the node that wrote it.
+pub(crate) async fn seal(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
+    let (Device { name, backing, .. }, id) = (device(app, pool, id)?, id.to_owned());
+    let sealed = edit(
+        app,
+        by(pool),
+        pool,
+        format!("make device {name} read-only"),
+        move |pool, _| {
+            pool.volumes
+                .iter_mut()
+                .for_each(|volume| volume.sealed |= volume.id == id);
+            Ok(())
+        },
+    );
+    sealed.await?.settled()?;
+    with_storage(app, pool, move |_| Storage::sync(&backing)).await?;
+    let san = app.san().clone();
+    let cleared = app.ask(async move { san.clear_reservations(&name).await });
+    cleared.await.map_err(|error| errors::service(&error))
+}
+
+/// Deletes a volume in any state, unless the pool's cluster has placed it at a higher epoch than `epoch`.
+pub(crate) async fn delete(
+    app: &App,
+    by: &By,
+    pool: &Pool,
+    id: &str,
+    epoch: u32,
+) -> Result<(), Problem> {
+    check_id(id)?;
+    let mut what = format!("discard disk {id} of pool {}", pool.name);
+    if let Ok(Device { name, backing, .. }) = device(app, pool, id) {
+        what = format!("delete device {name} of pool {}", pool.name);
+        let state = with_storage(app, pool, move |storage| storage.state(&backing)).await?;
+        if let Some(gate) = state.and_then(|state| state.gate)
+            && enrolment(pool) == Ok(gate.enrolment)
+            && gate.highest() > epoch
+        {
+            return Err(Problem::new(Code::Refused, format!("cannot {what}: the request has epoch {epoch}, but the disk has an owner at epoch {}", gate.highest()))
+                .next("check that no other copy of the cluster is running"));
+        }
+        if pool.ceph_pool.is_some() {
+            delete_rbd_snapshots(app, by, name).await?;
+        }
+    }
+    let deleted = id.to_owned();
+    let removed = edit(app, by.clone(), pool, what, move |pool, document| {
+        layout::remove(pool, document, &deleted);
+        Ok(())
+    });
+    removed.await?;
+    create::cancel(app, pool, id).await?;
+    retry(Code::Busy, limits::DELETE_WAIT, || {
+        remove_files(app, pool, vec![id.to_owned()])
+    })
+    .await
+}
+
+/// Only the gateway that serves an RBD image can delete its snapshots. Snapshot files go with their image instead.
+async fn delete_rbd_snapshots(app: &App, by: &By, device: String) -> Result<(), Problem> {
+    let mut all = app.snapshots();
+    all.retain(|snapshot| snapshot.device == device);
+    // A lock refuses the deletion before any snapshot is lost.
+    all.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.locked_until));
+    for snapshot in all {
+        snapshots::delete(app, by, snapshot).await?;
+    }
+    snapshots::call(app, |service| async move {
+        service.prepare_image_removal(&device).await
+    })
+    .await
+}
+
+/// Removes the files or RBD images of these volumes that no device uses.
+pub(super) async fn remove_files(app: &App, pool: &Pool, ids: Vec<String>) -> Result<(), Problem> {
+    let current = app.current()?;
+    with_storage(app, pool, move |storage| {
+        ids.iter()
+            .try_for_each(|id| storage.remove_unused(id, &current.document.iscsi.devices))
+    })
+    .await
+}
