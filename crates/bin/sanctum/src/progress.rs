@@ -147,6 +147,14 @@ fn bar(task: &Task) -> ProgressBar {
     bar
 }
 
+/// Follows a task, and prints its last step as the result.
+pub(crate) async fn report(context: &crate::cli::Context, task: Task) -> Result<(), Failure> {
+    let task = follow(&context.client, task).await?;
+    context
+        .output
+        .done(&task, task.step.as_deref().unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -62,6 +62,12 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         directory: PathBuf,
     },
+    /// Serve the TPM of one VM (internal: started by the service)
+    #[command(hide = true)]
+    Tpm {
+        /// NBD export of the TPM disk
+        export: String,
+    },
     /// Accept a manually edited settings file as a new revision
     #[command(after_help = "Examples:\n  sanctumd adopt --data-dir /srv/sanctum")]
     Adopt {
@@ -191,6 +197,11 @@ impl Cli {
                 result.map(drop)
             }
             Command::Adopt { dir } => repair::adopt(&dir.data_dir),
+            Command::Tpm { export } => {
+                log("info", None);
+                vm::tpm::relay::run(&export)
+                    .map_err(|error| Problem::new(api::Code::Internal, error.to_string()))
+            }
             Command::Attach { directory } => {
                 log("info", None);
                 attach::process::run(&directory).map_err(|error| {

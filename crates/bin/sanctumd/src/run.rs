@@ -399,6 +399,8 @@ fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     monitors.spawn_on(server::follow_shared_settings(app.clone()), runtime);
     monitors.spawn_on(server::follow_gateway_hosts(app.clone()), runtime);
     monitors.spawn_on(server::follow_schedules(app.clone()), runtime);
+    monitors.spawn_on(server::follow_vm_schedules(app.clone()), runtime);
+    monitors.spawn_on(app.clone().follow_pools(), runtime);
     let history = Arc::clone(app.history());
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
     let alerts = alerts::follow(

@@ -110,6 +110,7 @@ pub async fn add_third_party(
             guests: None,
             gate: None,
             gateways: Vec::new(),
+            volume: None,
             format: new.format.map(str::to_owned),
         };
         let name = new.name.to_owned();
@@ -149,11 +150,17 @@ pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> 
         let san = state.disks.get(name).and_then(|disk| disk.gate.clone());
         (san, leftovers(state, name))
     });
+    let volume = look(&node, |state| state.disks.get(name)?.volume.clone());
     let disk = name.to_owned();
     commands.insert(0, Command::RemoveDisk { name: disk });
     node.member().ask(Command::Each { commands }).await?;
     progress.done(format!("remove cluster disk {name}"));
-    if let Some(san) = san {
+    if let Some(volume) = volume {
+        progress.advise(format!(
+            "its data stays in pool {0} as an orphan; see `sanctum cluster pool show {0}`",
+            volume.pool
+        ));
+    } else if let Some(san) = san {
         progress.advise(format!(
             "to reuse the LUN outside the cluster, run `sanctum device release` on {san}"
         ));
@@ -177,7 +184,7 @@ fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
             .helpers
             .get(san)
             .is_some_and(|san| san.voter.is_some());
-        !votes && !others().any(|(_, other)| other.is_on(san))
+        !votes && state.pool_on(san).is_none() && !others().any(|(_, other)| other.is_on(san))
     });
     let secrets = secrets.map(|name| Command::RemoveSecret { name });
     let san = san.cloned().map(|name| Command::RemoveHelper { name });

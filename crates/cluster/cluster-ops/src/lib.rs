@@ -12,6 +12,7 @@ pub mod lifecycle;
 mod limits;
 pub mod members;
 pub mod nodes;
+pub mod pools;
 mod progress;
 pub mod restore;
 pub mod witness;

@@ -24,6 +24,7 @@
 //! - Ends are final: a start that failed, and a resource that failed, are ended by force before anything
 //!   else is done about them.
 //! - In maintenance mode a resource that went down starts again only on request. The rules for leases still apply.
+//! - During a device change the VM is neither started nor shut down, and the change's extra disk is kept unmonitored.
 //! - What the state does not show yet is reported again, so no report needs an answer.
 
 mod unit;
@@ -180,12 +181,15 @@ impl Agent {
         for (name, role, placement) in self.mine(state) {
             let key = (name.to_owned(), placement.epoch);
             let heard = *self.heard.entry(key).or_insert(now);
+            if sure {
+                self.follow_device_change(now, state, name);
+            }
             if sure && placement.order == Order::Run {
                 self.want(now, state, (name, role), placement, heard);
             }
         }
         self.unwant(now, state, sure);
-        self.drive(now, sure, &mut actions);
+        self.drive(now, state, sure, &mut actions);
         if sure {
             self.report(now, state, &mut actions);
             self.tell(&mut actions);
@@ -279,6 +283,28 @@ impl Agent {
         }
     }
 
+    /// Tracks the extra disk of a device change. It later becomes a running resource of the role, or is stopped.
+    fn follow_device_change(&mut self, now: Instant, state: &State, role: &str) {
+        let Some(change) = state.roles[role].changing() else {
+            return;
+        };
+        let Some(resource) = change.extra_resource() else {
+            return;
+        };
+        let place = Place {
+            role: role.to_owned(),
+            resource: resource.to_owned(),
+            epoch: change.placement,
+        };
+        if self
+            .units
+            .get(&place)
+            .is_none_or(|unit| unit.runs() && !unit.is_found() || !unit.is_here())
+        {
+            self.units.insert(place, Unit::found(now));
+        }
+    }
+
     /// Takes note of what a placement wants.
     fn want(
         &mut self,
@@ -323,6 +349,7 @@ impl Agent {
                 starts: placement.starts.get(resource).copied().unwrap_or_default(),
             };
             unit.control(now, control, reached);
+            unit.accept_device_change(placement.last_device_change, &definition.kind);
             unit.wish(now, definition, role.needs_of(resource), tests);
         }
     }
@@ -349,6 +376,9 @@ impl Agent {
                 });
             let follows = placement.is_some()
                 && standing.is_some_and(|one| one.follows_from == Some(self.node));
+            let wanted = wanted
+                || device_change(state, place)
+                    .is_some_and(|change| change.extra_resource() == Some(&place.resource));
             let old_news = !sure && !must_end;
             if !(old_news || sure && (wanted || travels && unit.hold())) {
                 let at_once = standing.is_some_and(|one| one.switches_off(place));
@@ -359,7 +389,7 @@ impl Agent {
     }
 
     /// Gives each unit its next job, if it is its turn.
-    fn drive(&mut self, now: Instant, sure: bool, actions: &mut Vec<Action>) {
+    fn drive(&mut self, now: Instant, state: &State, sure: bool, actions: &mut Vec<Action>) {
         let places: Vec<Place> = self.units.keys().cloned().collect();
         for place in places {
             let needs = self.needs_are(&place, Unit::runs);
@@ -372,6 +402,18 @@ impl Agent {
             };
             if !needs {
                 unit.lose_ground(now, comes, !firm);
+            }
+            let is_vm = |role: &Role| {
+                role.resources
+                    .get(&place.resource)
+                    .is_some_and(|one| matches!(one.kind, crate::model::Kind::Machine { .. }))
+            };
+            if sure
+                && device_change(state, &place).is_some()
+                && is_vm(&state.roles[&place.role].role)
+                && unit.can_wait()
+            {
+                continue;
             }
             if let Some(job) = unit.next(now, sure && needs && room, needed, firm) {
                 actions.push(Action::Do(place, job));
@@ -504,4 +546,10 @@ impl Agent {
             actions.push(Action::Say(Box::new(Command::Clean { node, turn, roles })));
         }
     }
+}
+
+/// The device change in progress in a resource's placement.
+fn device_change<'a>(state: &'a State, place: &Place) -> Option<&'a crate::devices::DeviceChange> {
+    let change = state.roles.get(&place.role)?.changing();
+    change.filter(|change| change.placement == place.epoch)
 }

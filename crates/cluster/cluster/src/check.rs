@@ -158,6 +158,27 @@ fn resource(state: &State, own: &str, role: &Role, each: &str) -> Checked {
         );
         return Err(senseless(&about, why));
     }
+    if let Kind::Disk { disk } = &resource.kind
+        && !is_iso(state, &resource.kind)
+        && let Some((vm, _)) = state.roles.iter().find(|(_, one)| one.reserves(disk))
+    {
+        return Err(senseless(
+            &about,
+            format!("disk {disk} is in use by VM {vm}"),
+        ));
+    }
+    if is_iso(state, &resource.kind) {
+        let mut drives = role
+            .machine()
+            .into_iter()
+            .flat_map(|machine| &machine.drives);
+        if !drives.any(|drive| drive.on == each && drive.bus == Bus::Optical) {
+            return Err(senseless(
+                &about,
+                "an ISO image is read-only: use it as a VM's CD-ROM",
+            ));
+        }
+    }
     let needs = role.needs_of(each);
     for needed in needs.iter().flatten() {
         if !role.resources.contains_key(needed) {
@@ -369,7 +390,8 @@ fn beside_others(state: &State, own: &str, role: &Role) -> Checked {
     let others = now.chain(later).filter(|(name, _)| *name != own);
     for (name, other) in others {
         for (theirs, resource) in &other.resources {
-            let Some(thing) = only_one(&resource.kind) else {
+            let Some(thing) = only_one(&resource.kind).filter(|_| !is_iso(state, &resource.kind))
+            else {
                 continue;
             };
             let mut same = role
@@ -398,6 +420,10 @@ fn beside_others(state: &State, own: &str, role: &Role) -> Checked {
         }
     }
     Ok(())
+}
+
+fn is_iso(state: &State, kind: &Kind) -> bool {
+    matches!(kind, Kind::Disk { disk } if state.disks.get(disk).is_some_and(crate::model::Disk::is_iso))
 }
 
 fn only_one(kind: &Kind) -> Option<(u8, String)> {

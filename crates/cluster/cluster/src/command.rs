@@ -10,12 +10,14 @@ use consensus_types::VoterId;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::devices::Step;
 use crate::events::Note;
 use crate::guest::{Ending, Journey, Moves};
 use crate::model::{
     Boot, Disk, Epoch, Helper, Landing, Millis, Network, Node, NodeId, NodeWish, Reached, Role,
     Sensitivity, Settings, Wait, Wish,
 };
+use crate::pool::PoolCommand;
 use crate::room::Capacity;
 use crate::uplinks::LinkFaults;
 
@@ -243,6 +245,25 @@ pub enum Command {
     RemoveDisk {
         /// Its name.
         name: String,
+    },
+    /// Removes a pool disk that no role uses, and marks its volume for deletion.
+    DeleteDisk {
+        /// Name of the disk.
+        name: String,
+    },
+    /// A step of a change to a VM's devices.
+    Device {
+        /// The role.
+        name: String,
+        /// ID of the change.
+        id: String,
+        /// The step.
+        step: Step,
+    },
+    /// Changes pools or intents.
+    Pool {
+        /// The change.
+        change: PoolCommand,
     },
     /// Adds a role.
     AddRole {
@@ -524,6 +545,17 @@ impl Command {
             Self::AddRole { role, .. } | Self::SetRole { role, .. }
                 if role
                     .machine()
+                    .is_some_and(crate::machine::Machine::needs_pools_level) =>
+            {
+                return crate::POOLS;
+            }
+            Self::AddDisk { disk, .. } if disk.volume.is_some() => return crate::POOLS,
+            Self::DeleteDisk { .. } | Self::Pool { .. } | Self::Device { .. } => {
+                return crate::POOLS;
+            }
+            Self::AddRole { role, .. } | Self::SetRole { role, .. }
+                if role
+                    .machine()
                     .is_some_and(|machine| machine.hardware.is_some()) =>
             {
                 return crate::OUTAGES;
@@ -577,6 +609,10 @@ impl Command {
                 | Self::SetSecret { .. }
                 | Self::AddNode { .. }
                 | Self::SetHelper { .. }
+                | Self::Device {
+                    step: Step::Begin(_),
+                    ..
+                }
         )
     }
 
@@ -596,6 +632,17 @@ impl Command {
                     | Self::SetNetwork { .. }
                     | Self::RemoveSecret { .. }
                     | Self::RemoveDisk { .. }
+                    | Self::Device {
+                        step: Step::Commit | Step::Abort(_),
+                        ..
+                    }
+                    | Self::DeleteDisk { .. }
+                    | Self::Pool {
+                        change: PoolCommand::Add(..)
+                            | PoolCommand::Remove(_)
+                            | PoolCommand::Grown(..)
+                            | PoolCommand::MarkRollback { .. }
+                    }
                     | Self::RemoveRole { .. }
                     | Self::WishRole { .. }
                     | Self::SetMaintenance { .. }

@@ -50,6 +50,7 @@
 pub mod agent;
 mod check;
 pub mod command;
+pub mod devices;
 pub mod events;
 pub mod guest;
 pub mod key;
@@ -58,11 +59,15 @@ pub mod machine;
 pub mod model;
 pub mod mover;
 mod planner;
+pub mod pool;
 pub mod room;
 mod sight;
 mod state;
 #[cfg(test)]
 mod testing;
+/// The level of pools, templates, hot-plug, VLANs, Secure Boot and TPM.
+pub const POOLS: u32 = 7;
+
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -91,7 +96,8 @@ pub use votes::{Step, step, voters};
 /// | 4 | the disk timeout setting, failover when a client network loses its link, and hardware revisions of virtual machines |
 /// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
 /// | 6 | cluster disks with several gateways |
-pub const FEATURE_LEVEL: u32 = 6;
+/// | 7 | pools, templates, hot-plug, VLANs, Secure Boot and TPM |
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// The level of virtual machines.
 pub const MACHINES: u32 = 2;

@@ -129,3 +129,12 @@ pub const KILLS_BEFORE_STUCK: u32 = 3;
 pub const DISK_TIMEOUT: u32 = 15 * 60;
 /// The values that can be set instead.
 pub const DISK_TIMEOUTS: std::ops::RangeInclusive<u32> = 10..=24 * 3600;
+
+/// Pools of a cluster.
+pub const POOLS_MAX: usize = 64;
+/// Concurrent operations on pool disks.
+pub const INTENTS_MAX: usize = 64;
+/// Size of the EFI disk that a VM gets from a pool.
+pub const EFI_DISK_BYTES: u64 = 16 << 20;
+/// Size of the TPM disk that a VM gets from a pool.
+pub const TPM_DISK_BYTES: u64 = 4 << 20;

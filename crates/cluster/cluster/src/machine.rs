@@ -43,6 +43,9 @@ pub struct Machine {
     /// bootable.
     #[serde(default)]
     pub drives: Vec<Drive>,
+    /// Numbers of the CD-ROM drives without a disc. A disk with the same number takes precedence.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub empty_cdroms: BTreeSet<u8>,
     /// Firmware.
     #[serde(default, skip_serializing_if = "Firmware::is_bios")]
     pub firmware: Firmware,
@@ -64,13 +67,32 @@ pub struct Machine {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local_time: bool,
     /// Revision of the built-in devices. Revision 1 adds a panic device (pvpanic) and disables sleep states (S3, S4).
+    /// Revision 2 adds hot-plug of virtio disks and NICs.
     /// If omitted, a new VM gets the latest revision and an existing VM keeps its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hardware: Option<u8>,
+    /// Enforce UEFI Secure Boot with Microsoft's certificates. Requires an EFI disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secure_boot: bool,
+    /// TPM disk: the disk resource of this role that stores the state of the VM's TPM 2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tpm: Option<String>,
+    /// Offer Hyper-V enlightenments under KVM, which speed up Windows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hyperv: bool,
+    /// VM generation ID, a UUID. It changes when the VM is cloned, restored or rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation_id: Option<String>,
+    /// The VM is a template: it can be cloned, but not started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub template: bool,
 }
 
 /// The latest revision of [`Machine::hardware`].
-pub const HARDWARE: u8 = 1;
+pub const HARDWARE: u8 = 2;
+
+/// The first revision with hot-plug.
+pub const HOT_PLUG: u8 = 2;
 
 /// A disk of a VM.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
@@ -136,6 +158,31 @@ pub struct Card {
     #[serde(default)]
     #[schemars(with = "String")]
     pub address: Mac,
+    /// Emulated device.
+    #[serde(default, skip_serializing_if = "NicModel::is_virtio")]
+    pub model: NicModel,
+    /// VLAN tag, 1 to 4094. The guest sends and receives untagged frames.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+}
+
+/// Emulated device of a NIC.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NicModel {
+    /// Virtio, the fastest model. On Windows the driver must be installed.
+    #[default]
+    Virtio,
+    /// Intel 82574L, which needs no extra driver.
+    E1000e,
+}
+
+impl NicModel {
+    /// Whether this is the default model.
+    #[must_use]
+    pub const fn is_virtio(&self) -> bool {
+        matches!(self, Self::Virtio)
+    }
 }
 
 /// The hardware address of a network card. All zeros: it has yet to get one.
@@ -242,19 +289,65 @@ impl Machine {
                 "`memory` must be between {MEMORY_MIN} and {MEMORY_MAX} MiB"
             ));
         }
+        self.check_security()?;
         self.check_drives()?;
         self.check_cards()
+    }
+
+    /// Whether the definition needs the feature level [`crate::POOLS`].
+    #[must_use]
+    pub fn needs_pools_level(&self) -> bool {
+        self.secure_boot
+            || self.tpm.is_some()
+            || self.hyperv
+            || self.generation_id.is_some()
+            || self.template
+            || !self.empty_cdroms.is_empty()
+            || self.hardware > Some(1)
+            || self
+                .cards
+                .iter()
+                .any(|card| card.vlan.is_some() || !card.model.is_virtio())
+    }
+
+    fn check_security(&self) -> Result<(), String> {
+        if self.secure_boot && self.variables.is_none() {
+            return Err("`secure-boot` requires UEFI firmware and an EFI disk".to_owned());
+        }
+        if self.tpm.is_some() && self.firmware != Firmware::Uefi {
+            return Err("a TPM requires UEFI firmware".to_owned());
+        }
+        if self.secure_boot && !self.kind.contains("q35") {
+            return Err("`secure-boot` requires a q35 machine type".to_owned());
+        }
+        if self.tpm.is_some() && [&self.variables, &self.memory_on].contains(&&self.tpm) {
+            return Err("the TPM needs a disk of its own".to_owned());
+        }
+        match self.generation_id.as_deref().filter(|id| !is_uuid(id)) {
+            Some(id) => Err(format!(
+                "invalid `generation-id` {id:?}: generate one with `uuidgen`"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The disk resources that it has for itself.
     pub fn disks(&self) -> impl Iterator<Item = &str> {
         let drives = self.drives.iter().map(|drive| &drive.on);
-        let others = self.variables.iter().chain(&self.memory_on);
+        let others = self
+            .variables
+            .iter()
+            .chain(&self.memory_on)
+            .chain(&self.tpm);
         drives.chain(others).map(String::as_str)
     }
 
     fn check_drives(&self) -> Result<(), String> {
-        let others = self.variables.iter().chain(&self.memory_on);
+        let others = self
+            .variables
+            .iter()
+            .chain(&self.memory_on)
+            .chain(&self.tpm);
         let (mut numbers, mut names) = (BTreeSet::new(), others.collect::<BTreeSet<_>>());
         if self.variables.is_some() && self.firmware != Firmware::Uefi {
             return Err(
@@ -263,6 +356,12 @@ impl Machine {
         }
         if self.variables.is_some() && self.variables == self.memory_on {
             return Err("`state-disk` and `efi-disk` must be different disks".to_owned());
+        }
+        if self.empty_cdroms.last() >= Some(&SATA_PORTS) {
+            return Err(format!(
+                "CD-ROM drive numbers must be between 0 and {}",
+                SATA_PORTS - 1
+            ));
         }
         for Drive {
             number, on, bus, ..
@@ -301,6 +400,9 @@ impl Machine {
                     "invalid bridge name {:?}: use an interface name of at most 15 characters, such as br0",
                     card.bridge
                 ));
+            }
+            if let Some(tag) = card.vlan.filter(|tag| !(1..=4094).contains(tag)) {
+                return Err(format!("invalid VLAN tag {tag}: use 1 to 4094"));
             }
             let Mac([first, ..]) = card.address;
             if first & 1 != 0 || card.address == Mac::default() {

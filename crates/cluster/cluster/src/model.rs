@@ -281,7 +281,7 @@ pub struct Network {
 }
 
 /// A LUN that one node at a time may write.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Disk {
     /// TargetName.
@@ -310,9 +310,18 @@ pub struct Disk {
     /// at all is on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<String>,
+    /// The storage of a pool disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<crate::pool::Volume>,
 }
 
 impl Disk {
+    /// Whether the disk is in the ISO library.
+    #[must_use]
+    pub fn is_iso(&self) -> bool {
+        self.volume.as_ref().is_some_and(|volume| volume.iso)
+    }
+
     /// The Sanctum hosts that serve the disk. Each of them can change its epoch.
     #[must_use]
     pub fn sans(&self) -> &[String] {
@@ -335,7 +344,7 @@ impl Disk {
 }
 
 /// An account for CHAP.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Account {
     /// CHAP_N.

@@ -61,9 +61,10 @@ pub fn plan(state: &State, seen: &Seen) -> Vec<Command> {
         }
     }
     for name in by_priority(&draft.state) {
-        if draft.commands.len() + 2 >= limits::EACH_MAX || draft.bytes > limits::PLAN_BYTES_MAX {
+        if draft.commands.len() + 3 >= limits::EACH_MAX || draft.bytes > limits::PLAN_BYTES_MAX {
             break;
         }
+        draft.finish_device_change(&name);
         draft.role(&name);
     }
     draft.commands
@@ -149,6 +150,17 @@ impl Draft<'_> {
                 self.decide(Command::Release { node, turn });
             }
             _ => {}
+        }
+    }
+
+    /// Ends a device change whose owner has lost the VM.
+    fn finish_device_change(&mut self, name: &str) {
+        if let Some(change) = self.state.roles[name].abandoned_change() {
+            self.decide(Command::Device {
+                name: name.to_owned(),
+                id: change.id.clone(),
+                step: crate::devices::Step::Finish,
+            });
         }
     }
 
@@ -249,7 +261,8 @@ impl Draft<'_> {
     fn save(&mut self, name: &str) -> bool {
         let standing = &self.state.roles[name];
         let at = standing.at.as_ref().filter(|at| self.is_drained(at.node));
-        let is_still = standing.runs() && standing.moving.is_none();
+        let is_still =
+            standing.runs() && standing.moving.is_none() && standing.changing().is_none();
         let at = at.filter(|_| is_still && standing.keeps_memory());
         let Some((here, epoch)) = at.map(|at| (at.node, at.epoch)) else {
             return false;

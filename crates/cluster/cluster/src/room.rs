@@ -21,8 +21,10 @@ use crate::model::{
 use crate::state::{Standing, State};
 use crate::uplinks::Uplink;
 
+mod extras;
 mod places;
 
+pub use extras::Extra;
 pub use places::meet;
 
 /// What a node can give to virtual machines. Nothing in it changes because they run.
@@ -44,6 +46,9 @@ pub struct Capacity {
     /// Machines cannot start with UEFI there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_uefi: bool,
+    /// Optional hardware that VMs can have there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub extras: BTreeSet<Extra>,
     /// What runs machines, where it is installed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub qemu: Option<Qemu>,
@@ -53,6 +58,9 @@ impl Capacity {
     /// What members of a feature level can read of it.
     #[must_use]
     pub fn for_level(mut self, level: u32) -> Self {
+        if level < crate::POOLS {
+            self.extras.clear();
+        }
         if level < crate::MOVES {
             self.subnets.clear();
             self.without_uefi = false;
@@ -141,6 +149,9 @@ pub enum Obstacle {
     /// Nothing is there to start it with.
     #[error("UEFI firmware is not installed (run `apt-get install ovmf`)")]
     Firmware,
+    /// The node cannot provide optional hardware of the VM.
+    #[error("{}", .0.missing())]
+    Extra(Extra),
     /// Its disks with reservations would be out of reach.
     #[error(
         "QEMU lacks the iSCSI driver that guest reservations require (run `apt-get install qemu-block-extra`)"
@@ -336,6 +347,9 @@ fn lacking(machine: &Machine, capacity: &Capacity, qemu: &Qemu) -> Option<Obstac
     }
     if machine.firmware == Firmware::Uefi && capacity.without_uefi {
         return Some(Obstacle::Firmware);
+    }
+    if let Some(extra) = Extra::of(machine).find(|extra| !capacity.extras.contains(extra)) {
+        return Some(Obstacle::Extra(extra));
     }
     let logs_in = machine.drives.iter().any(|drive| drive.reservations);
     (logs_in && qemu.without_logins).then_some(Obstacle::Initiator)
@@ -695,7 +709,11 @@ impl State {
         let before = self.roles.get(name).map(Standing::wanted);
         let before = before.as_deref().and_then(Role::machine);
         let before = before.filter(|before| before.identity == machine.identity);
-        let latest = (self.settings.feature_level >= crate::OUTAGES).then_some(HARDWARE);
+        let latest = match self.settings.feature_level {
+            crate::POOLS.. => Some(HARDWARE),
+            crate::OUTAGES.. => Some(1),
+            _ => None,
+        };
         machine.hardware = machine
             .hardware
             .or_else(|| before.map_or(latest, |before| before.hardware));
@@ -710,7 +728,11 @@ impl State {
             nodes.filter_map(|node| node.capacity.as_ref()?.qemu.as_ref())
         };
         let nothing = |what: &str| {
+            let mut nodes = possible.iter().filter_map(|id| self.nodes.get(id));
             let why = match qemus().next() {
+                None if nodes.any(|node| node.capacity.is_none() && node.life != Life::Down) => {
+                    "the nodes have not reported their VM capacity yet: try again in a few seconds".to_owned()
+                }
                 None => {
                     "QEMU is not installed on any possible owner: run `apt-get install qemu-system-x86` on each node".to_owned()
                 }

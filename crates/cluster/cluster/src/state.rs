@@ -2,10 +2,12 @@
 
 mod admin;
 mod definitions;
+mod devices;
 mod endings;
 mod maintenance;
 mod moves;
 mod nodes;
+mod pools;
 mod records;
 mod restore;
 mod roles;
@@ -23,6 +25,7 @@ use crate::model::{
     Disk, Epoch, Helper, Kind, Life, Millis, Moving, Network, Node, NodeId, NodeWish, Order,
     Placement, Reached, Resource, Role, Settings, Threshold,
 };
+use crate::pool::{Intent, Pool};
 use crate::uplinks::LinkFaults;
 use crate::{check, limits};
 
@@ -56,6 +59,12 @@ pub struct State {
     pub networks: Vec<Network>,
     /// Cluster disks, by name.
     pub disks: BTreeMap<String, Disk>,
+    /// Pools, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: BTreeMap<String, Pool>,
+    /// Unfinished operations on pool disks, by ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub intents: BTreeMap<String, Intent>,
     /// Secrets, sealed to the nodes, by name.
     pub secrets: BTreeMap<String, String>,
     /// Records that the nodes' management services share, by name.
@@ -110,6 +119,9 @@ pub struct Standing {
     /// What it is made of from its machine's next start on, where that has been changed while it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<BTreeMap<String, Resource>>,
+    /// The current or last device change of its running VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_change: Option<Box<crate::devices::DeviceChange>>,
     /// Where it is.
     pub at: Option<Placement>,
     /// Nodes that were lost with it, and may still have some of it.
@@ -327,6 +339,8 @@ impl State {
             return Err(check::senseless(&self.settings.name, why));
         }
         self.check_maintenance(command)?;
+        self.check_unlocked(command)?;
+        self.check_no_device_change(command)?;
         self.dispatch(at, command)
     }
 
@@ -354,6 +368,7 @@ impl State {
             | Command::Move { .. }
             | Command::Absolve { .. }
             | Command::Test { .. }
+            | Command::Device { .. }
             | Command::Report { .. }
             | Command::End { .. }
             | Command::Off { .. }
@@ -383,6 +398,8 @@ impl State {
             | Command::SetSecret { .. }
             | Command::RemoveSecret { .. }
             | Command::AddDisk { .. }
+            | Command::DeleteDisk { .. }
+            | Command::Pool { .. }
             | Command::RemoveDisk { .. } => self.change_rest(at, command),
             Command::SetMaintenance { .. }
             | Command::WishResource { .. }
@@ -568,9 +585,9 @@ impl State {
     pub fn is_taken(&self, name: &str, host: &str) -> bool {
         let mut nodes = self.nodes.values();
         let helper = self.helpers.get(name).filter(|helper| helper.host != host);
-        let serves = |disk: &crate::model::Disk| disk.is_on(name);
+
         nodes.any(|node| node.name == name && node.host != host && !node.is_vacant())
-            || helper.is_some_and(|one| one.voter.is_some() || self.disks.values().any(serves))
+            || helper.is_some_and(|one| one.voter.is_some() || self.uses_san(name))
     }
 
     /// Who shows one of these certificates has no vote any more.

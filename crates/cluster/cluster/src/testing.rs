@@ -47,6 +47,7 @@ pub(crate) fn capacity(memory: u32) -> Capacity {
         bridges: ["br0".to_owned()].into(),
         subnets: BTreeMap::new(),
         without_uefi: false,
+        extras: [].into(),
         qemu: Some(Qemu {
             release: "7.2.22".to_owned(),
             accelerated: true,
@@ -81,6 +82,7 @@ pub(crate) fn disk(name: &str) -> Disk {
         guests: None,
         gate: None,
         gateways: Vec::new(),
+        volume: None,
         format: None,
     }
 }

@@ -73,6 +73,9 @@ impl State {
         }
         let why = match standing.rests(now) {
             _ if !standing.runs() => "waiting for the VM to start on its current node".to_owned(),
+            _ if standing.changing().is_some() => {
+                "waiting for a device change or disk move".to_owned()
+            }
             Some(left) => format!("next attempt in {} s", left.div_ceil(1000)),
             None => self.lacks(standing, (at.node, to)),
         };

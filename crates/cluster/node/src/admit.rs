@@ -17,6 +17,7 @@
 use cluster::State;
 use cluster::command::{Answer, Command};
 use cluster::model::{Account, Disk, Helper, NodeId};
+use cluster::pool::{Pool, PoolCommand};
 use consensus::VoterId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,6 +27,7 @@ use crate::limits;
 use crate::links::{CallError, Links, Place};
 use crate::member::AskError;
 use crate::node::{Node, NodeError, certify, introduced};
+use crate::pool::PoolGrant;
 use crate::wire::{DiskGrant, DiskGranted, Introduction, Join, Joined, Sealed, bytes, text};
 
 /// Why a host was not taken in.
@@ -246,8 +248,7 @@ pub async fn witness(node: &Node, guest: &Guest) -> Result<String, AdmitError> {
 #[must_use]
 pub fn demotion(state: &State, witness: &str) -> Option<Command> {
     let helper = state.helpers.get(witness)?.clone();
-    let serves = |disk: &Disk| disk.is_on(witness);
-    Some(match state.disks.values().any(serves) {
+    Some(match state.uses_san(witness) {
         true => Command::SetHelper {
             helper: Helper {
                 voter: None,
@@ -344,6 +345,7 @@ pub async fn disk(
         guests,
         gate: Some(guest.introduction.name.clone()),
         gateways: Vec::new(),
+        volume: None,
         format,
     };
     commands.push(Command::AddDisk {
@@ -352,4 +354,37 @@ pub async fn disk(
     });
     node.member().ask(Command::Each { commands }).await?;
     Ok(disk)
+}
+
+/// Adds the pool `remote` of one of our SANs under `name`.
+pub async fn pool(node: &Node, guest: &Guest, name: &str, remote: &str) -> Result<(), AdmitError> {
+    guest.is_for(Purpose::Pool)?;
+    let san = &guest.introduction.name;
+    let pool = Pool {
+        remote: remote.to_owned(),
+        sans: vec![san.clone()],
+    };
+    let (checked, voter) = node.member().voter().look(|state| {
+        (
+            state.check_new_pool(name, &pool),
+            state.helpers.get(san).and_then(|helper| helper.voter),
+        )
+    });
+    checked.map_err(AskError::from)?;
+    let invitation = guest.invitation(node)?;
+    let helper = helper(guest, shown(&invitation), voter);
+    let grant = PoolGrant {
+        name: invitation.name,
+        membership: invitation.membership,
+        tag: crate::jobs::tag(node.cluster()),
+        key: text(&node.keyring().signer_public()),
+        pool: remote.to_owned(),
+    };
+    let () = call(&guest.links, &guest.place, "pool", &grant).await?;
+    let commands = vec![
+        Command::SetHelper { helper },
+        PoolCommand::Add(name.to_owned(), pool).into(),
+    ];
+    node.member().ask(Command::Each { commands }).await?;
+    Ok(())
 }

@@ -158,7 +158,7 @@ pub fn owner(state: &State, role: &str) -> Option<(NodeId, Whereabouts)> {
 }
 
 /// The machine of a role where it runs, and whether it is on its way to another node.
-fn machine(state: &State, role: &str) -> Option<(Place, bool)> {
+pub(crate) fn machine(state: &State, role: &str) -> Option<(Place, bool)> {
     let standing = state.roles.get(role)?;
     let at = standing.at.as_ref()?;
     let mut resources = standing.role.resources.iter();

@@ -1,5 +1,7 @@
 //! What a job needs to know before it is carried out, and the word with the SAN before a disk is taken.
 
+mod attach;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +19,8 @@ use tokio::time::{sleep, timeout};
 use crate::limits;
 use crate::links::{CallError, Place as Whereabouts};
 use crate::node::{Inner, machine_name};
+
+pub use resource::Attached;
 
 /// Whether a placement is this node's, as far as is known here.
 pub(crate) fn is_here(inner: &Inner, role: &str, epoch: Epoch) -> bool {
@@ -217,7 +221,7 @@ fn came_running(inner: &Inner, place: &Place) -> Option<Option<Again>> {
     inner.look(|state| {
         let at = state.roles.get(&place.role)?.at.as_ref()?;
         let came = at.from.is_some() || at.again.is_some();
-        (at.epoch == place.epoch && came).then_some(at.again)
+        (at.epoch == place.epoch && came && at.device_epoch.is_none()).then_some(at.again)
     })
 }
 
@@ -325,7 +329,7 @@ fn identities(state: &State, role: &Role, kind: &Kind) -> BTreeMap<u8, String> {
 /// The orders for a disk, which may be a virtual machine's. Where its guest keeps the reservations, QEMU logs in
 /// itself, by a name for node, machine and LUN: the SAN keeps nodes apart by it, and lets it have one session at a
 /// time. Its account is another one, too, and it has a secret for that name alone: so has whoever takes QEMU over.
-fn disk_orders(
+pub(crate) fn disk_orders(
     inner: &Inner,
     place: &Place,
     disk: Disk,
@@ -382,7 +386,7 @@ pub fn tag(cluster: &str) -> u16 {
 }
 
 /// The SANs that keep a disk's epoch.
-fn whereabouts(state: &State, disk: &Disk) -> Vec<Whereabouts> {
+pub(crate) fn whereabouts(state: &State, disk: &Disk) -> Vec<Whereabouts> {
     let sans = disk.sans().iter().filter_map(|san| state.helpers.get(san));
     sans.filter_map(|san| Whereabouts::of(&san.host, &san.addresses))
         .collect()
@@ -394,8 +398,12 @@ fn machine_id(uuid: &str) -> Option<MachineId> {
 }
 
 /// Has the SAN let this node write a disk, where it is one that can tell its owners apart.
-async fn admit(inner: &Inner, sans: Vec<Whereabouts>, orders: &Orders) -> Result<(), Failed> {
-    let Some(disk) = &orders.disk else {
+pub(crate) async fn admit(
+    inner: &Inner,
+    sans: Vec<Whereabouts>,
+    orders: &Orders,
+) -> Result<(), Failed> {
+    let Some(disk) = orders.disk.as_ref().filter(|_| !orders.is_iso()) else {
         return Ok(());
     };
     let came = came_running(inner, &orders.place);
@@ -433,9 +441,14 @@ async fn admit_writer(
     again: Option<Again>,
 ) -> Result<(), CallError> {
     let writers = Writers::try_from(vec![disk.initiator.clone()]);
+    let hot_plugged = inner.look(|state| {
+        let at = state.roles.get(&orders.place.role)?.at.as_ref()?;
+        at.device_epoch.filter(|_| at.epoch == orders.place.epoch)
+    });
+    let epoch = hot_plugged.unwrap_or(orders.place.epoch);
     let call = Advance {
         lun: disk.disk.identity.clone(),
-        epoch: again.map_or(orders.place.epoch, |again| again.epoch).0,
+        epoch: again.map_or(epoch, |again| again.epoch).0,
         // Its name was checked when it became a node, and the machine's identity when that was defined.
         writers: writers.unwrap_or_default(),
         after: again.map(|again| again.after.0),

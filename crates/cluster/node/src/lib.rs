@@ -5,6 +5,7 @@
 pub mod admit;
 pub mod beat;
 pub mod connector;
+mod devices;
 mod gateways;
 pub mod guests;
 pub mod home;
@@ -19,6 +20,7 @@ mod moves;
 mod networks;
 pub mod node;
 mod once;
+pub mod pool;
 mod portals;
 pub mod pulse;
 pub mod reach;

@@ -131,3 +131,12 @@ pub const PORTALS_MAX: usize = 16;
 
 /// The delay before the SANs are asked again after a change of their portals or gateways.
 pub const PORTALS_AGAIN: Duration = Duration::from_secs(1);
+
+/// How long attaching a disk to a running VM may take.
+pub const DEVICE_ATTACH_TIME: Duration = Duration::from_secs(30);
+/// The pause before a step of a device change is repeated.
+pub const DEVICE_RETRY: Duration = Duration::from_secs(1);
+/// Interval at which the progress of a disk move is committed.
+pub const DEVICE_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// A task stops following a device change that makes no progress for this long. The change continues.
+pub const DEVICE_STALL_TIME: Duration = Duration::from_secs(15 * 60);

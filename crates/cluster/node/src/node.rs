@@ -348,6 +348,7 @@ impl Node {
         let mut tasks = inner.tasks.lock();
         tasks.spawn(moves::run(Arc::clone(&inner), host.clone()));
         tasks.spawn(runner::run(Arc::clone(&inner), host.clone()));
+        tasks.spawn(crate::devices::run(Arc::clone(&inner), host.clone()));
         tasks.spawn(leader::run(Arc::clone(&inner)));
         drop(tasks);
         Ok(Self { inner, host })

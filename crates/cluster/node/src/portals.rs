@@ -24,6 +24,7 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
                 .disks
                 .values()
                 .map(|disk| disk.sans().to_vec())
+                .chain(state.pools.values().map(|pool| pool.sans.clone()))
                 .collect()
         });
         for sans in sets {
@@ -199,7 +200,10 @@ fn differences(
             .disks
             .iter()
             .map(|(name, old)| disks.get(name).unwrap_or(old));
-        if helper.voter.is_none() && !all.any(|disk| disk.is_on(&name)) {
+        if helper.voter.is_none()
+            && !keeps_pool(state, &disks, &name)
+            && !all.any(|disk| disk.is_on(&name))
+        {
             removals.push(Command::RemoveHelper { name });
         } else if state.helpers.get(&name) != Some(&helper) {
             commands.push(Command::SetHelper { helper });
@@ -212,6 +216,14 @@ fn differences(
     commands.extend(removals);
     commands.truncate(cluster::limits::EACH_MAX);
     commands
+}
+
+/// Whether a pool stays on `san`. The pools of `disks` follow their disks' gateways.
+fn keeps_pool(state: &State, disks: &BTreeMap<String, Disk>, san: &String) -> bool {
+    state.pools.iter().any(|(name, pool)| {
+        let mut volumes = disks.values().filter_map(|disk| disk.volume.as_ref());
+        pool.sans.contains(san) && !volumes.any(|volume| volume.pool == *name)
+    })
 }
 
 /// A disk's portals, from one list for each SAN. The lists alternate, because only the first portals get a path.

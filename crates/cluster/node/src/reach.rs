@@ -124,7 +124,11 @@ async fn any_logs_in(inner: &Inner, disk: &str) -> bool {
 }
 
 async fn logs_in(inner: &Inner, name: &str) -> bool {
-    let Some((disk, secret)) = inner.look(|state| {
+    disk_size(inner, name).await.is_some()
+}
+
+async fn disk_size(inner: &Inner, name: &str) -> Option<u64> {
+    let (disk, secret) = inner.look(|state| {
         let disk = state.disks.get(name)?;
         Some((
             disk.clone(),
@@ -132,18 +136,19 @@ async fn logs_in(inner: &Inner, name: &str) -> bool {
                 .as_ref()
                 .and_then(|account| sealed(state, &account.secret)),
         ))
-    }) else {
-        return false;
-    };
+    })?;
     let secret = secret.and_then(|(name, sealed)| opened(inner, &name, &sealed).ok());
     let initiator = inner.initiator();
-    let login = resource::logs_in(&initiator, &disk, secret.as_ref());
-    timeout(limits::LOGIN_PROBE_TIME, login)
-        .await
-        .unwrap_or(false)
+    let login = resource::disk_size(&initiator, &disk, secret.as_ref());
+    timeout(limits::LOGIN_PROBE_TIME, login).await.ok()?
 }
 
 impl crate::node::Node {
+    /// The size that a cluster disk's SAN reports. The disk's owner is not disturbed.
+    pub async fn disk_size(&self, disk: &str) -> Option<u64> {
+        disk_size(&self.inner, disk).await
+    }
+
     /// Whether this node can log in to a cluster disk.
     pub async fn logs_in(&self, disk: &str) -> bool {
         logs_in(&self.inner, disk).await

@@ -48,14 +48,16 @@ impl Host {
         {
             return Ok(capacity.clone());
         }
-        let qemu = match &installed.0 {
-            None => None,
-            Some(Installed { path, .. }) => {
-                let (accelerator, _) = self.0.accelerator(path).await?;
-                Some(capacity::ask(path, accelerator).await?)
+        let capacity = match &installed.0 {
+            None => capacity::of_host(None),
+            Some(qemu) => {
+                let (accelerator, _) = self.0.accelerator(&qemu.path).await?;
+                Capacity {
+                    extras: qemu.extras(accelerator).await?,
+                    ..capacity::of_host(Some(capacity::ask(&qemu.path, accelerator).await?))
+                }
             }
         };
-        let capacity = capacity::of_host(qemu);
         *found = Some((installed, capacity.clone()));
         Ok(capacity)
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use attach::owned::{Claim, Owned, Seen};
+use attach::owned::{Claim, Owned, Seen, Temporary};
 use attach::wanted::Secrets;
 use attach::{Finder, Owner, Proven, Refusal};
 use cluster::Place;
@@ -48,8 +48,8 @@ pub(crate) enum Wait {
     Ended(Instant),
 }
 
-/// Whether this host can log in to a cluster disk's target and finds the disk there.
-pub async fn logs_in(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> bool {
+/// The size of a cluster disk, if this host can log in to its target and finds the disk there.
+pub async fn disk_size(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> Option<u64> {
     static FINDER: LazyLock<Finder> = LazyLock::new(Finder::default);
     let proven = Proven {
         user: disk.chap.as_ref().map(|account| account.user.clone()),
@@ -63,10 +63,11 @@ pub async fn logs_in(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> b
         .luns(initiator, &disk.target, &disk.portals, &proven)
         .await;
     // A gateway without Ceph still identifies the LUN, but reports no size.
-    luns.is_ok_and(|luns| {
-        luns.iter()
-            .any(|lun| lun.identity == disk.identity && lun.size.is_some())
-    })
+    luns.ok()?
+        .iter()
+        .filter(|lun| lun.identity == disk.identity)
+        .find_map(|lun| lun.size)
+        .map(|(bytes, _)| bytes)
 }
 
 impl Disks {
@@ -118,7 +119,61 @@ impl Disks {
     }
 }
 
+/// A cluster disk that a task has attached. It is detached when this is dropped or the service dies.
+#[derive(Debug)]
+pub struct Attached {
+    disk: Temporary,
+    export: String,
+    _directory: tempfile::TempDir,
+}
+
+impl Attached {
+    /// The NBD socket.
+    #[must_use]
+    pub fn socket(&self) -> &Path {
+        self.disk.socket()
+    }
+
+    /// The name of the NBD export.
+    #[must_use]
+    pub fn export(&self) -> &str {
+        &self.export
+    }
+
+    /// Makes all writes durable, and detaches the disk.
+    ///
+    /// # Errors
+    /// Writes may have been lost since the disk was attached.
+    pub async fn finish(self) -> Result<(), Trouble> {
+        Ok(self.disk.finish().await?)
+    }
+}
+
 impl Host {
+    /// Attaches a disk outside any role.
+    ///
+    /// # Errors
+    /// The SAN is unreachable, or another host has the disk.
+    pub async fn attach(&self, orders: &Orders, read_only: bool) -> Result<Attached, Trouble> {
+        let (mut claim, secrets) = claim(orders)?;
+        (claim.machine, claim.temporary) = (true, true);
+        claim.read_only |= read_only;
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let directory = tempfile::Builder::new()
+            .prefix("task-")
+            .permissions(private)
+            .tempdir_in(&self.0.directory);
+        let directory = directory.map_err(Trouble::Record)?;
+        let disk = Owned::new(directory.path().to_owned(), self.0.disks.program.clone());
+        Ok(Attached {
+            disk: disk
+                .attach_temporary(&claim, secrets, orders.patience)
+                .await?,
+            export: claim.id,
+            _directory: directory,
+        })
+    }
+
     /// The roles that have left this host while something still uses their disk, each with that user.
     pub async fn leftovers(&self) -> BTreeMap<String, String> {
         let disks = &self.0.disks;
@@ -195,6 +250,8 @@ fn claim(orders: &Orders) -> Result<(Claim, Secrets), Trouble> {
         machine: more.machine,
         gated: disk.gate.is_some(),
         timeout: more.timeout.unwrap_or(cluster::limits::DISK_TIMEOUT),
+        read_only: orders.is_iso(),
+        temporary: false,
     };
     Ok((claim, secrets))
 }
@@ -212,6 +269,7 @@ pub(crate) async fn take(orders: &Orders, disks: &Disks) -> Result<PathBuf, Trou
     }
     let device = match disk.look(epoch(place)).await {
         Ok(device) => device,
+        Err(_) if orders.is_iso() => see(orders, disks).await?,
         Err(_) => {
             let (claim, secrets) = claim(orders)?;
             let claimed = disk.claim(&claim, secrets, orders.patience).await?;
@@ -265,7 +323,9 @@ pub(crate) async fn see(orders: &Orders, disks: &Disks) -> Result<PathBuf, Troub
     let disk = disks.disk(&orders.place);
     let seen = disk.see(&claim, secrets, orders.patience).await?;
     let socket = seen.socket().to_owned();
-    disks.seen.lock().insert(orders.place.clone(), seen);
+    if !claim.read_only {
+        disks.seen.lock().insert(orders.place.clone(), seen);
+    }
     Ok(socket)
 }
 

@@ -184,7 +184,30 @@ impl Family {
     }
 
     /// Starts its first process.
-    pub(crate) fn start(&self, mut command: Command, log: &Path) -> Result<(), Trouble> {
+    pub(crate) fn start(&self, command: Command, log: &Path) -> Result<(), Trouble> {
+        Self::spawn(command, log, &self.note)
+    }
+
+    /// Starts a second process, which serves the first and is killed with it.
+    pub(crate) fn start_companion(&self, command: Command, log: &Path) -> Result<(), Trouble> {
+        Self::spawn(command, log, &self.companion_note())?;
+        if let Some(companion) = self.companion() {
+            // Reaps the process.
+            tokio::spawn(companion.ended());
+        }
+        Ok(())
+    }
+
+    /// The second process, whether it lives or not.
+    pub(crate) fn companion(&self) -> Option<Process> {
+        serde_json::from_slice(&fs::read(self.companion_note()).ok()?).ok()
+    }
+
+    fn companion_note(&self) -> PathBuf {
+        self.note.with_added_extension("~companion")
+    }
+
+    fn spawn(mut command: Command, log: &Path, path: &Path) -> Result<(), Trouble> {
         let mut run = || -> io::Result<()> {
             let file = log::open(log)?;
             let child = command.stdout(file.try_clone()?).stderr(file).spawn()?;
@@ -192,7 +215,7 @@ impl Family {
             let first = Process::of(pid).ok_or(io::ErrorKind::NotFound)?;
             // Without the note it would not be known for the first one, and be ended.
             let note = serde_json::to_vec(&first).map_err(io::Error::other)?;
-            fs::write(&self.note, note)
+            fs::write(path, note)
         };
         run().map_err(|source| Trouble::Run {
             program: command.get_program().to_string_lossy().into_owned(),
@@ -235,6 +258,7 @@ impl Family {
         }
         // There may be none.
         let _ = fs::remove_file(&self.note);
+        let _ = fs::remove_file(self.companion_note());
         if let Some(own) = &self.cgroup {
             let _ = fs::remove_dir(own);
         }

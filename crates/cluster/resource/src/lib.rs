@@ -87,7 +87,7 @@ mod usage;
 mod wall;
 
 pub use cluster::Place;
-pub use disk::logs_in;
+pub use disk::{Attached, disk_size};
 pub use host::{Host, HostError, Options};
 pub use machine::is_guest_tap;
 pub use moves::Sent;

@@ -91,3 +91,18 @@ pub const NOTES_MAX: usize = 64;
 
 /// Characters of the report of what still uses a disk.
 pub const LEFTOVER_CHARS_MAX: usize = 200;
+
+/// How long a guest may take to release a disk or NIC.
+pub const UNPLUG_TIME: Duration = Duration::from_secs(30);
+/// Interval between unplug requests, which a booting guest misses.
+pub const UNPLUG_REPEAT: Duration = Duration::from_secs(6);
+/// Interval between checks of a device change.
+pub const DEVICE_POLL: Duration = Duration::from_millis(200);
+/// How long a device change waits for other requests to the VM.
+pub const DEVICE_QUEUE_TIME: Duration = Duration::from_secs(60);
+/// How long a node may take to notice that a disk has grown.
+pub const DEVICE_GROWTH_TIME: Duration = Duration::from_secs(30);
+/// Interval between checks of the destination of a disk move.
+pub const MOVE_TARGET_POLL: Duration = Duration::from_secs(1);
+/// A disk move fails after its destination has had no path for this long. Guest writes wait meanwhile.
+pub const MOVE_TARGET_OUTAGE: Duration = Duration::from_secs(5);

@@ -1,6 +1,8 @@
 //! Virtual machines: a QEMU for each, in a control group, as a user and with a directory of its own.
 
-use std::collections::BTreeMap;
+pub(crate) mod devices;
+mod platform;
+
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -8,35 +10,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::Place;
-use cluster::machine::{Bus, Firmware, Machine};
+use cluster::machine::Machine;
 use qmp::command::{QueryStatus, Quit, RunState, RunStatus};
-use rustix::io::Errno;
-use rustix::net::netdevice::name_to_index;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tokio::time::timeout;
 use vm::capacity;
 use vm::firewall::Migration;
-use vm::firmware::Files;
 use vm::guest::{ANNOUNCEMENT, shut_down};
 use vm::limits::{QEMU_MEMORY_MAX, QEMU_THREADS_MAX};
 use vm::memory::{Back, Whose};
 use vm::moves::{MoveError, Stand};
 use vm::setup::sockets;
-use vm::user::{User, prlimit_arguments};
-use vm::{Accelerator, Monitor, Served, Setup, Uefi, growth, memory, moves};
+use vm::user::User;
+use vm::{Accelerator, Monitor, Served, Setup, growth, memory, moves};
 
 use crate::host::Shared;
 use crate::moves::stir;
-use crate::tool::{self, Tool};
+use crate::tool;
 use crate::{Trouble, limits, passed, program, wall};
 
 /// The socket of the disk for its memory.
 const MEMORY: &str = "memory.sock";
-
-/// The socket of a drive's disk.
-fn disk_socket(number: u8) -> String {
-    format!("disk{number}.sock")
-}
 
 /// A virtual machine of a role.
 #[derive(Clone, Copy, Debug)]
@@ -158,6 +151,7 @@ impl<'a> Guest<'a> {
                 Some(Accelerator::Kvm) => capacity::of_host(None).maker,
                 _ => String::new(),
             },
+            secure_boot: self.machine.secure_boot,
             paused: false,
         };
         Some((served, whose))
@@ -190,8 +184,6 @@ impl<'a> Guest<'a> {
                 (record.paused, record.idle) = (false, false);
             })?;
             let qemu = tool::find("qemu-system-x86_64", "qemu-system-x86")?;
-            let bounds = tool::find("prlimit", "util-linux")?;
-            let becomes = tool::find("setpriv", "util-linux")?;
             let directory = self.directory(host);
             let made = DirBuilder::new().mode(0o700).create(&directory);
             let user = self.user();
@@ -199,10 +191,7 @@ impl<'a> Guest<'a> {
             owned.map_err(|error| unusable(&directory, &error))?;
             let (taps, ()) = tokio::try_join!(self.plug(), disks)?;
             let (accelerator, groups) = host.accelerator(&qemu).await?;
-            let uefi = match self.machine.firmware {
-                Firmware::Bios => None,
-                Firmware::Uefi => Some(self.uefi(host, &directory, arrives).await?),
-            };
+            let uefi = self.uefi(host, arrives).await?;
             let setup = Setup {
                 name: &self.place.role,
                 machine: self.machine,
@@ -213,12 +202,11 @@ impl<'a> Guest<'a> {
                 accelerator,
                 arrives,
             };
-            let mut command = family.command(&bounds);
-            command.args(prlimit_arguments()).arg(&becomes);
+            let mut command = self.confined(host, &qemu, &groups)?;
             let memory = u64::from(self.machine.memory) + QEMU_MEMORY_MAX;
             family.bound(memory << 20, QEMU_THREADS_MAX);
-            command.args(user.setpriv_arguments(&groups)).arg(&qemu);
-            command.args(setup.arguments()).current_dir(&directory);
+            command.args(setup.arguments());
+            command.stdin(self.start_tpm(host, arrives).await?);
             family.start(command, &host.log(self.place))?;
             // Until this function has returned nothing of a guest gets to QEMU that could take it over.
             let listens = self.monitor(host, sockets::MONITOR);
@@ -292,7 +280,7 @@ impl<'a> Guest<'a> {
         }
         for card in &self.machine.cards {
             // Where one is left, so is the directory: the next try takes both away.
-            unplug(&self.tap(card.number)).await?;
+            devices::unplug(&self.tap(card.number)).await?;
         }
         // It is nobody's any more, whether or not this is done.
         let _ = wall::lower(self.user()).await;
@@ -308,6 +296,7 @@ impl<'a> Guest<'a> {
     /// is lost.
     pub(crate) async fn look(self, host: &Shared, thorough: bool) -> Result<(), Trouble> {
         program::alive(host, self.place)?;
+        self.check_tpm(host)?;
         if thorough {
             self.enclose_again(host).await;
             self.plug_again(host).await;
@@ -375,100 +364,6 @@ impl<'a> Guest<'a> {
     pub(crate) const fn user(self) -> User {
         User::of(self.place.epoch)
     }
-
-    /// The sockets of its disks, under names in its directory: to those that they have only root gets.
-    fn disks(self, host: &Shared, directory: &Path) -> Result<BTreeMap<u8, Served>, Trouble> {
-        if let Some(on) = &self.machine.memory_on {
-            self.disk(host, directory, on, MEMORY.to_owned())?;
-        }
-        let drives = self.machine.drives.iter();
-        let drives = drives.filter(|drive| !drive.reservations).map(|drive| {
-            let served = self.disk(host, directory, &drive.on, disk_socket(drive.number))?;
-            Ok((drive.number, served))
-        });
-        drives.collect()
-    }
-
-    /// Where QEMU finds those that can grow.
-    fn served(self) -> BTreeMap<u8, Served> {
-        let drives = self.machine.drives.iter();
-        let drives = drives.filter(|drive| !drive.reservations && drive.bus != Bus::Optical);
-        let disks = drives.map(|drive| {
-            let (socket, export) = (disk_socket(drive.number), self.export(&drive.on));
-            (drive.number, Served { socket, export })
-        });
-        disks.collect()
-    }
-
-    fn disk(
-        self,
-        host: &Shared,
-        directory: &Path,
-        on: &str,
-        socket: String,
-    ) -> Result<Served, Trouble> {
-        let path = directory.join(&socket);
-        let served = host.records.device(self.place, on)?;
-        let lent = self.user().share_socket(&served, &path);
-        lent.map_err(|error| unusable(&path, &error))?;
-        let export = self.export(on);
-        Ok(Served { socket, export })
-    }
-
-    /// Gets UEFI ready for it.
-    async fn uefi(self, host: &Shared, directory: &Path, arrives: bool) -> Result<Uefi, Trouble> {
-        let files = Files::find().ok_or(Trouble::Missing {
-            tool: "UEFI firmware for VMs",
-            package: "ovmf",
-        })?;
-        let variables = self.machine.variables.as_ref();
-        let socket = || "variables.sock".to_owned();
-        let disk = variables.map(|on| self.disk(host, directory, on, socket()));
-        Ok(files.prepare(directory, disk.transpose()?, arrives).await?)
-    }
-
-    /// The number of one of its optical drives.
-    pub(crate) fn optical(self, number: u8) -> Result<u8, Trouble> {
-        let mut drives = self.machine.drives.iter();
-        let is_it = drives.any(|drive| drive.number == number && drive.bus == Bus::Optical);
-        let why =
-            || format!("the VM has no CD-ROM drive with number {number}: check `sanctum vm show`");
-        is_it
-            .then_some(number)
-            .ok_or_else(|| Trouble::Senseless(why()))
-    }
-
-    pub(crate) fn tap(self, number: u8) -> String {
-        format!("vm{}n{number}", self.place.epoch)
-    }
-
-    /// Reconnects NICs whose bridge was deleted and created again, as by `ifdown` and `ifup`.
-    async fn plug_again(self, host: &Shared) {
-        let interfaces = host.net.interfaces().await.unwrap_or_default();
-        for card in &self.machine.cards {
-            let tap = self.tap(card.number);
-            if interfaces
-                .iter()
-                .any(|one| one.name == tap && one.master.is_none())
-                && let Err(error) = ip(&["link", "set", &tap, "master", &card.bridge, "up"]).await
-            {
-                tracing::warn!(place = %self.place, %error, "cannot reconnect a NIC to its bridge");
-            }
-        }
-    }
-
-    /// Makes an interface for each of its cards, and plugs it into the card's bridge.
-    async fn plug(self) -> Result<BTreeMap<u8, String>, Trouble> {
-        let mut taps = BTreeMap::new();
-        for card in &self.machine.cards {
-            let tap = self.tap(card.number);
-            let user = self.user().id().to_string();
-            ip(&["tuntap", "add", "dev", &tap, "mode", "tap", "user", &user]).await?;
-            ip(&["link", "set", &tap, "master", &card.bridge, "up"]).await?;
-            taps.insert(card.number, tap);
-        }
-        Ok(taps)
-    }
 }
 
 /// Whether an interface has the name that the NICs of our virtual machines get: `vm`, the epoch, `n`, the number.
@@ -484,26 +379,6 @@ pub fn is_guest_tap(name: &str) -> bool {
 pub(crate) fn is_paused(host: &Shared, place: &Place) -> bool {
     let record = host.records.get(place);
     record.is_some_and(|record| record.paused)
-}
-
-/// Takes a card's interface away, where there is one.
-async fn unplug(tap: &str) -> Result<(), Trouble> {
-    match ip(&["link", "delete", tap]).await {
-        Err(error) if is_interface(tap) => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Whether there is an interface with this name, or may be one.
-fn is_interface(name: &str) -> bool {
-    let flags = SocketFlags::CLOEXEC;
-    let socket = socket_with(AddressFamily::UNIX, SocketType::DGRAM, flags, None);
-    socket.and_then(|socket| name_to_index(&socket, name)) != Err(Errno::NODEV)
-}
-
-async fn ip(words: &[&str]) -> Result<(), Trouble> {
-    let tool = Tool::new("ip", "iproute2")?.args(words);
-    tool.run(limits::LOOK_TIME).await.map(drop)
 }
 
 fn unusable(path: &Path, error: &io::Error) -> Trouble {

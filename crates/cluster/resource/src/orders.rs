@@ -66,6 +66,18 @@ pub struct DiskOrders {
     pub chap_secret: Option<Secret>,
 }
 
+impl Orders {
+    /// Whether this is a disk of the ISO library, which is read-only and not fenced.
+    #[must_use]
+    pub fn is_iso(&self) -> bool {
+        let volume = self
+            .disk
+            .as_ref()
+            .and_then(|orders| orders.disk.volume.as_ref());
+        volume.is_some_and(|volume| volume.iso)
+    }
+}
+
 /// Asks the cluster whether a placement still holds.
 pub trait Confirm: Send + Sync {
     /// Whether a majority has just said so.

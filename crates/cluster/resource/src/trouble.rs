@@ -107,6 +107,10 @@ pub enum Trouble {
     #[error(transparent)]
     Firmware(#[from] FirmwareError),
 
+    /// A VM's TPM does not work.
+    #[error(transparent)]
+    Tpm(#[from] vm::tpm::TpmError),
+
     /// The memory of a virtual machine that was off.
     #[error(transparent)]
     Memory(#[from] MemoryError),
@@ -273,7 +277,13 @@ impl Trouble {
             | Self::Damaged { .. }
             | Self::Occupied { .. }
             | Self::NoSystemd
-            | Self::Firmware(FirmwareError::Occupied)
+            | Self::Firmware(
+                FirmwareError::Occupied
+                | FirmwareError::Keys
+                | FirmwareError::Missing
+                | FirmwareError::NoSecureBoot,
+            )
+            | Self::Tpm(vm::tpm::TpmError::Unsuitable)
             | Self::Memory(MemoryError::Occupied | MemoryError::Unfit(_))
             | Self::NoUser(_) => true,
             Self::Disk { lasting, .. } | Self::Unit { lasting, .. } => *lasting,

@@ -68,6 +68,8 @@ impl Host {
             owner: Owner(wish.key),
             machine: wish.machine,
             gated: false,
+            read_only: false,
+            temporary: false,
             timeout: 10,
         };
         let within = Duration::from_secs_f64(wish.within);

@@ -71,17 +71,26 @@ pub struct Claim {
     pub gated: bool,
     /// Seconds for which I/O waits while no path works. After that the disk has failed.
     pub timeout: u32,
+    /// The NBD export refuses writes. Such a disk is only [seen](Owned::see) and never reserved, so any number of
+    /// attachments can share it. It stays attached when its [`Seen`] is dropped.
+    pub read_only: bool,
+    /// For [`Owned::attach_temporary`]: the process ends with the service, and deletes its directory.
+    pub temporary: bool,
 }
 
 impl Claim {
     fn wanted(&self, arrives: bool) -> Result<Wanted, String> {
         // Another nexus than that of an attachment of the same LUN, which would end its sessions.
-        let seed = format!(
+        let mut seed = format!(
             "{}\n{}\n{}\ncluster",
             self.initiator,
             self.target.to_lowercase(),
             self.lun
         );
+        if self.read_only || self.temporary {
+            // One host can have several of these for a LUN.
+            seed.push_str(&self.id);
+        }
         Ok(Wanted {
             version: wanted::VERSION,
             id: self.id.clone(),
@@ -103,6 +112,8 @@ impl Claim {
             owner: Some(self.owner),
             arrives,
             gated: self.gated,
+            read_only: self.read_only,
+            temporary: self.temporary,
         })
     }
 }
@@ -127,7 +138,7 @@ impl Claimed {
     ///
     /// # Errors
     /// Why there is none; nothing of it is left then.
-    pub async fn raise(self) -> Result<PathBuf, Refusal> {
+    pub async fn raise(&self) -> Result<PathBuf, Refusal> {
         let raises = async {
             self.process.say(&Word::Go).await?;
             self.process.hear().await
@@ -183,6 +194,39 @@ impl Seen {
     }
 }
 
+/// The NBD socket of a disk that a task uses. The disk is detached when this is dropped or the service dies.
+#[derive(Debug)]
+pub struct Temporary {
+    process: Talk,
+    socket: PathBuf,
+    timeout: Duration,
+}
+
+impl Temporary {
+    /// The socket.
+    #[must_use]
+    pub fn socket(&self) -> &Path {
+        &self.socket
+    }
+
+    /// Makes all writes durable, and detaches the disk.
+    ///
+    /// # Errors
+    /// Writes may have been lost since the disk was attached.
+    pub async fn finish(self) -> Result<(), Refusal> {
+        let finishes = async {
+            self.process.say(&Word::Finish).await?;
+            self.process.hear().await
+        };
+        match timeout(self.timeout, finishes).await {
+            Ok(Ok(Word::Finished)) => Ok(()),
+            Ok(Ok(Word::Refused(refusal))) => Err(refusal),
+            Ok(_) => Err(failed("the disk's attach process exited", "try again")),
+            Err(_) => Err(late("flushing", self.timeout)),
+        }
+    }
+}
+
 fn late(what: &str, within: Duration) -> Refusal {
     failed(
         format!("{what} the disk timed out after {} s", within.as_secs()),
@@ -190,7 +234,7 @@ fn late(what: &str, within: Duration) -> Refusal {
     )
 }
 
-fn failed(what: impl Into<String>, next_step: impl Into<String>) -> Refusal {
+pub(crate) fn failed(what: impl Into<String>, next_step: impl Into<String>) -> Refusal {
     Refusal {
         what: what.into(),
         next_step: next_step.into(),
@@ -263,6 +307,31 @@ impl Owned {
             Ok(_) => Err(self.died()),
             Err(_) => Err(late("connecting to", within)),
         }
+    }
+
+    /// Attaches the disk of a [temporary](Claim::temporary) claim.
+    ///
+    /// # Errors
+    /// The SAN is unreachable, or another host has the disk.
+    pub async fn attach_temporary(
+        &self,
+        claim: &Claim,
+        secrets: Secrets,
+        within: Duration,
+    ) -> Result<Temporary, Refusal> {
+        let (socket, process) = if claim.read_only {
+            let seen = self.see(claim, secrets, within).await?;
+            (seen.socket, seen.process)
+        } else {
+            let claimed = self.claim(claim, secrets, within).await?;
+            (claimed.raise().await?, claimed.process)
+        };
+        let timeout = within + Duration::from_secs(claim.timeout.into());
+        Ok(Temporary {
+            process,
+            socket,
+            timeout,
+        })
     }
 
     /// Starts a process; our end of its standard input. Blocks.

@@ -26,6 +26,7 @@
 //! - *Killed between the loop device and the note of it*: the successor finds it by its file.
 
 mod claim;
+mod guarded;
 mod host;
 mod serve;
 pub(crate) mod start;
@@ -89,6 +90,15 @@ fn failed(what: &'static str) -> impl FnOnce(io::Error) -> ProcessError {
     move |source| ProcessError::Directory { what, source }
 }
 
+/// Deletes the directory of a temporary attachment, which a killed service cannot do.
+struct RemoveOnExit<'a>(&'a Path);
+
+impl Drop for RemoveOnExit<'_> {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(self.0);
+    }
+}
+
 /// Runs an attach process on its directory, until it is told to stop.
 ///
 /// # Errors
@@ -105,6 +115,7 @@ pub fn run(directory: &Path) -> Result<(), ProcessError> {
     refuse_fenced(directory)?;
     let (hand_in, device) = handed_in()?;
     let wanted = Wanted::read(directory).map_err(failed("cannot read attachment.json"))?;
+    let _cleanup = wanted.temporary.then(|| RemoveOnExit(directory));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -24,6 +24,10 @@ pub(crate) enum Word {
     Go,
     /// The block device is there.
     Raised(PathBuf),
+    /// Flush and detach a temporary disk.
+    Finish,
+    /// All writes to the temporary disk are durable.
+    Finished,
     /// It came to nothing.
     Refused(Refusal),
 }

@@ -62,6 +62,12 @@ pub struct Wanted {
     /// Its SAN lets nobody write but whom the cluster names there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub gated: bool,
+    /// See [`Claim::read_only`](crate::owned::Claim::read_only).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// See [`Claim::temporary`](crate::owned::Claim::temporary).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub temporary: bool,
 }
 
 impl Wanted {
@@ -90,6 +96,8 @@ impl Wanted {
             owner: None,
             arrives: false,
             gated: false,
+            read_only: false,
+            temporary: false,
         }
     }
 

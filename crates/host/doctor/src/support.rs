@@ -17,7 +17,7 @@ const PROGRAMS: [(&str, &str); 9] = [
     ("os-release", "cat /etc/os-release"),
     (
         "packages",
-        "dpkg-query --show sanctum* qemu-system* samba resource-agents",
+        "dpkg-query --show sanctum* qemu-system* ovmf swtpm samba resource-agents",
     ),
     ("memory", "cat /proc/loadavg /proc/meminfo"),
     ("addresses", "ip -statistics address"),

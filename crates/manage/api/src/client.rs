@@ -12,7 +12,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{RequestBuilder, Url};
 use rustls::{ClientConfig, RootCertStore};
@@ -25,6 +25,7 @@ use crate::limits;
 use crate::operations::{Method, Operation};
 use crate::path::url_of;
 use crate::request::Change;
+use crate::vm_images::{ChunkQuery, Upload};
 use crate::{Code, Problem, Secret};
 
 pub use pass::Passed;
@@ -218,6 +219,21 @@ impl Client {
     /// The cluster as this host sees it.
     pub async fn cluster(&self) -> Result<ClusterView, ClientError> {
         self.cluster_view(&ClusterQuery::default()).await
+    }
+
+    /// Sends the next chunk of an upload.
+    pub async fn upload_chunk(
+        &self,
+        upload: &str,
+        offset: u64,
+        data: Vec<u8>,
+    ) -> Result<Upload, ClientError> {
+        let operation = crate::operations::table::vm_images::upload_chunk();
+        let url = with_query(url_of(operation.path, &[upload]), &ChunkQuery { offset });
+        let request = self
+            .request(operation.method, &url)?
+            .header(CONTENT_TYPE, "application/octet-stream");
+        self.send(request.body(data)).await
     }
 
     /// The URL of an operation, with this client's [`Change`] unless the operation is read-only.

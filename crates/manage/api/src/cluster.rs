@@ -72,6 +72,8 @@ pub enum TokenPurpose {
     Witness,
     /// Add a LUN of this host to a cluster.
     Disk,
+    /// Grant a pool of this host to a cluster.
+    Pool,
 }
 
 impl From<TokenPurpose> for trust::Purpose {
@@ -81,6 +83,7 @@ impl From<TokenPurpose> for trust::Purpose {
             TokenPurpose::Validate => Self::Validate,
             TokenPurpose::Witness => Self::Witness,
             TokenPurpose::Disk => Self::Disk,
+            TokenPurpose::Pool => Self::Pool,
         }
     }
 }
@@ -466,6 +469,15 @@ pub struct ClusterDiskView {
     /// All gateways that enforce the epoch, if the disk has several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<String>,
+    /// The pool of the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// Size of a pool disk in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+    /// The disk is in the ISO library.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub iso: bool,
     /// The portals through which nodes attach the disk.
     #[serde(default)]
     pub portals: Vec<SocketAddr>,

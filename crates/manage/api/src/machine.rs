@@ -4,9 +4,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+mod creation;
+
 pub use cluster::guest::{Ask, Ending, Guest, GuestState, Inside, Journey, Phase, Progress, Waits};
-pub use cluster::machine::{Bus, Card, Drive, Firmware, Mac, Machine};
+pub use cluster::machine::{Bus, Card, Drive, Firmware, Mac, Machine, NicModel};
 pub use cluster::room::BASELINE;
+pub use creation::{CLOUD_INIT_BYTES_MAX, CloudInit, NewVm, NewVmClone, Os, VmTemplate};
 
 use crate::cluster::RoleText;
 
@@ -172,6 +175,12 @@ pub struct NewCard {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub address: Option<Mac>,
+    /// Emulated device. Default: `e1000e` with a Windows preset, otherwise `virtio`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<NicModel>,
+    /// VLAN tag, 1 to 4094.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
 }
 
 /// Processors of a machine of which nothing is said.

@@ -235,6 +235,11 @@ fn described(
         described["requestBody"] =
             json!({ "required": true, "content": { "application/json": { "schema": schema } } });
     }
+    if operation.binary_body {
+        let bytes = json!({ "schema": { "type": "string", "format": "binary" } });
+        described["requestBody"] =
+            json!({ "required": true, "content": { "application/octet-stream": bytes } });
+    }
     described
 }
 

@@ -68,6 +68,8 @@ pub struct Operation {
     pub about: &'static str,
     /// The request's body.
     pub body: Option<Shape>,
+    /// Whether the body is raw bytes instead of JSON.
+    pub binary_body: bool,
     /// Query parameters that it shares with other operations: [`Change`] or [`Page`].
     pub shared_query: Option<Shape>,
     /// Its own query parameters.
@@ -92,6 +94,7 @@ impl Operation {
             least: Some(UserRole::Administrator),
             about: "",
             body: None,
+            binary_body: false,
             shared_query: None,
             query: None,
             read_only: matches!(method, Method::Get),
@@ -148,6 +151,13 @@ impl Operation {
     const fn takes<T: JsonSchema>(self) -> Self {
         Self {
             body: Some(shape::<T>),
+            ..self
+        }
+    }
+
+    const fn takes_bytes(self) -> Self {
+        Self {
+            binary_body: true,
             ..self
         }
     }

@@ -36,6 +36,9 @@ struct Inner {
     certificate: Arc<Certificate>,
     creation: crate::creation::Tracker,
     exports: Exports,
+    pools: crate::pool_state::State,
+    uploads: crate::vm_images::Uploads,
+    pool_monitor: pool_ops::Monitor,
     repeats: Once,
     schedules: crate::schedule_state::State,
     usage: Arc<monitoring::history::Store>,
@@ -55,6 +58,9 @@ impl App {
             certificate: Arc::default(),
             creation: crate::creation::Tracker::default(),
             exports: Exports::default(),
+            pools: crate::pool_state::State::default(),
+            uploads: crate::vm_images::Uploads::default(),
+            pool_monitor: pool_ops::Monitor::default(),
             repeats: Once::default(),
             schedules: crate::schedule_state::State::new(),
             usage: Arc::default(),
@@ -115,6 +121,26 @@ impl App {
     /// Last runs of the schedules.
     pub(crate) fn schedules(&self) -> &crate::schedule_state::State {
         &self.0.schedules
+    }
+
+    /// Work in progress on this SAN's pools.
+    pub(crate) fn pools(&self) -> &crate::pool_state::State {
+        &self.0.pools
+    }
+
+    /// Uploaded images.
+    pub(crate) fn uploads(&self) -> &crate::vm_images::Uploads {
+        &self.0.uploads
+    }
+
+    /// The last survey of the cluster's pools.
+    pub(crate) fn pool_monitor(&self) -> &pool_ops::Monitor {
+        &self.0.pool_monitor
+    }
+
+    /// Watches the cluster's pools until the future is dropped.
+    pub async fn follow_pools(self) {
+        Box::pin(self.pool_monitor().follow(self.cluster())).await;
     }
 
     pub(crate) fn validator(&self) -> &Validator {

@@ -190,9 +190,14 @@ fn disks(state: &State) -> Vec<ClusterDiskView> {
             unit: format!("{} LUN {}", disk.target, disk.lun),
             identity: disk.identity.clone(),
             role: role.map(ToOwned::to_owned),
-            owner: at.map(|at| state.node_name(at.node)),
+            owner: at
+                .filter(|_| !disk.is_iso())
+                .map(|at| state.node_name(at.node)),
             san: disk.gate.clone(),
             gateways: disk.gateways.clone(),
+            pool: disk.volume.as_ref().map(|volume| volume.pool.clone()),
+            size: disk.volume.as_ref().map(|volume| volume.size),
+            iso: disk.is_iso(),
             portals: disk.portals.clone(),
         }
     };

@@ -5,9 +5,10 @@ mod alerts;
 mod backups;
 mod branch;
 mod chap;
-mod cluster;
+pub(crate) mod cluster;
+pub(crate) mod cluster_pools;
 mod device_owner;
-mod devices;
+pub(crate) mod devices;
 mod discovery;
 mod disks;
 mod events;
@@ -24,6 +25,7 @@ mod maintenance;
 mod metrics;
 mod openapi;
 mod policy;
+mod pools;
 mod portals;
 mod recovery;
 mod schedules;
@@ -37,6 +39,10 @@ mod targets;
 mod tasks;
 mod users;
 mod validation;
+mod vm_backups;
+mod vm_devices;
+mod vm_images;
+mod vm_lifecycle;
 
 use api::people::UserRole;
 use api::{Code, Problem};
@@ -55,6 +61,11 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(folder::routes())
         .merge(maintenance::routes())
         .merge(recovery::routes())
+        .merge(vm_backups::routes())
+        .merge(vm_images::routes())
+        .merge(vm_lifecycle::routes())
+        .merge(vm_devices::routes())
+        .merge(cluster_pools::routes())
         .merge(validation::routes())
         .wrap(|router| router.layer(from_fn(run_to_completion)).layer(record));
     let branch = branch::routes().wrap(|router| router.layer(from_fn(run_to_completion)));
@@ -79,6 +90,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(openapi::routes())
         .merge(policy::routes())
         .merge(portals::routes())
+        .merge(pools::routes())
         .merge(schedules::routes())
         .merge(sessions::routes())
         .merge(settings::routes())

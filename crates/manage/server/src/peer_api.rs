@@ -3,8 +3,11 @@
 mod activity;
 pub(crate) mod disk_grant;
 mod history;
+mod vm_backups;
 mod vm_console;
 mod vm_snapshot;
+
+mod pools;
 
 use std::net::SocketAddr;
 
@@ -78,6 +81,8 @@ pub(crate) fn router(machine: PeerState) -> Router {
             get(vm_console::give),
         )
         .route("/clusters/{cluster}/screens/{epoch}", get(vm_console::give))
+        .merge(pools::routes())
+        .merge(vm_backups::routes())
         .layer(DefaultBodyLimit::max(
             node::consensus::limits::MESSAGE_BYTES_MAX,
         ));

@@ -22,6 +22,7 @@
 //! | [`command`] | a type for each command that we use, with the type of its answer |
 //! | [`migration`] | everything about moves |
 //! | [`job`] | work that goes on after its command is answered: what is needed to keep a machine's memory on a disk |
+//! | [`device`] | hot-plug and disk mirroring |
 //! | [`stats`] | I/O statistics of drives |
 //! | [`agent`] | the agent in a guest, which speaks much the same |
 //! | [`limits`] | every bound |
@@ -50,6 +51,7 @@
 
 pub mod agent;
 pub mod command;
+pub mod device;
 pub mod job;
 pub mod limits;
 pub mod message;

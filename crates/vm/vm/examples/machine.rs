@@ -135,6 +135,7 @@ fn kept((socket, export): (String, String), since: u64) -> (Served, Whose) {
         since,
         disks: BTreeMap::new(),
         processor: String::new(),
+        secure_boot: false,
         paused: false,
     };
     (Served { socket, export }, whose)

@@ -3,13 +3,14 @@
 //! QEMU tells most of it itself: it is started without any machine, asked, and ended. That takes two tenths of a second.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as Blocking;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::SystemTime;
 
-use cluster::room::{Capacity, MITIGATIONS, Qemu};
+use cluster::room::{Capacity, Extra, MITIGATIONS, Qemu};
 use procfs::{CpuInfo, Current as _, Meminfo};
 use qmp::command::{
     ExpandProcessor, Expansion, Named, Processor, QueryKvm, QueryMachines, QueryProcessors, Quit,
@@ -23,7 +24,8 @@ use tokio::time::timeout;
 use crate::firmware::Files;
 use crate::limits;
 use crate::monitor::{Monitor, MonitorError};
-use crate::setup::Accelerator;
+use crate::setup::{Accelerator, HYPERV};
+use crate::tpm::SWTPM;
 
 /// Where QEMU may lie.
 const PLACES: [&str; 2] = [
@@ -49,6 +51,61 @@ pub struct Installed {
     bytes: u64,
     logs_in: bool,
     uefi: bool,
+    secure_boot: bool,
+    tpm: bool,
+}
+
+impl Installed {
+    /// The optional hardware that VMs can have on this host. A kernel may be built without SMM or Hyper-V support.
+    ///
+    /// # Errors
+    /// QEMU cannot be run, or hangs.
+    pub async fn extras(&self, accelerator: Accelerator) -> Result<BTreeSet<Extra>, MonitorError> {
+        let emulated = accelerator == Accelerator::Tcg;
+        let smm = emulated || self.kvm_accepts(["-machine", "smm=on"]).await?;
+        // Emulated VMs run without the enlightenments.
+        let hyperv = emulated
+            || self
+                .kvm_accepts(["-cpu", &format!("qemu64{HYPERV}")])
+                .await?;
+        let all = [
+            (Extra::SecureBoot, self.secure_boot),
+            (Extra::Smm, smm),
+            (Extra::Tpm, self.tpm),
+            (Extra::Hyperv, hyperv),
+        ];
+        Ok(all
+            .into_iter()
+            .filter_map(|(extra, has)| has.then_some(extra))
+            .collect())
+    }
+
+    /// Whether QEMU can create a VM with this option under KVM.
+    async fn kvm_accepts(&self, option: [&str; 2]) -> Result<bool, MonitorError> {
+        let run = async {
+            let (input, mut commands) = std::io::pipe()?;
+            commands.write_all(b"quit\n")?;
+            let mut qemu = Command::new(&self.path);
+            qemu.args([
+                "-machine",
+                "q35,accel=kvm",
+                "-nodefaults",
+                "-no-user-config",
+            ])
+            .args(["-display", "none", "-S", "-monitor", "stdio"])
+            .args(option)
+            .stdin(input)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .kill_on_drop(true);
+            timeout(limits::ANSWER_TIME, qemu.status()).await?
+        };
+        let path = self.path.clone();
+        Ok(run
+            .await
+            .map_err(|source| MonitorError::Absent { path, source })?
+            .success())
+    }
 }
 
 /// Looks for QEMU.
@@ -63,6 +120,8 @@ pub async fn installed() -> Option<Installed> {
                 bytes: found.len(),
                 logs_in: Path::new(LOGS_IN).exists(),
                 uefi: Files::find().is_some(),
+                secure_boot: Files::find_secure_boot().is_some(),
+                tpm: Path::new(SWTPM).is_file(),
             });
         }
     }
@@ -84,6 +143,7 @@ pub fn of_host(qemu: Option<Qemu>) -> Capacity {
         bridges: BTreeSet::new(),
         subnets: BTreeMap::new(),
         without_uefi: Files::find().is_none(),
+        extras: BTreeSet::new(),
         qemu,
     }
 }

@@ -14,6 +14,11 @@ use tokio::net::UnixStream;
 const READ: u16 = 0;
 const WRITE: u16 = 1;
 
+/// Requests are aligned to the largest block size of a LUN.
+pub(crate) const BLOCK: usize = 4096;
+/// Largest request.
+const REQUEST_BYTES_MAX: usize = 512 << 10;
+
 /// A disk as QEMU would see it.
 #[derive(Debug)]
 pub(crate) struct Disk {
@@ -81,13 +86,25 @@ impl Disk {
 
     /// So many bytes of its beginning.
     pub(crate) async fn read(&mut self, len: usize) -> io::Result<Vec<u8>> {
-        self.ask(READ, 0, len, &[]).await?;
-        let mut bytes = vec![0; len];
-        self.stream.read_exact(&mut bytes).await?;
+        self.read_at(0, len).await
+    }
+
+    pub(crate) async fn read_at(&mut self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        let (mut bytes, mut offset) = (vec![0; len], offset);
+        for piece in bytes.chunks_mut(REQUEST_BYTES_MAX) {
+            self.ask(READ, offset, piece.len(), &[]).await?;
+            self.stream.read_exact(piece).await?;
+            offset += piece.len() as u64;
+        }
         Ok(bytes)
     }
 
-    pub(crate) async fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.ask(WRITE, offset, data.len(), data).await
+    /// Writes durably (FUA).
+    pub(crate) async fn write(&mut self, mut offset: u64, data: &[u8]) -> io::Result<()> {
+        for piece in data.chunks(REQUEST_BYTES_MAX) {
+            self.ask(WRITE, offset, piece.len(), piece).await?;
+            offset += piece.len() as u64;
+        }
+        Ok(())
     }
 }

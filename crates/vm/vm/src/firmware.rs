@@ -3,10 +3,14 @@
 //! They are a piece of flash for the machine. It lies in a file of the machine's directory, which is made anew with each start,
 //! or on a disk of the machine. A disk that has nothing on it yet gets what they begin with.
 
+mod pinned;
+mod variables;
+
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use cluster::machine::Machine;
 use tokio::time::timeout;
 
 use crate::disk::Disk;
@@ -19,6 +23,12 @@ const DIRECTORY: &str = "/usr/share/OVMF";
 
 /// The file of the machine's directory with the variables.
 pub const VARIABLES: &str = "variables.fd";
+
+/// The file in the VM's directory with the pinned firmware.
+const CODE: &str = "firmware.fd";
+
+/// The initial variables for Secure Boot. Debian 12's own lack Microsoft's 2023 certificates.
+const TEMPLATE: &str = "secure-boot-vars.fd";
 
 /// What says that bytes are variables, and where.
 const SIGNATURE: (usize, &[u8]) = (40, b"_FVH");
@@ -51,7 +61,7 @@ pub enum FirmwareError {
     Disk(#[source] io::Error),
     /// It is too small.
     #[error(
-        "the EFI disk has {size} bytes, but {wanted} are required: enlarge it with `sanctum device resize` on the SAN"
+        "the EFI disk has {size} bytes, but {wanted} are required: enlarge it with `sanctum device resize` on the SAN, or `sanctum cluster disk resize` in a pool"
     )]
     Small {
         /// What it has.
@@ -62,6 +72,17 @@ pub enum FirmwareError {
     /// It has something else on it.
     #[error("the EFI disk contains other data: wipe it, or set `efi-disk` to an empty disk")]
     Occupied,
+    /// The node has no UEFI firmware.
+    #[error("UEFI firmware for VMs is not installed: run `apt-get install ovmf`")]
+    Missing,
+    /// The node lacks the firmware or the certificates for Secure Boot.
+    #[error("{}", cluster::room::Extra::SecureBoot.missing())]
+    NoSecureBoot,
+    /// The keys cannot be added to the existing variables, or removed from them.
+    #[error(
+        "cannot turn Secure Boot on or off, because the UEFI variable store is full or damaged: undo the change, or set `efi-disk` to an empty disk"
+    )]
+    Keys,
 }
 
 impl Files {
@@ -80,6 +101,24 @@ impl Files {
         Self::of(Path::new(DIRECTORY))
     }
 
+    /// This host's files for Secure Boot. A template counts only if it has the certificates of both 2011 and 2023.
+    #[must_use]
+    pub fn find_secure_boot() -> Option<Self> {
+        let ovmf = Path::new(DIRECTORY);
+        let program = ovmf.join("OVMF_CODE_4M.secboot.fd");
+        let size = Self::find()?.variables.metadata().ok()?.len();
+        let beside = std::env::current_exe().map(|path| path.with_file_name(TEMPLATE));
+        let installed = [
+            Path::new("/usr/share/sanctum").join(TEMPLATE),
+            ovmf.join("OVMF_VARS_4M.ms.fd"),
+        ];
+        let variables = beside.into_iter().chain(installed).find(|path| {
+            path.metadata().is_ok_and(|file| file.len() == size)
+                && read_file(path).is_ok_and(|image| variables::is_secure_boot_template(&image))
+        })?;
+        program.is_file().then_some(Self { program, variables })
+    }
+
     /// Gets UEFI ready for a machine that is started in this directory, with its variables on a disk of it or in a file that
     /// is made anew. Of one that `arrives` the disk is still another node's to write.
     ///
@@ -91,22 +130,11 @@ impl Files {
         disk: Option<Served>,
         arrives: bool,
     ) -> Result<Uefi, FirmwareError> {
-        let unusable = |path: &Path| {
-            let path = path.to_owned();
-            move |source| FirmwareError::File { path, source }
-        };
-        let first = std::fs::read(&self.variables).map_err(unusable(&self.variables))?;
+        let first = read_file(&self.variables)?;
         match &disk {
             Some(disk) if !arrives => begin(&first, directory, disk).await?,
             Some(_) => {}
-            None => {
-                let path = directory.join(VARIABLES);
-                let made = File::create_new(&path).and_then(|mut file| {
-                    give(&file, directory)?;
-                    file.write_all(&first)
-                });
-                made.map_err(unusable(&path))?;
-            }
+            None => create_file(directory, VARIABLES, &first)?,
         }
         Ok(Uefi {
             program: self.program,
@@ -114,6 +142,62 @@ impl Files {
             disk,
         })
     }
+}
+
+/// Prepares a VM's firmware in its directory: the copy on its EFI disk, or else this host's files.
+///
+/// # Errors
+/// See [`FirmwareError`].
+pub async fn prepare(
+    machine: &Machine,
+    directory: &Path,
+    disk: Option<Served>,
+    incoming: bool,
+) -> Result<Uefi, FirmwareError> {
+    if let Some(served) = &disk {
+        let open = async {
+            let mut disk = Disk::connect(&directory.join(&served.socket), &served.export).await?;
+            pinned::open(&mut disk, machine, incoming).await
+        };
+        if let Some(record) = timeout(limits::ANSWER_TIME, open)
+            .await
+            .map_err(io::Error::from)??
+        {
+            create_file(directory, CODE, &record.code)?;
+            return Ok(Uefi {
+                program: CODE.into(),
+                size: record.variables.len() as u64,
+                disk,
+            });
+        }
+    }
+    let files = Files::find().ok_or(FirmwareError::Missing)?;
+    files.prepare(directory, disk, incoming).await
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, FirmwareError> {
+    let path = path.to_owned();
+    std::fs::read(&path).map_err(|source| FirmwareError::File { path, source })
+}
+
+fn create_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), FirmwareError> {
+    let path = directory.join(name);
+    let created = File::create_new(&path).and_then(|mut file| {
+        give(&file, directory)?;
+        file.write_all(bytes)
+    });
+    created.map_err(|source| FirmwareError::File { path, source })
+}
+
+/// Whether a disk has variables or is empty. Other data is an error.
+async fn has_variables(disk: &mut Disk) -> Result<bool, FirmwareError> {
+    let (offset, signature) = SIGNATURE;
+    let first = disk.read(PIECE).await?;
+    let found = first[offset..].starts_with(signature);
+    if !found && first.iter().any(|byte| *byte != 0) {
+        return Err(FirmwareError::Occupied);
+    }
+    Ok(found)
 }
 
 /// Puts what variables begin with on a disk that has nothing on it. One that has some is left as it is.
@@ -125,16 +209,8 @@ async fn begin(first: &[u8], directory: &Path, served: &Served) -> Result<(), Fi
             let size = disk.size;
             return Err(FirmwareError::Small { size, wanted });
         }
-        let (at, signature) = SIGNATURE;
-        let there = disk.read(PIECE).await?;
-        if there
-            .get(at..)
-            .is_some_and(|rest| rest.starts_with(signature))
-        {
+        if has_variables(&mut disk).await? {
             return Ok(());
-        }
-        if there.iter().any(|byte| *byte != 0) {
-            return Err(FirmwareError::Occupied);
         }
         // The beginning goes last: where it is, the rest is.
         for (number, piece) in first.chunks(PIECE).enumerate().rev() {

@@ -7,9 +7,33 @@ use qmp::command::{QueryNodes, Resize};
 use tokio::time::timeout;
 
 use crate::disk::Disk;
+use crate::hotplug::{ignore_refusal, is_node_of, nodes_of};
 use crate::limits;
 use crate::monitor::{Monitor, MonitorError};
-use crate::setup::{Served, node_name};
+use crate::setup::Served;
+
+/// Tries to show the guest a disk's new size now. Returns true if the drive already has at least that size.
+pub async fn grow(monitor: &mut Monitor, number: u8, size: u64) -> Result<bool, MonitorError> {
+    let nodes = nodes_of(monitor, number).await?;
+    let Some(node) = nodes
+        .into_iter()
+        .find(|node| node.image.virtual_size < size)
+    else {
+        return Ok(true);
+    };
+    // QEMU learns the size when it reconnects, which takes a request. An idle guest sends none.
+    let command_line = format!("qemu-io {} \"read -q 0 512\"", node.node_name);
+    monitor.ask(&qmp::device::Human { command_line }).await?;
+    ignore_refusal(
+        monitor
+            .ask(&Resize {
+                node_name: node.node_name,
+                size,
+            })
+            .await,
+    )?;
+    Ok(false)
+}
 
 /// Tells a QEMU of those of its disks that are larger than it knows. It refuses that until it has connected to them anew, with the
 /// next thing that its guest asks of them: so they are told again with the next call.
@@ -24,15 +48,14 @@ pub async fn tell(
     let tells = async {
         let nodes = monitor.ask(&QueryNodes { flat: true }).await?;
         for (number, served) in disks {
-            let node_name = node_name(*number);
-            let mut known = nodes.iter().filter(|node| node.node_name == node_name);
+            let mut known = nodes.iter().filter(|node| is_node_of(node, *number));
             let socket = directory.join(&served.socket);
             let (Some(known), Ok(disk)) =
                 (known.next(), Disk::connect(&socket, &served.export).await)
             else {
                 continue;
             };
-            let size = disk.size;
+            let (node_name, size) = (known.node_name.clone(), disk.size);
             if size > known.image.virtual_size {
                 match monitor.ask(&Resize { node_name, size }).await {
                     Ok(_) | Err(MonitorError::Refused { .. }) => {}

@@ -21,12 +21,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
-use crate::disk::Disk;
+use crate::disk::{BLOCK, Disk};
 use crate::limits;
 use crate::monitor::{Monitor, MonitorError};
 use crate::setup::{Served, nbd};
 
-const BLOCK: usize = 4096;
 const BEGIN: u64 = 1 << 20;
 
 /// Nodes of the block layer, each on the one before it.
@@ -49,6 +48,9 @@ pub struct Whose {
     /// Who carries out its instructions: nothing where that is QEMU, else who made the processor.
     #[serde(default)]
     pub processor: String,
+    /// The VM had Secure Boot. The saved state includes the firmware and its keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secure_boot: bool,
     /// Its guest was paused, and is to stay so when it goes on. That does not matter for whose it is.
     #[serde(default)]
     pub paused: bool,
@@ -196,7 +198,10 @@ pub async fn restore(
     match found {
         Some(found) if found == *whose => {}
         Some(found) if (&found.identity, found.since) == (&whose.identity, whose.since) => {
-            let why = "its disks or CPU have changed";
+            let why = match found.secure_boot == whose.secure_boot {
+                true => "its disks or CPU have changed",
+                false => "Secure Boot was turned on or off",
+            };
             return Err(MemoryError::Unfit(why.to_owned()));
         }
         _ => return Ok(None),

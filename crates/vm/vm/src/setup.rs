@@ -4,11 +4,12 @@
 //! words that [`Machine::check`] lets through. Sockets lie in the directory in which QEMU is started, under names of their
 //! own: however long that directory's path is, they fit.
 
+pub mod devices;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use cluster::limits::DRIVES_MAX;
-use cluster::machine::{Bus, Machine};
+use cluster::machine::Machine;
 use serde_json::{Value, json};
 
 use crate::firmware::VARIABLES;
@@ -33,6 +34,11 @@ pub mod sockets {
 
 /// For how many seconds the guest stands still before a disk that nobody answers for has failed.
 const DISK_PATIENCE: u32 = 600;
+
+/// The Hyper-V enlightenments, as CPU properties. None depends on the CPU's vendor or clock rate, so all migrate.
+/// They are part of the virtual hardware: a different list needs a new hardware revision.
+pub(crate) const HYPERV: &str = ",hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,hv-time=on,\
+    hv-synic=on,hv-stimer=on,hv-tlbflush=on,hv-ipi=on";
 
 /// Places on the machine's bus, the same for ever: guests know their devices by them.
 mod places {
@@ -167,6 +173,7 @@ impl Setup<'_> {
         );
         all.add("-serial", "chardev:serial");
         self.add_ports(&mut all);
+        self.add_platform(&mut all);
         self.add_disks(&mut all);
         for (flag, value) in passed::arguments(self.passed, |number| at(places::DRIVES, number)) {
             all.add(flag, value);
@@ -189,11 +196,32 @@ impl Setup<'_> {
         let features = self.machine.features.iter();
         let features =
             features.map(|(name, on)| format!(",{name}={}", if *on { "on" } else { "off" }));
+        let hyperv = match self.accelerator {
+            Accelerator::Kvm if self.machine.hyperv => HYPERV,
+            _ => "",
+        };
         format!(
-            "{}{},enforce=on",
+            "{}{hyperv}{},enforce=on",
             self.machine.model,
             features.collect::<String>()
         )
+    }
+
+    /// Secure Boot, the TPM and the generation ID. The TPM's control channel is QEMU's standard input.
+    fn add_platform(&self, all: &mut Words) {
+        if self.machine.secure_boot {
+            // Only firmware in System Management Mode can write the keys.
+            all.add("-machine", "smm=on");
+            all.add("-global", "driver=cfi.pflash01,property=secure,value=on");
+        }
+        if self.machine.tpm.is_some() {
+            all.add("-chardev", "socket,id=tpm-control,fd=0");
+            all.add("-tpmdev", "emulator,id=swtpm,chardev=tpm-control");
+            all.device(&json!({"driver": "tpm-tis", "id": "tpm", "tpmdev": "swtpm"}));
+        }
+        if let Some(id) = &self.machine.generation_id {
+            all.device(&json!({"driver": "vmgenid", "id": "generation", "guid": id}));
+        }
     }
 
     fn add_ports(&self, all: &mut Words) {
@@ -207,65 +235,6 @@ impl Setup<'_> {
             &json!({"driver": "virtio-rng-pci", "id": "chance", "addr": at(places::CHANCE, 0)}),
         );
     }
-
-    fn add_disks(&self, all: &mut Words) {
-        for drive in &self.machine.drives {
-            let number = drive.number;
-            let Some(served) = self.disks.get(&number) else {
-                continue;
-            };
-            let node = node_name(number);
-            let optical = drive.bus == Bus::Optical;
-            // Disks are tried first: else a system would be installed again and again.
-            let turn = u16::from(number) + if optical { u16::from(DRIVES_MAX) } else { 0 } + 1;
-            all.block(&json!({"driver": "raw", "node-name": node, "file": nbd(served), "read-only": optical,
-                              "discard": "unmap", "cache": {"direct": true, "no-flush": false}}));
-            // Where a disk fails, the guest stands still: it may have moved, and must not hear of that.
-            let mut device = json!({"id": drive_id(number), "drive": node, "serial": node, "werror": "stop",
-                                    "rerror": "stop", "bootindex": turn});
-            match drive.bus {
-                Bus::Virtio => {
-                    device["driver"] = "virtio-blk-pci".into();
-                    device["addr"] = at(places::DRIVES, number).into();
-                }
-                Bus::Sata | Bus::Optical => {
-                    device["driver"] = if optical { "ide-cd" } else { "ide-hd" }.into();
-                    device["bus"] = format!("ide.{number}").into();
-                }
-            }
-            all.device(&device);
-        }
-    }
-
-    fn add_cards(&self, all: &mut Words) {
-        for card in &self.machine.cards {
-            let number = card.number;
-            let Some(tap) = self.taps.get(&number) else {
-                continue;
-            };
-            let plug = format!("plug{number}");
-            let netdev = json!({"type": "tap", "id": plug, "ifname": tap, "script": "no", "downscript": "no"});
-            all.add("-netdev", netdev.to_string());
-            // Without a ROM: its size would be part of the machine, and releases of QEMU have others.
-            let mut device = json!({"driver": "virtio-net-pci", "id": format!("card{number}"), "netdev": plug, "romfile": "",
-                                    "mac": card.address.to_string(), "addr": at(places::CARDS, number)});
-            // A guest that uses UDP segmentation offload cannot migrate to a host before Linux 6.2.
-            if self.machine.hardware >= Some(1) && offers_uso(&self.machine.kind) {
-                for feature in ["host_uso", "guest_uso4", "guest_uso6"] {
-                    device[feature] = false.into();
-                }
-            }
-            all.device(&device);
-        }
-    }
-}
-
-/// Whether NICs of a machine type, such as `pc-q35-8.2`, offer UDP segmentation offload by default.
-fn offers_uso(kind: &str) -> bool {
-    let version = kind.rsplit('-').next().unwrap_or_default().split('.');
-    version
-        .map(|number| number.parse::<u32>().unwrap_or(0))
-        .ge([8, 2])
 }
 
 pub(crate) fn nbd(served: &Served) -> Value {
@@ -342,6 +311,30 @@ mod tests {
             for word in ["pvpanic", "disable_s3=1", "disable_s4=1", "host_uso"] {
                 assert_eq!(words.contains(word), hardware.is_some(), "{word}");
             }
+        }
+    }
+
+    #[test]
+    fn enlightenments_need_the_setting_and_kvm() {
+        use Accelerator::{Kvm, Tcg};
+        for (hyperv, accelerator, expected) in
+            [(true, Kvm, true), (true, Tcg, false), (false, Kvm, false)]
+        {
+            let machine = serde_json::from_value(json!({
+                "identity": "5f0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d", "kind": "pc-q35-7.2", "processors": 1, "model": "qemu64",
+                "memory": 64, "hyperv": hyperv
+            }));
+            let setup = Setup {
+                name: "mail",
+                machine: &machine.unwrap(),
+                disks: &BTreeMap::new(),
+                passed: &BTreeMap::new(),
+                taps: &BTreeMap::new(),
+                uefi: None,
+                accelerator,
+                arrives: false,
+            };
+            assert_eq!(setup.processor().contains("hv-stimer=on"), expected);
         }
     }
 

@@ -9,6 +9,7 @@ mod log;
 mod maintenance;
 mod network;
 mod node;
+mod pool;
 mod process;
 mod restore;
 mod role;
@@ -78,6 +79,9 @@ pub(crate) enum Command {
     /// Manage cluster disks: LUNs that one node at a time can write to
     #[command(subcommand)]
     Disk(disk::Command),
+    /// Manage pools: space on a SAN in which the cluster creates its own disks
+    #[command(subcommand)]
+    Pool(pool::Command),
     /// Manage roles: groups of addresses, disks and services that fail over together
     #[command(subcommand)]
     Role(role::Command),
@@ -246,6 +250,7 @@ impl Command {
             Self::Status { at } => status::run(context, at).await,
             Self::Node(command) => command.run(context).await,
             Self::Witness(command) => command.run(context).await,
+            Self::Pool(command) => command.run(context).await,
             Self::Disk(command) => command.run(context).await,
             Self::Role(command) => command.run(context).await,
             Self::Resource(command) => command.run(context).await,

@@ -70,6 +70,8 @@ pub(super) struct Unit {
     kind: Option<Kind>,
     /// The epoch of its role's disks at their SAN, as it was last.
     gate: Option<Epoch>,
+    /// The last device change that `kind` includes.
+    device_change: Option<Epoch>,
     pub(super) needs: Vec<Vec<String>>,
     restarts: Threshold,
     watch: Duration,
@@ -124,6 +126,7 @@ impl Unit {
             unverified: false,
             kind: None,
             gate: None,
+            device_change: None,
             needs: Vec::new(),
             restarts: Threshold::default(),
             watch: Duration::from_secs(1),
@@ -258,6 +261,23 @@ impl Unit {
 
     const fn stays_down(&self) -> bool {
         self.control.stopped || self.suspended
+    }
+
+    /// Takes the definition that a device change has given a running VM. Call it before [`Self::wish`].
+    pub(super) fn accept_device_change(&mut self, change: Option<Epoch>, kind: &Kind) {
+        if std::mem::replace(&mut self.device_change, change) != change
+            && matches!(self.kind, Some(Kind::Machine { .. }))
+        {
+            self.kind = Some(kind.clone());
+        }
+    }
+
+    /// Whether the next job is a start or an orderly stop.
+    pub(super) const fn can_wait(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::Waiting | Phase::Ending { force: false, .. }
+        )
     }
 
     /// It is wanted, as defined now.

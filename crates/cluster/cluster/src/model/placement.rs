@@ -62,6 +62,12 @@ pub struct Placement {
     /// Its machine came back from a node on which it has not been seen to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again: Option<Again>,
+    /// The epoch for its disks since one was hot-plugged. That disk may have had a later owner than this placement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_epoch: Option<Epoch>,
+    /// The last committed device change, which changed the VM's definition without a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_device_change: Option<Epoch>,
 }
 
 impl Placement {
@@ -80,6 +86,8 @@ impl Placement {
             paused: false,
             whole: false,
             again: None,
+            device_epoch: None,
+            last_device_change: None,
         }
     }
 

@@ -36,6 +36,8 @@ impl State {
             Command::RemoveSecret { name } => self.remove_secret(name)?,
             Command::AddDisk { name, disk } => self.add_disk(at, name, disk)?,
             Command::RemoveDisk { name } => self.remove_disk(at, name)?,
+            Command::DeleteDisk { name } => self.delete_disk(at, name)?,
+            Command::Pool { change } => self.change_pools(at, change)?,
             _ => return Err(Refusal::Form),
         }
         Ok(Answer::Done)
@@ -281,6 +283,12 @@ impl State {
                 by: format!("disk {disk}"),
             });
         }
+        if let Some(pool) = self.pool_on(name) {
+            return Err(Refusal::Needed {
+                name: name.to_owned(),
+                by: format!("pool {pool}"),
+            });
+        }
         if let Some(removed) = self.helpers.remove(name) {
             self.bar(&removed.certificates);
         }
@@ -372,6 +380,22 @@ impl State {
         if let Some(account) = disk.accounts().find(is_missing) {
             return Err(unknown("secret", &account.secret));
         }
+        if let Some(volume) = &disk.volume {
+            if known.is_none() && self.knows_volume(&volume.id) {
+                return Err(check::senseless(
+                    name,
+                    "the disk is being created or deleted",
+                ));
+            }
+            let pool = self
+                .pools
+                .get_mut(&volume.pool)
+                .ok_or_else(|| unknown("pool", &volume.pool))?;
+            // A pool follows the gateways that the cluster finds for its disks.
+            if known.is_some() {
+                pool.sans = disk.sans().to_vec();
+            }
+        }
         // The same one again has other portals, or another secret.
         let before = self.disks.insert(name.to_owned(), disk.clone());
         let told = match before {
@@ -382,7 +406,7 @@ impl State {
         Ok(())
     }
 
-    fn remove_disk(&mut self, at: Millis, name: &str) -> Result<(), Refusal> {
+    pub(super) fn remove_disk(&mut self, at: Millis, name: &str) -> Result<(), Refusal> {
         if !self.disks.contains_key(name) {
             return Err(unknown("disk", name));
         }
@@ -401,11 +425,20 @@ impl State {
     /// The role that uses a disk.
     #[must_use]
     pub fn role_of_disk(&self, name: &str) -> Option<&str> {
-        let uses = |standing: &Standing| {
+        self.roles_of_disk(name).next()
+    }
+
+    /// All roles that use a disk, now or from their next start.
+    pub fn roles_of_disk<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
+        let uses = move |standing: &Standing| {
             let mut parts = standing.parts();
-            parts.any(|one| matches!(&one.kind, Kind::Disk { disk } if disk == name))
+            standing.reserves(name)
+                || parts.any(|one| matches!(&one.kind, Kind::Disk { disk } if disk == name))
         };
-        let role = self.roles.iter().find(|(_, standing)| uses(standing));
-        role.map(|(name, _)| name.as_str())
+        let roles = self
+            .roles
+            .iter()
+            .filter(move |(_, standing)| uses(standing));
+        roles.map(|(name, _)| name.as_str())
     }
 }

@@ -159,7 +159,7 @@ impl State {
         let from = Origin {
             node: here.node,
             epoch: here.epoch,
-            gate: here.gate(),
+            gate: here.device_epoch.unwrap_or_else(|| here.gate()),
         };
         // It is fenced from the disks, and its guest stands still.
         standing.at = Some(Placement {

@@ -35,6 +35,8 @@ impl State {
             };
         }
         Self {
+            // An operation may be committed after the backup. A restored intent would delete its disks.
+            intents: BTreeMap::new(),
             witness_lost: false,
             lost_paths: BTreeMap::new(),
             short_of_room: false,
@@ -80,6 +82,7 @@ impl State {
             }
             let mut disks = self.disks.values();
             disks.any(|disk| disk.is_on(name))
+                || self.pools.values().any(|pool| pool.sans.contains(name))
         });
         self.bar(&certificates);
         Some(self)

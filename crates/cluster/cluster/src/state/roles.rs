@@ -22,6 +22,7 @@ impl State {
                 to,
                 post_copy,
             } => self.move_role(name, *to, *post_copy)?,
+            Command::Device { name, id, step } => self.change_device(at, name, id, step)?,
             Command::Absolve { name } => self.absolve(at, name)?,
             Command::Test {
                 name,
@@ -295,6 +296,13 @@ impl State {
 
     fn report(&mut self, at: Millis, node: NodeId, reports: &[Report]) {
         for report in reports.iter().take(limits::REPORTS_MAX) {
+            if self
+                .roles
+                .get(&report.role)
+                .is_some_and(|standing| standing.is_about_detached_disk(report))
+            {
+                continue;
+            }
             let Ok(placement) = self.placed(&report.role, report.epoch) else {
                 continue;
             };

@@ -1,11 +1,13 @@
 //! State, planner and agents together.
 
+mod devices;
 mod endings;
 mod follows;
 mod machines;
 mod moves;
 mod order;
 mod places;
+mod pools;
 mod room;
 mod simulation;
 mod state;

@@ -86,6 +86,7 @@ fn capacity() -> Capacity {
         bridges: ["br0".to_owned()].into(),
         subnets: BTreeMap::new(),
         without_uefi: false,
+        extras: [].into(),
         qemu: Some(qemu),
     }
 }

@@ -484,6 +484,7 @@ fn clusters_that_are_not_sound() {
             guests: None,
             gate: None,
             gateways: Vec::new(),
+            volume: None,
             format: None,
         };
         state.disks.insert("disk1".to_owned(), disk);

@@ -113,14 +113,18 @@ impl Host {
 }
 
 /// Serves the unit on an NBD socket.
-pub(super) fn raise_nbd(directory: &Path, lun: &Lun, name: &str) -> Result<Host, Trouble> {
+pub(super) fn raise_nbd(
+    directory: &Path,
+    volume: Arc<impl Volume>,
+    name: &str,
+) -> Result<Host, Trouble> {
     let socket = directory.join(NBD);
     let options = nbd::Options {
         socket: socket.clone(),
         name: name.to_owned(),
         limits: nbd::Limits::default(),
     };
-    let server = nbd::Server::bind(options, Arc::new(lun.clone()));
+    let server = nbd::Server::bind(options, volume);
     let server = server.map_err(|error| {
         Trouble::new(
             &error,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use export::fuse;
+use export::{Volume, fuse};
 use initiator::{Lun, LunEvent, PathState};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -16,6 +16,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
+use super::guarded::Guarded;
 use super::host::{self, Host, Trouble, kernel_name};
 use super::{ProcessError, claim, failed, ublk_is_left};
 use crate::config::Way;
@@ -143,10 +144,15 @@ async fn raise(
     }
     let turn = shared.changing.lock().await;
     let waited_for = predecessor.is_some() || ublk_is_left(&shared.directory);
-    let raised = match shared.wanted.way {
+    let wanted = &shared.wanted;
+    let guarded = Arc::new(Guarded::new(shared.lun.clone(), wanted.read_only));
+    let raised = match wanted.way {
         Way::Fuse => host::raise_loop(&shared.directory, &shared.lun, predecessor).await,
         Way::Ublk => host::raise_ublk(&shared.directory, &shared.lun).await,
-        Way::Nbd => host::raise_nbd(&shared.directory, &shared.lun, &shared.wanted.id),
+        Way::Nbd if wanted.read_only || wanted.temporary => {
+            host::raise_nbd(&shared.directory, Arc::clone(&guarded), &wanted.id)
+        }
+        Way::Nbd => host::raise_nbd(&shared.directory, Arc::new(shared.lun.clone()), &wanted.id),
         other => Err(Trouble {
             what: format!(
                 "an attach process does not support the attach method {}",
@@ -162,7 +168,9 @@ async fn raise(
         let word = crate::status::usable(shared.status()).map_or_else(Word::Refused, Word::Raised);
         // Who does not wait any more finds it by its directory.
         let _ = service.say(&word).await;
-        if shared.wanted.arrives {
+        if wanted.temporary {
+            shared.end_with_task(&service, &guarded).await;
+        } else if wanted.arrives && !wanted.read_only {
             shared.take_over(&service).await;
         }
     }
@@ -229,6 +237,34 @@ impl Shared {
                 self.cut_off().await;
             }
         }
+    }
+
+    /// Serves a temporary disk until its task finishes or the service closes the connection.
+    async fn end_with_task(&self, service: &Talk, volume: &Guarded) {
+        let flushed = match service.hear().await {
+            Ok(Word::Finish) => tokio::select! {
+                flushed = volume.flush() => Some(flushed),
+                _ = service.hear() => None,
+            },
+            _ => None,
+        };
+        // Clients must not keep the process alive.
+        let host = self.live().host.take();
+        if let Some(host) = host {
+            let _ = host.lower(true).await;
+        }
+        let _ = self.stop().await;
+        if let Some(flushed) = flushed {
+            let word = match flushed {
+                Ok(()) => Word::Finished,
+                Err(error) => Word::Refused(crate::owned::failed(
+                    format!("the SAN may have lost writes: {error}"),
+                    "run `sanctum health` on the SAN, then try again",
+                )),
+            };
+            let _ = service.say(&word).await;
+        }
+        self.ended.notify_one();
     }
 
     /// Gives a registration back that was for a machine which does not come.

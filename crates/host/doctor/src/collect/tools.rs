@@ -18,7 +18,7 @@ struct Wanted {
     roles: &'static [Role],
 }
 
-const WANTED: [Wanted; 10] = [
+const WANTED: [Wanted; 11] = [
     Wanted {
         name: "ip",
         ask: &["-V"],
@@ -66,6 +66,11 @@ const WANTED: [Wanted; 10] = [
     },
     Wanted {
         name: "qemu-img",
+        ask: &["--version"],
+        roles: &[Role::Node],
+    },
+    Wanted {
+        name: "swtpm",
         ask: &["--version"],
         roles: &[Role::Node],
     },

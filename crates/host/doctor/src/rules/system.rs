@@ -244,13 +244,14 @@ pub(super) fn clock(host: &Facts, _wishes: &Wishes) -> Judged {
 const NEEDED: [&str; 5] = ["ip", "sfdisk", "lsblk", "mkfs.ext4", "losetup"];
 
 /// Oldest versions that do what is asked of them: JSON, wiping of signatures, migration.
-const OLDEST: [(&str, (u32, u32)); 6] = [
+const OLDEST: [(&str, (u32, u32)); 7] = [
     ("ip", (4, 18)),
     ("lsblk", (2, 27)),
     ("nft", (0, 9)),
     ("qemu-img", (6, 2)),
     ("qemu-system-x86_64", (6, 2)),
     ("sfdisk", (2, 29)),
+    ("swtpm", (0, 7)),
 ];
 
 /// Programs.

@@ -14,15 +14,20 @@
 
 pub mod alerts;
 pub mod backups;
+pub mod cluster_pools;
 pub mod gateways;
 pub mod health;
 pub mod history;
 pub mod maintenance;
+pub mod pools;
 pub mod recovery;
 pub mod schedules;
 pub mod sign_in;
 pub mod snapshot_exports;
 pub mod snapshots;
+pub mod vm_backups;
+pub mod vm_devices;
+pub mod vm_images;
 pub mod vm_snapshots;
 
 use std::collections::BTreeMap;
@@ -80,6 +85,11 @@ pub(super) const PARTS: &[&[Operation]] = &[
     snapshots::ALL,
     snapshot_exports::ALL,
     vm_snapshots::ALL,
+    vm_backups::ALL,
+    vm_images::ALL,
+    vm_devices::ALL,
+    cluster_pools::ALL,
+    pools::ALL,
 ];
 
 /// A read, allowed for viewers.

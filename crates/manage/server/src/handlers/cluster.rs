@@ -3,7 +3,7 @@
 mod dns;
 mod vm_console;
 mod vm_snapshots;
-mod vms;
+pub(crate) mod vms;
 pub(super) mod workflows;
 
 use std::net::{IpAddr, SocketAddr};
@@ -63,7 +63,7 @@ pub(super) fn routes() -> Routes {
         .merge(workflows::routes())
 }
 
-async fn ask(node: &Node, command: Command) -> Result<Answered, Problem> {
+pub(crate) async fn ask(node: &Node, command: Command) -> Result<Answered, Problem> {
     node.member()
         .ask(command)
         .await
@@ -106,7 +106,7 @@ pub(super) async fn act(
 }
 
 /// Records who did what: in this host's events, and in the cluster's, which every node shows.
-async fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
+pub(crate) async fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
     let who = &by.caller.name;
     let draft = Draft::info("cluster-changed", about, &format!("{who} {what}")).by(who);
     let draft = match difference {
@@ -130,7 +130,7 @@ async fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
 }
 
 /// The cluster as it stands after a change.
-async fn seen(app: &App, node: &Node) -> Answer<ClusterView> {
+pub(crate) async fn seen(app: &App, node: &Node) -> Answer<ClusterView> {
     // What was changed elsewhere may not have come here yet.
     let _ = node.member().voter().read().await;
     Ok(Json(cluster_view::of_node(app, node)))
@@ -311,7 +311,12 @@ fn not_of_disk(name: &str) -> Result<(), Problem> {
 }
 
 /// A role as the database has it, with nodes by number.
-fn role(state: &Database, name: &str, text: RoleText, wish: Wish) -> Result<Role, Problem> {
+pub(crate) fn role(
+    state: &Database,
+    name: &str,
+    text: RoleText,
+    wish: Wish,
+) -> Result<Role, Problem> {
     let ids = |names: &[String]| -> Result<Vec<NodeId>, Problem> {
         names.iter().map(|name| node_named(state, name)).collect()
     };

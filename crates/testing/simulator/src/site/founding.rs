@@ -133,6 +133,7 @@ fn disk(name: &str) -> Disk {
         guests: None,
         gate: None,
         gateways: Vec::new(),
+        volume: None,
         format: None,
     }
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use api::cluster::{ClusterDiskView, NewDisk};
+use api::cluster_pools::{NewPoolDisk, PoolDiskSize};
 use api::maintenance::DiskDevice;
 use api::{Code, Problem, Secret};
 use clap::{Args, Subcommand, ValueEnum};
@@ -13,7 +14,7 @@ use crate::cli::Context;
 use crate::commands::host::{self, Purpose};
 use crate::commands::portal;
 use crate::failure::Failure;
-use crate::{progress, prompt};
+use crate::{progress, prompt, size};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -31,6 +32,43 @@ pub(crate) enum Command {
         sanctum cluster disk add data --target data --san - --format ext4\n  \
         sanctum cluster disk add old --target iqn.1992-04.com.example:vol1 --portal 10.0.2.20 --chap-user web")]
     Add(Box<Add>),
+    /// Create a cluster disk in a pool
+    #[command(
+        after_help = "Examples:\n  sanctum cluster disk create data --size 100G --format ext4"
+    )]
+    Create {
+        /// Name for the cluster disk
+        name: String,
+        /// Size, such as 100G
+        #[arg(long, value_parser = size::positive)]
+        size: u64,
+        /// Pool (default: the only pool)
+        #[arg(long)]
+        pool: Option<String>,
+        /// Create this file system when a role first mounts the disk
+        #[arg(long, value_parser = ["ext4", "xfs"], value_name = "FILE_SYSTEM")]
+        format: Option<String>,
+    },
+    /// Enlarge a pool disk, also while it is in use
+    #[command(after_help = "Examples:\n  sanctum cluster disk resize data --size 200G")]
+    Resize {
+        /// Cluster disk name
+        disk: String,
+        /// New total size
+        #[arg(long, value_parser = size::positive)]
+        size: u64,
+    },
+    /// Manage the snapshots of a pool disk
+    #[command(subcommand)]
+    Snapshot(super::vm::backups::DiskSnapshot),
+    /// Delete a pool disk with its data and snapshots
+    #[command(after_help = "Examples:\n  sanctum cluster disk delete data")]
+    Delete {
+        /// Cluster disk name
+        disk: String,
+        #[command(flatten)]
+        consent: prompt::Consent,
+    },
     /// Remove a disk from the cluster; its data is kept
     #[command(after_help = "Examples:\n  sanctum cluster disk remove data")]
     Remove {
@@ -102,6 +140,44 @@ impl Command {
                 show(context, disk).await
             }
             Self::Add(add) => add.run(context).await,
+            Self::Create {
+                name,
+                size,
+                pool,
+                format,
+            } => {
+                progress::report(
+                    context,
+                    client
+                        .create_pool_disk(&NewPoolDisk {
+                            name,
+                            size,
+                            pool,
+                            format,
+                        })
+                        .await?,
+                )
+                .await
+            }
+            Self::Resize { disk, size } => {
+                progress::report(
+                    context,
+                    client
+                        .resize_pool_disk(&disk, &PoolDiskSize { size })
+                        .await?,
+                )
+                .await
+            }
+            Self::Snapshot(command) => command.run(context).await,
+            Self::Delete { disk, consent } => {
+                if !consent.given(
+                    &format!("The data and snapshots of disk {disk} will be lost."),
+                    "Delete it?",
+                )? {
+                    return crate::commands::nothing_done(context);
+                }
+                progress::report(context, client.delete_pool_disk(&disk).await?).await
+            }
             Self::Remove { disk } => {
                 let removing = client.remove_cluster_disk(&disk);
                 let report = progress::waiting("removing the disk", removing).await?;
@@ -171,6 +247,7 @@ async fn show(context: &Context, disk: ClusterDiskView) -> Result<(), Failure> {
         ),
     };
     let mut fields = fields(&disk);
+    fields.extend(place_in_pool(&disk).map(|place| ("size", place)));
     fields.push(("device", text));
     context.output.one(&Shown { disk, device }, fields)
 }
@@ -186,8 +263,16 @@ pub(super) fn row(disk: &ClusterDiskView) -> Vec<String> {
         or_none(&disk.owner),
         or_none(&disk.role),
         or_none(&sans(disk)),
-        disk.unit.clone(),
+        place_in_pool(disk).unwrap_or_else(|| disk.unit.clone()),
     ]
+}
+
+fn place_in_pool(disk: &ClusterDiskView) -> Option<String> {
+    Some(format!(
+        "{} in pool {}",
+        size::show(disk.size?),
+        disk.pool.as_ref()?
+    ))
 }
 
 /// The disk's SAN, or all of its gateways.
@@ -233,6 +318,9 @@ mod tests {
             owner: None,
             san: Some("san1".to_owned()),
             gateways: Vec::new(),
+            pool: None,
+            size: None,
+            iso: false,
             portals: vec![([10, 0, 2, 10], 3260).into()],
         };
         insta::assert_snapshot!(output::block(fields(&disk)), @r"

@@ -232,6 +232,9 @@ pub(super) mod tests {
                 owner: Some("a".to_owned()),
                 san: Some("san1".to_owned()),
                 gateways: Vec::new(),
+                pool: None,
+                size: None,
+                iso: false,
                 portals: Vec::new(),
             }],
             roles: vec![RoleView {

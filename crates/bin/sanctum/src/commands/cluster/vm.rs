@@ -1,14 +1,20 @@
 //! `sanctum vm`: virtual machines. Each is a role of the cluster, and what is done with roles is done with it.
 
+pub(super) mod backups;
+mod cloud_init;
 mod create;
+mod devices;
 mod ending;
+mod hardware;
 mod has;
+mod images;
 mod moving;
 mod remove;
 mod rules;
 mod serial;
 mod set;
 pub(crate) mod snapshot;
+mod templates;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,12 +50,14 @@ pub(crate) enum Command {
         #[arg(long)]
         definition: bool,
     },
-    /// Create a VM on cluster disks and start it
+    /// Create a VM and its disks, and start it
     #[command(after_help = "Examples:\n  \
         sanctum vm create mail --disk mail --cpus 4 --memory 8G --nic br0\n  \
-        sanctum vm create win --disk win --bus sata --cdrom installer --uefi --local-time --nic br0\n  \
+        sanctum vm create win --disk 80G --iso Win11.iso --os windows11 --nic br0\n  \
         sanctum vm create mail --file mail.toml")]
     Create(Box<create::Create>),
+    #[command(flatten)]
+    Templates(templates::Command),
     /// Change the hardware or placement of a VM; hardware changes apply at its next start
     #[command(after_help = "Examples:\n  \
         sanctum vm set mail --cpus 4 --memory 8G\n  \
@@ -129,9 +137,16 @@ pub(crate) enum Command {
     Serial(serial::Serial),
     /// Take a snapshot of the disks and definition of a VM, with the guest's file systems frozen
     ///
-    /// Without a working guest agent the snapshot is crash-consistent. Manage it with `sanctum snapshot` on the SAN.
+    /// Without a working guest agent the snapshot is crash-consistent. On pool disks, manage it with `vm snapshots`,
+    /// `vm rollback` and `vm delete-snapshot`; otherwise with `sanctum snapshot` on the SAN.
     #[command(after_help = "Examples:\n  sanctum vm snapshot mail before-upgrade")]
     Snapshot(snapshot::Snapshot),
+    #[command(flatten)]
+    Backups(backups::Command),
+    #[command(flatten)]
+    Images(images::Command),
+    #[command(flatten)]
+    Devices(devices::Command),
     /// Live-migrate a VM to another node
     #[command(alias = "move")]
     #[command(
@@ -157,13 +172,12 @@ pub(crate) enum Command {
         sanctum vm migration-settings\n  \
         sanctum vm migration-settings --max-per-node 4 --bandwidth 100M")]
     MigrationSettings(rules::Rules),
-    /// Delete a stopped VM; its disks and their data are kept
+    /// Delete a stopped VM; its disks and their data are kept unless you give --delete-disks
     #[command(alias = "remove")]
-    #[command(after_help = "Examples:\n  sanctum vm delete mail")]
-    Delete {
-        /// VM name
-        vm: String,
-    },
+    #[command(
+        after_help = "Examples:\n  sanctum vm delete mail\n  sanctum vm delete mail --delete-disks"
+    )]
+    Delete(remove::Delete),
 }
 
 impl Command {
@@ -180,7 +194,8 @@ impl Command {
                 client.machine(&vm).await?;
                 define::edit(context, define::VM, &vm, file.as_deref()).await
             }
-            Self::Create(create) => create.run(context).await,
+            Self::Create(create) => Box::pin(create.run(context)).await,
+            Self::Templates(command) => command.run(context).await,
             Self::Set(set) => set.run(context).await,
             Self::Start { vm, patience } => {
                 client.machine(&vm).await?;
@@ -204,6 +219,9 @@ impl Command {
                 let number = drive(context, &vm, number).await?;
                 ask(context, &vm, Ask::Insert { number }, "CD-ROM inserted").await
             }
+            Self::Devices(command) => Box::pin(command.run(context)).await,
+            Self::Images(command) => Box::pin(command.run(context)).await,
+            Self::Backups(command) => Box::pin(command.run(context)).await,
             Self::Serial(serial) => serial.run(context).await,
             Self::Snapshot(snapshot) => snapshot.run(context).await,
             Self::Migrate(moving) => moving.run(context).await,
@@ -214,7 +232,7 @@ impl Command {
             }
             Self::History { vm } => moving::history(context, vm.as_deref()).await,
             Self::MigrationSettings(rules) => rules.run(context).await,
-            Self::Delete { vm } => remove::run(context, &vm).await,
+            Self::Delete(delete) => delete.run(context).await,
         }
     }
 }
@@ -290,6 +308,9 @@ fn state(machine: &MachineView) -> String {
     match (&machine.moves_to, &machine.waits) {
         (Some(to), _) => format!("migrating to {to}"),
         (None, Some(waits)) => waiting(waits),
+        (None, None) if machine.next.as_ref().unwrap_or(&machine.machine).template => {
+            "template".to_owned()
+        }
         (None, None) => state_word(&machine.state).to_owned(),
     }
 }

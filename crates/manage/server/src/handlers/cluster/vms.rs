@@ -114,7 +114,7 @@ async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<Mach
     Ok(Json(machine))
 }
 
-fn unknown(name: &str) -> Problem {
+pub(crate) fn unknown(name: &str) -> Problem {
     Problem::new(Code::NotFound, format!("VM {name} does not exist"))
         .next("check the name with `sanctum vm list`")
 }
@@ -310,6 +310,7 @@ async fn create(
     Body(new): Body<NewMachine>,
 ) -> Answer<ClusterView> {
     let node = app.node()?;
+    crate::vm_create::await_reports(&node).await;
     let wish = match new.offline {
         true => Wish::Offline,
         false => Wish::Online,
@@ -322,7 +323,7 @@ async fn create(
 }
 
 /// The role of a machine with nothing but its disks: such a one moves while it runs.
-fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
+pub(crate) fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
     let mut role = new.role;
     let mut add = |name: &str, disk: String| {
         let disk = Resource::new(Kind::Disk { disk });
@@ -347,9 +348,11 @@ fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
         number,
         bridge: card.bridge,
         address: card.address.unwrap_or_default(),
+        model: card.model.unwrap_or_default(),
+        vlan: card.vlan,
     });
     let machine = Machine {
-        identity: identity(u128::from_be_bytes(chance()?)),
+        identity: pool_ops::new_uuid()?,
         kind: new.kind.unwrap_or_else(|| BASELINE.to_owned()),
         processors: new.processors,
         model: new.model.unwrap_or_else(|| BASELINE.to_owned()),
@@ -363,6 +366,12 @@ fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
         screen: new.screen,
         local_time: new.local_time,
         hardware: None,
+        secure_boot: false,
+        tpm: None,
+        hyperv: false,
+        generation_id: None,
+        template: false,
+        empty_cdroms: BTreeSet::new(),
     };
     let patience = api::machine::default_timeout(&machine);
     let machine = Kind::Machine {
@@ -435,21 +444,6 @@ fn address(taken: &mut BTreeSet<Mac>) -> Result<Mac, Problem> {
             return Ok(address);
         }
     }
-}
-
-/// A UUID of chance (RFC 9562, 5.4): version 4 and variant 2 stand among its digits.
-fn identity(number: u128) -> String {
-    let others = !((0xf << 76) | (0x3 << 62));
-    let number = (number & others) | (0x4 << 76) | (0x2 << 62);
-    let part = |from: u32, bits: u32| (number >> from) & ((1 << bits) - 1);
-    format!(
-        "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-        part(96, 32),
-        part(80, 16),
-        part(64, 16),
-        part(48, 16),
-        part(0, 48)
-    )
 }
 
 #[cfg(test)]
@@ -590,11 +584,5 @@ mod tests {
             next: Next::Again,
         };
         assert_eq!(ends(&state, Then::Again), Ok(command));
-    }
-
-    #[test]
-    fn identities_are_uuids_of_chance() {
-        assert_eq!(identity(0), "00000000-0000-4000-8000-000000000000");
-        assert_eq!(identity(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
     }
 }

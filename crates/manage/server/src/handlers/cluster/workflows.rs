@@ -34,7 +34,7 @@ pub(super) fn routes() -> Routes {
         .on(op::force_quorum(), force)
 }
 
-fn progress() -> Progress {
+pub(crate) fn progress() -> Progress {
     Progress::new(|step| tracing::debug!(?step, "cluster workflow"))
 }
 

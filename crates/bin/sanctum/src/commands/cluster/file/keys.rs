@@ -14,6 +14,7 @@ pub(super) const UUID: Key = ("uuid", "identity");
 pub(super) const CPU_MODEL: Key = ("cpu-model", "model");
 pub(super) const EFI_DISK: Key = ("efi-disk", "variables");
 pub(super) const STATE_DISK: Key = ("state-disk", "memory-on");
+pub(super) const TPM_DISK: Key = ("tpm-disk", "tpm");
 pub(super) const DISKS: Key = ("disks", "drives");
 pub(super) const DISK: Key = ("disk", "on");
 pub(super) const BUS: Key = same("bus");
@@ -23,6 +24,8 @@ pub(super) const NUMBER: Key = same("number");
 pub(super) const NICS: Key = ("nics", "cards");
 pub(super) const BRIDGE: Key = same("bridge");
 pub(super) const MAC: Key = ("mac", "address");
+pub(super) const MODEL: Key = same("model");
+pub(super) const VLAN: Key = same("vlan");
 
 /// The settings of every role.
 pub(super) const ROLE: &[Key] = &[
@@ -54,8 +57,13 @@ pub(super) const MACHINE: &[Key] = &[
     ("cpus", "processors"),
     same("memory"),
     same("firmware"),
+    same("secure-boot"),
     ("graphics", "screen"),
     same("local-time"),
+    same("hyperv"),
+    same("generation-id"),
+    same("template"),
+    same("empty-cdroms"),
 ];
 
 /// The resource types and their fields, which have the same names in the API.
@@ -71,10 +79,11 @@ pub(super) const TYPES: &[(&str, &[&str])] = &[
     ("machine", &["machine"]),
 ];
 
-/// The resource names that `vm create` gives to a VM, its EFI disk and its state disk.
+/// The resource names that `vm create` gives to a VM and to its EFI, state and TPM disks.
 pub(super) const VM_RESOURCE: &str = "machine";
 pub(super) const EFI_RESOURCE: &str = "variables";
 pub(super) const STATE_RESOURCE: &str = "memory";
+pub(super) const TPM_RESOURCE: &str = "tpm";
 
 /// The resource name that `vm create` gives to a drive.
 pub(super) fn drive_resource(number: u8) -> String {

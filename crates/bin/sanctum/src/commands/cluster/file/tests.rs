@@ -93,10 +93,15 @@ impl Random {
             "screen": [true, false],
             "local-time": [true, false],
             "hardware": [null, 0, 1],
+            "secure-boot": [true, false],
+            "hyperv": [true, false],
+            "template": [true, false],
+            "generation-id": [null, "0a0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d"],
+            "empty-cdroms": [null, [1, 5]],
         });
         let base = json!({ "identity": "5F0C1E9A-7a3e-4b5b-9d0e-3c1f2a4b5c6d", "kind": "pc-q35-7.2", "model": "EPYC-v4" });
         let mut machine = self.vary(base, &choices);
-        for key in ["variables", "memory-on"] {
+        for key in ["variables", "memory-on", "tpm"] {
             if self.below(2) == 0 {
                 machine[key] = disk(self).into();
             }
@@ -111,7 +116,8 @@ impl Random {
         let (mut numbers, mut cards) = (Vec::from_iter(0..8), Vec::new());
         for index in 0..self.below(4) {
             let card = json!({ "number": self.draw(&mut numbers), "address": format!("52:54:00:00:00:0{index}") });
-            cards.push(self.vary(card, &json!({ "bridge": ["br0", "br.1"] })));
+            let choices = json!({ "bridge": ["br0", "br.1"], "model": ["virtio", "e1000e"], "vlan": [null, 20] });
+            cards.push(self.vary(card, &choices));
         }
         machine["drives"] = drives.into();
         machine["cards"] = cards.into();

@@ -36,6 +36,7 @@ pub(super) fn read(
             false => before.features.clone(),
         },
         hardware: before.hardware,
+        generation_id: before.generation_id.clone(),
         ..blank(before.identity.clone())
     };
     let mut machine = root.apply(keys::MACHINE, base)?;
@@ -43,6 +44,8 @@ pub(super) fn read(
     machine.variables = special_disk(root, keys::EFI_DISK, name, role)?;
     let name = before.memory_on.as_deref().unwrap_or(keys::STATE_RESOURCE);
     machine.memory_on = special_disk(root, keys::STATE_DISK, name, role)?;
+    let name = before.tpm.as_deref().unwrap_or(keys::TPM_RESOURCE);
+    machine.tpm = special_disk(root, keys::TPM_DISK, name, role)?;
     machine.drives = drives(root.list(keys::DISKS)?, present, &before.drives, role)?;
     machine.cards = cards(root.list(keys::NICS)?, &before.cards)?;
     let patience = default_timeout(&machine);
@@ -74,6 +77,12 @@ fn blank(identity: String) -> Machine {
         screen: true,
         local_time: false,
         hardware: None,
+        secure_boot: false,
+        tpm: None,
+        hyperv: false,
+        generation_id: None,
+        template: false,
+        empty_cdroms: [].into(),
     }
 }
 
@@ -95,7 +104,7 @@ fn add(
     }
 }
 
-/// Reads the EFI disk or the state disk.
+/// Reads the EFI, state or TPM disk.
 fn special_disk(
     root: &mut Section<'_>,
     key: Key,
@@ -152,10 +161,16 @@ fn drives(
 
 /// Reads `[[nics]]`. A NIC that the VM already has keeps its number and MAC address by default.
 fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Invalid> {
-    let (mut nics, mut numbers) = (Vec::<(String, Option<Mac>)>::new(), Vec::new());
+    let (mut nics, mut numbers) = (Vec::<(String, Option<Mac>, _, _)>::new(), Vec::new());
     for mut section in sections {
         let bridge = decode(section.require(keys::BRIDGE)?)?;
-        nics.push((bridge, section.get(keys::MAC)?));
+        let model = section.get(keys::MODEL)?.unwrap_or_default();
+        nics.push((
+            bridge,
+            section.get(keys::MAC)?,
+            model,
+            section.get(keys::VLAN)?,
+        ));
         numbers.push(section.get(keys::NUMBER)?);
         section.finish()?;
     }
@@ -171,7 +186,7 @@ fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Inval
         nics[index].1.is_none()
     });
     let cards = nics.into_iter().zip(fill(numbers));
-    let cards = cards.map(|((bridge, mac), number)| {
+    let cards = cards.map(|((bridge, mac, model, vlan), number)| {
         let old = before.iter().find(|old| old.number == number);
         // The cluster replaces the default, all zeros, with a generated address.
         let address = mac.or_else(|| Some(old?.address)).unwrap_or_default();
@@ -179,6 +194,8 @@ fn cards(sections: Vec<Section<'_>>, before: &[Card]) -> Result<Vec<Card>, Inval
             number,
             bridge,
             address,
+            model,
+            vlan,
         }
     });
     Ok(cards.collect())

@@ -41,6 +41,7 @@ pub(in super::super) fn shortest(role: &RoleText) -> Result<String, Failure> {
     for (key, on, usual) in [
         (keys::EFI_DISK, &machine.variables, keys::EFI_RESOURCE),
         (keys::STATE_DISK, &machine.memory_on, keys::STATE_RESOURCE),
+        (keys::TPM_DISK, &machine.tpm, keys::TPM_RESOURCE),
     ] {
         let Some(on) = on else { continue };
         let disk = disk(&mut rest, on, usual)?;
@@ -77,7 +78,16 @@ fn devices(machine: &Machine, rest: &mut Rest) -> Result<String, Failure> {
         let _ = write!(text, "\n[[{}]]\n{}", keys::DISKS.0, lines(&all));
     }
     for card in &machine.cards {
-        let all = settings(&[keys::BRIDGE, keys::MAC, keys::NUMBER], card)?;
+        let all = settings(
+            &[
+                keys::BRIDGE,
+                keys::MAC,
+                keys::NUMBER,
+                keys::MODEL,
+                keys::VLAN,
+            ],
+            card,
+        )?;
         let _ = write!(text, "\n[[{}]]\n{}", keys::NICS.0, lines(&all));
     }
     Ok(text)

@@ -1,17 +1,21 @@
 //! Makes a virtual machine.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use api::cluster::{NewRole, NodeView, RoleText};
-use api::machine::{Bus, Firmware, MEMORY, NewCard, NewMachine, PROCESSORS};
-use clap::{Args, ValueEnum};
+use api::cluster::{ClusterView, NewRole, NodeView};
+use api::machine::{NewMachine, NewVm, Os};
+use clap::Args;
 
 use super::super::file::Definition;
 use super::super::role::define::Place;
 use super::super::role::settle::{self, Goal, Patience};
+use super::cloud_init::CloudInitOptions;
+pub(super) use super::hardware::{Hardware, Reach, card};
+use super::images;
 use crate::cli::Context;
 use crate::failure::Failure;
-use crate::{output, size};
+use crate::{output, progress, size};
 
 /// A virtual machine to make.
 #[derive(Args, Debug)]
@@ -20,7 +24,7 @@ pub(crate) struct Create {
     vm: String,
     /// Read the definition from a VM file (docs/reference/role-files.md) instead of the options below; `-` is standard
     /// input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["Parts", "Place"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["Parts", "Hardware", "CloudInitOptions", "Place"])]
     file: Option<PathBuf>,
     /// Do not start the VM
     #[arg(long)]
@@ -30,6 +34,10 @@ pub(crate) struct Create {
     #[command(flatten)]
     parts: Parts,
     #[command(flatten)]
+    hardware: Hardware,
+    #[command(flatten)]
+    cloud_init: CloudInitOptions,
+    #[command(flatten)]
     place: Place,
 }
 
@@ -37,28 +45,16 @@ pub(crate) struct Create {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Hardware")]
 struct Parts {
-    /// Cluster disk to attach; repeatable, boot disk first
+    /// Size of a new disk, such as 40G, or a cluster disk to attach; repeatable, boot disk first
     #[arg(long = "disk", value_name = "DISK")]
     disks: Vec<String>,
+    /// ISO file to upload, or an image in the ISO library, attached as a CD-ROM drive; repeatable
+    #[arg(long = "iso", value_name = "FILE")]
+    isos: Vec<String>,
     /// Cluster disk with an ISO image, attached as a CD-ROM drive; repeatable
     #[arg(long = "cdrom", alias = "optical", value_name = "DISK")]
     optical: Vec<String>,
-    /// Disk bus (default: virtio)
-    #[arg(long, value_enum)]
-    bus: Option<Reach>,
-    /// Memory size, such as 4G (default: 2G)
-    #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
-    memory: Option<u32>,
-    /// Number of vCPUs (default: 2)
-    #[arg(long = "cpus", alias = "processors", value_name = "COUNT")]
-    processors: Option<u16>,
-    /// Add a NIC on this bridge, with an optional MAC address; the bridge must exist on every node; repeatable
-    #[arg(long = "nic", alias = "bridge", value_name = "BRIDGE[=MAC]", value_parser = card)]
-    cards: Vec<NewCard>,
-    /// Boot with UEFI instead of BIOS; every node needs the ovmf package
-    #[arg(long)]
-    uefi: bool,
-    /// Blank cluster disk of at least 1 MiB that stores the UEFI variables
+    /// Blank cluster disk of at least 1 MiB that stores the UEFI variables (default: a new disk, if the VM gets disks from a pool)
     #[arg(
         long = "efi-disk",
         alias = "variables-on",
@@ -70,46 +66,6 @@ struct Parts {
     /// it down
     #[arg(long = "state-disk", alias = "memory-on", value_name = "DISK")]
     memory_on: Option<String>,
-    /// Set the hardware clock to local time instead of UTC, as Windows expects
-    #[arg(long)]
-    local_time: bool,
-    /// Omit the graphical console; the serial console is always available
-    #[arg(long = "no-graphics", alias = "no-screen")]
-    no_screen: bool,
-    /// CPU model, such as EPYC-v4 (default: the best model that all nodes support)
-    #[arg(long = "cpu-model", alias = "model")]
-    model: Option<String>,
-    /// Versioned QEMU machine type, such as pc-q35-7.2 (default: the newest type that all nodes support)
-    #[arg(long = "machine-type", alias = "kind", value_name = "TYPE")]
-    kind: Option<String>,
-}
-
-/// How a guest reaches its disks.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(super) enum Reach {
-    /// Fastest; Windows needs the virtio drivers
-    Virtio,
-    /// Needs no extra drivers; at most 6 drives, including CD-ROM drives
-    Sata,
-}
-
-impl From<Reach> for Bus {
-    fn from(reach: Reach) -> Self {
-        match reach {
-            Reach::Virtio => Self::Virtio,
-            Reach::Sata => Self::Sata,
-        }
-    }
-}
-
-/// A bridge, and the address of the card on it where one is wanted.
-pub(super) fn card(text: &str) -> Result<NewCard, String> {
-    let (bridge, address) = match text.split_once('=') {
-        Some((bridge, address)) => (bridge, Some(address.parse()?)),
-        None => (text, None),
-    };
-    let bridge = bridge.to_owned();
-    Ok(NewCard { bridge, address })
 }
 
 impl Create {
@@ -128,10 +84,13 @@ impl Create {
                 context.client.add_role(&new).await?
             }
             None => {
-                let mut new = self.parts.machine(name.clone(), offline)?;
-                self.place.put(&mut new.role);
-                let view = context.client.add_machine(&new).await?;
-                for doubt in doubts(&new, &view.nodes) {
+                let mut new = NewVm::named(name.clone());
+                (new.machine.offline, new.cloud_init) = (offline, self.cloud_init.read()?);
+                self.hardware.apply(&mut new);
+                self.place.put(&mut new.machine.role);
+                self.parts.apply(context, &mut new).await?;
+                let view = create(context, &new).await?;
+                for doubt in doubts(&new.machine, &view.nodes) {
                     eprintln!("warning: {}", output::plain(&doubt));
                 }
                 view
@@ -145,35 +104,80 @@ impl Create {
     }
 }
 
+/// The smallest disk that Windows 11 supports.
+const WINDOWS11_DISK_BYTES: u64 = 64_000_000_000;
+
+async fn create(context: &Context, new: &NewVm) -> Result<ClusterView, Failure> {
+    let client = &context.client;
+    if new.new_disks.is_empty()
+        && new.pool.is_none()
+        && new.os.is_none()
+        && !new.secure_boot
+        && !new.tpm
+        && new.cloud_init.is_none()
+    {
+        // Clusters below the feature level of pools support only this request.
+        return Ok(client.add_machine(&new.machine).await?);
+    }
+    progress::follow(client, client.create_vm(new).await?).await?;
+    if new.os == Some(Os::Windows11)
+        && new.machine.disks.is_empty()
+        && new
+            .new_disks
+            .iter()
+            .all(|size| *size < WINDOWS11_DISK_BYTES)
+    {
+        eprintln!(
+            "warning: Windows 11 requires a disk of 64 GB; enlarge the disk with `sanctum vm disk resize`"
+        );
+    }
+    Ok(client.cluster().await?)
+}
+
 impl Parts {
-    fn machine(self, name: String, offline: bool) -> Result<NewMachine, Failure> {
+    async fn apply(self, context: &Context, new: &mut NewVm) -> Result<(), Failure> {
+        let machine = &mut new.machine;
         if self.disks.is_empty() {
             return Err(Failure::usage(
-                format!("cannot create VM {name} without a disk"),
-                "add --disk DISK; `sanctum cluster disk list` shows the cluster disks",
+                format!("cannot create VM {} without a disk", machine.name),
+                "add --disk SIZE, or --disk DISK; `sanctum cluster disk list` shows the cluster disks",
             ));
         }
-        Ok(NewMachine {
-            name,
-            processors: self.processors.unwrap_or(PROCESSORS),
-            memory: self.memory.unwrap_or(MEMORY),
-            disks: self.disks,
-            bus: self.bus.map(Bus::from).unwrap_or_default(),
-            optical: self.optical,
-            cards: self.cards,
-            firmware: match self.uefi {
-                true => Firmware::Uefi,
-                false => Firmware::Bios,
-            },
-            variables: self.variables_on,
-            memory_on: self.memory_on,
-            screen: !self.no_screen,
-            local_time: self.local_time,
-            model: self.model,
-            kind: self.kind,
-            role: RoleText::default(),
-            offline,
-        })
+        let cluster = context.client.cluster().await?;
+        for disk in self.disks {
+            // A cluster disk may have a name such as 40G.
+            match size::parse(&disk)
+                .ok()
+                .filter(|_| cluster.disks.iter().all(|known| known.name != disk))
+            {
+                Some(size) => new.new_disks.push(size),
+                None if new.new_disks.is_empty() => machine.disks.push(disk),
+                None => {
+                    return Err(Failure::usage(
+                        format!("`--disk {disk}` is not a size, but follows a new disk"),
+                        "list existing disks first, or attach them later with `sanctum vm disk add`",
+                    ));
+                }
+            }
+        }
+        for iso in &self.isos {
+            machine
+                .optical
+                .push(Box::pin(images::ensure_iso(context, iso, new.pool.as_deref())).await?);
+        }
+        machine.optical.extend(self.optical);
+        (machine.variables, machine.memory_on) = (self.variables_on, self.memory_on);
+        let rooms = cluster
+            .nodes
+            .iter()
+            .filter_map(|node| node.machines.as_ref());
+        let bridges = BTreeSet::from_iter(rooms.flat_map(|room| &room.bridges));
+        if new.os.is_some() && machine.cards.is_empty() && bridges.len() == 1 {
+            machine
+                .cards
+                .extend(bridges.into_iter().flat_map(|bridge| card(bridge)));
+        }
+        Ok(())
     }
 }
 

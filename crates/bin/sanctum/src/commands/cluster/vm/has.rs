@@ -1,7 +1,7 @@
 //! What a virtual machine has, for people.
 
 use api::cluster::{Kind, RoleText};
-use api::machine::{Bus, Drive, Firmware, Machine};
+use api::machine::{Bus, Card, Drive, Firmware, Machine};
 
 use super::super::word;
 use super::memory;
@@ -30,10 +30,11 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
     };
     let disk = |on: &str| disk_of(role, on).to_owned();
     let drives = machine.drives.iter().map(|drive| told_drive(role, drive));
-    let drives: Vec<String> = drives.collect();
-    let cards = machine.cards.iter();
-    let cards = cards.map(|card| format!("{}: {} ({})", card.number, card.bridge, card.address));
-    let cards: Vec<String> = cards.collect();
+    let empty = machine.empty_cdroms.iter();
+    let empty = empty.filter(|number| machine.drives.iter().all(|drive| drive.number != **number));
+    let empty = empty.map(|number| format!("{number}: empty (CD-ROM)"));
+    let drives: Vec<String> = drives.chain(empty).collect();
+    let cards: Vec<String> = machine.cards.iter().map(describe_nic).collect();
     let firmware = match (machine.firmware, &machine.variables) {
         (Firmware::Bios, _) => "BIOS".to_owned(),
         (Firmware::Uefi, None) => "UEFI".to_owned(),
@@ -55,12 +56,44 @@ pub(in super::super) fn told_machine(role: &RoleText) -> Vec<(&'static str, Stri
         ("graphics", screen.to_owned()),
         ("machine type", machine.kind.clone()),
     ];
+    let revision = machine.hardware;
+    fields.extend(revision.map(|number| ("hardware", format!("revision {number}"))));
     let kept = machine.memory_on.as_ref();
     fields.extend(kept.map(|on| ("state disk", disk(on))));
     if machine.local_time {
         fields.push(("clock", "local time".to_owned()));
     }
+    fields.extend(
+        machine
+            .secure_boot
+            .then(|| ("Secure Boot", "on".to_owned())),
+    );
+    fields.extend(
+        machine
+            .tpm
+            .as_ref()
+            .map(|on| ("TPM", format!("2.0 (TPM disk {})", disk(on)))),
+    );
+    fields.extend(
+        machine
+            .hyperv
+            .then(|| ("Hyper-V", "enlightenments on (under KVM)".to_owned())),
+    );
+    fields.extend(
+        machine
+            .generation_id
+            .clone()
+            .map(|id| ("generation ID", id)),
+    );
+    fields.extend(machine.template.then(|| ("template", "yes".to_owned())));
     fields
+}
+
+fn describe_nic(card: &Card) -> String {
+    let mut details = vec![card.address.to_string()];
+    details.extend((!card.model.is_virtio()).then(|| word(&card.model)));
+    details.extend(card.vlan.map(|tag| format!("VLAN {tag}")));
+    format!("{}: {} ({})", card.number, card.bridge, details.join(", "))
 }
 
 /// Its number, which commands about a drive want, its disk, and how the guest reaches it.

@@ -6,16 +6,43 @@ use api::cluster::{ClusterDiskView, Kind, RoleText};
 
 use super::super::role;
 use crate::cli::Context;
+use crate::commands::nothing_done;
 use crate::failure::Failure;
+use crate::progress;
+use crate::prompt::Consent;
 
-pub(super) async fn run(context: &Context, vm: &str) -> Result<(), Failure> {
-    let client = &context.client;
-    client.machine(vm).await?;
-    let before = role::find(client.cluster().await?, vm)?;
-    let view = client.remove_role(vm).await?;
-    let left = left(&before.role, &view.disks);
-    let sentence = format!("VM {vm} deleted{left}");
-    context.output.done(&view, &sentence)
+#[derive(clap::Args, Debug)]
+pub(crate) struct Delete {
+    /// VM name
+    vm: String,
+    /// Also delete its pool disks and their snapshots; ISO images, shared disks and backups are kept
+    #[arg(long)]
+    delete_disks: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+impl Delete {
+    pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
+        let (client, vm) = (&context.client, &self.vm);
+        client.machine(vm).await?;
+        let before = role::find(client.cluster().await?, vm)?;
+        let warning = format!("The data and snapshots on the pool disks of VM {vm} will be lost.");
+        let (done, view) = if !self.delete_disks {
+            (format!("VM {vm} deleted"), client.remove_role(vm).await?)
+        } else if self
+            .consent
+            .given(&warning, "Delete the VM and its disks?")?
+        {
+            let task = progress::follow(client, client.destroy_vm(vm).await?).await?;
+            (task.step.unwrap_or_default(), client.cluster().await?)
+        } else {
+            return nothing_done(context);
+        };
+        context
+            .output
+            .done(&view, &(done + &left(&before.role, &view.disks)))
+    }
 }
 
 /// Its disks, and how each of them is removed with what is on it.
@@ -23,12 +50,20 @@ fn left(role: &RoleText, disks: &[ClusterDiskView]) -> String {
     let is_its = |disk: &&ClusterDiskView| {
         let mut resources = role.resources.values();
         disk.role.is_none()
+            && !disk.iso
             && resources
                 .any(|one| matches!(&one.kind, Kind::Disk { disk: own } if *own == disk.name))
     };
     let mut text = String::new();
     for disk in disks.iter().filter(is_its) {
         let ClusterDiskView { name, unit, .. } = disk;
+        if disk.pool.is_some() {
+            let _ = write!(
+                text,
+                "\ndisk {name} is kept; to delete it: sanctum cluster disk delete {name}"
+            );
+            continue;
+        }
         let _ = write!(
             text,
             "\n\ncluster disk {name} and its data are kept: {unit}"

@@ -6,6 +6,7 @@ use api::cluster::{Kind, Resource, RoleText};
 use api::machine::{Bus, Card, Drive, Machine, NewCard};
 use clap::Args;
 
+use super::super::file::random_uuid;
 use super::super::role::define::{self, Place};
 use super::create::{Reach, card};
 use super::has::{disk_of, machine_of};
@@ -49,7 +50,7 @@ struct Changes {
     /// Bus for all disks except CD-ROM drives (default for added disks: virtio)
     #[arg(long, value_enum)]
     bus: Option<Reach>,
-    /// Add a NIC on this bridge, with an optional MAC address; repeatable
+    /// Add a NIC on this bridge, with an optional MAC address, `,vlan=N` and `,model=e1000e`; repeatable
     #[arg(long = "add-nic", alias = "add-bridge", value_name = "BRIDGE[=MAC]", value_parser = card)]
     cards: Vec<NewCard>,
     /// Remove the NICs on this bridge; repeatable
@@ -61,6 +62,24 @@ struct Changes {
     /// Set the hardware clock to local time instead of UTC, as Windows expects
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     local_time: Option<bool>,
+    /// Store the UEFI variables on this cluster disk of at least 16 MiB
+    #[arg(long, value_name = "DISK")]
+    efi_disk: Option<String>,
+    /// Enforce Secure Boot; requires UEFI and an EFI disk. Suspend BitLocker before a change
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
+    secure_boot: Option<bool>,
+    /// Add a TPM 2.0 that stores its state on this cluster disk of at least 1 MiB
+    #[arg(long, value_name = "DISK")]
+    tpm_disk: Option<String>,
+    /// Remove the TPM; its disk keeps the keys
+    #[arg(long, conflicts_with = "tpm_disk")]
+    remove_tpm: bool,
+    /// Provide Hyper-V enlightenments under KVM, which speed up Windows
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
+    hyperv: Option<bool>,
+    /// Provide a VM generation ID, which tells the guest that it was cloned or restored
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
+    generation_id: Option<bool>,
 }
 
 impl Set {
@@ -101,9 +120,39 @@ impl Changes {
         }
         self.put_disks(vm, &mut machine, role)?;
         self.put_cards(vm, &mut machine)?;
+        self.put_platform(&mut machine, role)?;
         for resource in role.resources.values_mut() {
             if let Kind::Machine { machine: before } = &mut resource.kind {
                 **before = machine.clone();
+            }
+        }
+        Ok(())
+    }
+
+    fn put_platform(&self, machine: &mut Machine, role: &mut RoleText) -> Result<(), Failure> {
+        machine.secure_boot = self.secure_boot.unwrap_or(machine.secure_boot);
+        machine.hyperv = self.hyperv.unwrap_or(machine.hyperv);
+        match self.generation_id {
+            Some(true) if machine.generation_id.is_none() => {
+                machine.generation_id = Some(random_uuid()?);
+            }
+            Some(false) => machine.generation_id = None,
+            _ => {}
+        }
+        if let Some(old) = machine.tpm.take_if(|_| self.remove_tpm) {
+            role.resources.remove(&old);
+        }
+        for (disk, resource, usual) in [
+            (&self.efi_disk, &mut machine.variables, "variables"),
+            (&self.tpm_disk, &mut machine.tpm, "tpm"),
+        ] {
+            let Some(disk) = disk.clone() else { continue };
+            match resource
+                .as_ref()
+                .and_then(|name| role.resources.get_mut(name))
+            {
+                Some(present) => present.kind = Kind::Disk { disk },
+                None => *resource = Some(add(&mut role.resources, usual, &disk)),
             }
         }
         Ok(())
@@ -135,7 +184,7 @@ impl Changes {
             let number = free(&taken);
             machine.drives.push(Drive {
                 number,
-                on: add(&mut role.resources, number, disk),
+                on: add(&mut role.resources, &format!("disk{number}"), disk),
                 bus,
                 reservations: false,
             });
@@ -151,13 +200,21 @@ impl Changes {
                 return Err(unknown(vm, &format!("NIC on bridge {bridge}")));
             }
         }
-        for NewCard { bridge, address } in &self.cards {
+        for NewCard {
+            bridge,
+            address,
+            model,
+            vlan,
+        } in &self.cards
+        {
             let taken: Vec<u8> = machine.cards.iter().map(|card| card.number).collect();
             machine.cards.push(Card {
                 number: free(&taken),
                 bridge: bridge.clone(),
                 // Without one the cluster gives it.
                 address: address.unwrap_or_default(),
+                model: model.unwrap_or_default(),
+                vlan: *vlan,
             });
         }
         Ok(())
@@ -165,10 +222,9 @@ impl Changes {
 }
 
 /// Adds a disk to a role; the name of the resource that it is there.
-fn add(resources: &mut BTreeMap<String, Resource>, number: u8, disk: &str) -> String {
-    let usual = format!("disk{number}");
-    let others = (2..).map(|turn| format!("disk{number}-{turn}"));
-    let mut names = std::iter::once(usual).chain(others);
+fn add(resources: &mut BTreeMap<String, Resource>, usual: &str, disk: &str) -> String {
+    let others = (2..).map(|turn| format!("{usual}-{turn}"));
+    let mut names = std::iter::once(usual.to_owned()).chain(others);
     let name = names.find(|name| !resources.contains_key(name));
     let name = name.unwrap_or_default();
     let disk = disk.to_owned();

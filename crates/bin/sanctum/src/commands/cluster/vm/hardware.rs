@@ -1,0 +1,152 @@
+//! The hardware options of `vm create` and `vm import`.
+
+use api::machine::{Bus, Firmware, NewCard, NewVm, NicModel, Os};
+use clap::{Args, ValueEnum};
+
+use crate::size;
+
+/// Default memory of a Windows guest, in MiB: the minimum of Windows 11.
+const WINDOWS_MEMORY: u32 = 4096;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+enum Preset {
+    /// The default hardware
+    Linux,
+    /// Windows 10 and Windows Server: SATA, e1000e, a local-time clock, Hyper-V enlightenments and a VM generation ID
+    Windows,
+    /// The same, with UEFI, Secure Boot and a TPM
+    Windows11,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Hardware")]
+pub(super) struct Hardware {
+    /// Pool for new disks (default: the only pool)
+    #[arg(long)]
+    pool: Option<String>,
+    /// Hardware preset for the guest operating system
+    #[arg(long, value_enum, ignore_case = true)]
+    os: Option<Preset>,
+    /// Boot with UEFI and Secure Boot
+    #[arg(long)]
+    secure_boot: bool,
+    /// Boot with UEFI, and add a TPM 2.0; every node needs the swtpm package
+    #[arg(long)]
+    tpm: bool,
+    /// Disk bus (default: virtio; sata for Windows)
+    #[arg(long, value_enum)]
+    bus: Option<Reach>,
+    /// Memory size, such as 4G (default: 2G; 4G for Windows)
+    #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
+    memory: Option<u32>,
+    /// Number of vCPUs (default: 2)
+    #[arg(long = "cpus", alias = "processors", value_name = "COUNT")]
+    processors: Option<u16>,
+    /// Add a NIC on this bridge, optionally as BRIDGE=MAC,vlan=TAG,model=e1000e; the bridge must exist on every node; repeatable
+    #[arg(long = "nic", alias = "bridge", value_name = "BRIDGE[=MAC]", value_parser = card)]
+    cards: Vec<NewCard>,
+    /// Boot with UEFI instead of BIOS; every node needs the ovmf package
+    #[arg(long)]
+    uefi: bool,
+    /// Set the hardware clock to local time instead of UTC, as Windows expects
+    #[arg(long)]
+    local_time: bool,
+    /// Omit the graphical console; the serial console is always available
+    #[arg(long = "no-graphics", alias = "no-screen")]
+    no_screen: bool,
+    /// CPU model, such as EPYC-v4 (default: the best model that all nodes support)
+    #[arg(long = "cpu-model", alias = "model")]
+    model: Option<String>,
+    /// Versioned QEMU machine type, such as pc-q35-7.2 (default: the newest type that all nodes support)
+    #[arg(long = "machine-type", alias = "kind", value_name = "TYPE")]
+    kind: Option<String>,
+}
+
+/// How a guest reaches its disks.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Reach {
+    /// Fastest; Windows needs the virtio drivers
+    Virtio,
+    /// Needs no extra drivers; at most 6 drives, including CD-ROM drives
+    Sata,
+}
+
+impl From<Reach> for Bus {
+    fn from(reach: Reach) -> Self {
+        match reach {
+            Reach::Virtio => Self::Virtio,
+            Reach::Sata => Self::Sata,
+        }
+    }
+}
+
+impl Hardware {
+    /// Applies the options that were given.
+    pub(super) fn apply(&self, new: &mut NewVm) {
+        new.pool = self.pool.clone().or_else(|| new.pool.take());
+        new.os = self
+            .os
+            .map(|os| match os {
+                Preset::Linux => Os::Linux,
+                Preset::Windows => Os::Windows,
+                Preset::Windows11 => Os::Windows11,
+            })
+            .or(new.os);
+        new.virtio_drivers |= self.bus == Some(Reach::Virtio);
+        new.secure_boot |= self.secure_boot;
+        new.tpm |= self.tpm;
+
+        let machine = &mut new.machine;
+        if self.os.is_some_and(|os| os != Preset::Linux) {
+            machine.memory = machine.memory.max(WINDOWS_MEMORY);
+        }
+        machine.memory = self.memory.unwrap_or(machine.memory);
+        machine.processors = self.processors.unwrap_or(machine.processors);
+        machine.bus = self.bus.map_or(machine.bus, Bus::from);
+        if !self.cards.is_empty() {
+            machine.cards.clone_from(&self.cards);
+        }
+        if self.uefi {
+            machine.firmware = Firmware::Uefi;
+        }
+        machine.screen &= !self.no_screen;
+        machine.local_time |= self.local_time;
+        machine.model = self.model.clone().or_else(|| machine.model.take());
+        machine.kind = self.kind.clone().or_else(|| machine.kind.take());
+    }
+}
+
+/// Parses `BRIDGE[=MAC][,vlan=TAG][,model=MODEL]`.
+pub(super) fn card(text: &str) -> Result<NewCard, String> {
+    let mut parts = text.split(',').map(user_text::trim);
+    let first = parts.next().unwrap_or_default();
+    let (bridge, address) = match first.split_once('=') {
+        // Windows prints MAC addresses with hyphens.
+        Some((bridge, address)) => (bridge, Some(address.replace('-', ":").parse()?)),
+        None => (first, None),
+    };
+    let mut card = NewCard {
+        bridge: bridge.to_owned(),
+        address,
+        model: None,
+        vlan: None,
+    };
+    for part in parts {
+        match part.to_lowercase().split_once('=') {
+            Some(("vlan", tag)) => {
+                card.vlan = Some(
+                    tag.parse()
+                        .map_err(|_| format!("invalid VLAN tag {tag:?}: use 1 to 4094"))?,
+                )
+            }
+            Some(("model", "virtio")) => card.model = Some(NicModel::Virtio),
+            Some(("model", "e1000e")) => card.model = Some(NicModel::E1000e),
+            _ => {
+                return Err(format!(
+                    "unknown NIC option {part:?}: use vlan=TAG, model=virtio or model=e1000e"
+                ));
+            }
+        }
+    }
+    Ok(card)
+}

@@ -1,0 +1,129 @@
+//! Discards abandoned operations, and deletes the volumes of discarded ones.
+
+use std::collections::BTreeMap;
+
+use api::Problem;
+use cluster::Command;
+use cluster::events::{Code, Note};
+use cluster::model::{Epoch, Life};
+use cluster::pool::{Intent, PoolCommand};
+use cluster_ops::members::look;
+use futures_util::future::join_all;
+use node::node::Node;
+use node::pool::Request;
+use tokio::time::timeout;
+
+use crate::database::ask;
+use crate::limits;
+use crate::operation::is_active;
+use crate::san::{ROUTE, call};
+
+pub(crate) fn is_leader(node: &Node) -> bool {
+    let voter = node.member().voter();
+    voter.state().leader == Some(voter.id())
+}
+
+/// Cleans up after a task that began at the epoch `since`, so that its user finds no locks or leftovers.
+///
+/// Returns why a deletion is still pending. The leader repeats it.
+pub async fn clean_up(node: &Node, since: Epoch) -> Option<String> {
+    let work = Box::pin(async {
+        discard_abandoned(node).await;
+        delete_discarded(node, since).await
+    });
+    timeout(limits::CLEANUP_WAIT, work)
+        .await
+        .unwrap_or_else(|_| Some("the SAN has not responded yet".to_owned()))
+}
+
+/// Discards this node's intents that no task works on. The leader also discards those of nodes that are down.
+pub(crate) async fn discard_abandoned(node: &Node) {
+    let (own, leads) = (node.id(), is_leader(node));
+    let abandoned = look(node, |state| {
+        let is_down = |intent: &Intent| {
+            state
+                .nodes
+                .get(&intent.node)
+                .is_none_or(|node| node.life == Life::Down)
+        };
+        let mut commands = Vec::new();
+        for (id, intent) in state.intents.iter().filter(|(_, intent)| !intent.discard) {
+            if Some(intent.node) == own && !is_active(id) {
+                commands.push(PoolCommand::Discard(id.clone()).into());
+            } else if leads && is_down(intent) {
+                commands.push(PoolCommand::Discard(id.clone()).into());
+                let detail = format!(
+                    "the task \"{}\" was canceled because the node is down",
+                    intent.what
+                );
+                commands.push(Command::Note {
+                    note: Note::new(Code::Changed, &state.node_name(intent.node), &detail),
+                });
+            }
+        }
+        commands
+    });
+    if !abandoned.is_empty()
+        && let Err(error) = ask(
+            node,
+            Command::Each {
+                commands: abandoned,
+            },
+        )
+        .await
+    {
+        tracing::debug!(%error, "cannot discard abandoned tasks");
+    }
+}
+
+/// Returns one of the errors, if a deletion failed.
+pub(crate) async fn delete_discarded(node: &Node, since: Epoch) -> Option<String> {
+    let mut pools = BTreeMap::<String, Vec<String>>::new();
+    let epoch = look(node, |state| {
+        let discarded = state
+            .intents
+            .values()
+            .filter(|intent| intent.discard && intent.epoch >= since);
+        for (volume, pool) in discarded.flat_map(|intent| &intent.volumes) {
+            pools.entry(pool.clone()).or_default().push(volume.clone());
+        }
+        state.epoch
+    });
+    let results = join_all(
+        pools
+            .into_iter()
+            .map(|(pool, volumes)| delete(node, pool, volumes, epoch)),
+    )
+    .await;
+    results
+        .into_iter()
+        .find_map(Result::err)
+        .map(|problem| problem.what)
+}
+
+async fn delete(
+    node: &Node,
+    pool: String,
+    volumes: Vec<String>,
+    epoch: Epoch,
+) -> Result<(), Problem> {
+    let mut result = Ok(());
+    for id in volumes {
+        match call(
+            node,
+            &pool,
+            ROUTE,
+            &Request::Delete {
+                id: id.clone(),
+                epoch: epoch.0,
+            },
+        )
+        .await
+        {
+            Ok(()) => ask(node, PoolCommand::Deleted(id).into()).await?,
+            Err(problem) if problem.code == api::Code::Busy => return Err(problem),
+            Err(problem) => result = Err(problem),
+        }
+    }
+    result
+}

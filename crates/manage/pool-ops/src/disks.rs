@@ -1,0 +1,121 @@
+//! Grows pool disks, and adopts or deletes orphans.
+
+use api::{Code, Problem};
+use cluster::Command;
+use cluster::pool::{Lock, PoolCommand};
+use cluster_ops::members::look;
+use node::node::Node;
+use node::pool::{Request, Status, VolumeStatus};
+
+use crate::database::{ask, catch_up, free_name, refusal, volume_of};
+use crate::ids::new_id;
+use crate::san::{PendingDisk, ROUTE, call};
+
+/// Enlarges a pool disk to `size` bytes.
+pub async fn grow(node: &Node, disk: &str, size: u64) -> Result<(), Problem> {
+    catch_up(node).await?;
+    let (volume, task) = look(node, |state| {
+        let holder = state
+            .role_of_disk(disk)
+            .and_then(|role| state.lock_holder(role));
+        (
+            volume_of(state, disk),
+            holder.map(|intent| intent.what.clone()),
+        )
+    });
+    let (volume, size) = (volume?, size.div_ceil(512).saturating_mul(512));
+    if let Some(task) = task {
+        return Err(Problem::new(
+            Code::InUse,
+            format!("cannot resize disk {disk} during the task \"{task}\""),
+        )
+        .next("wait for that task"));
+    }
+    if size < volume.size {
+        let what = format!(
+            "cannot shrink disk {disk}: it has {}",
+            user_text::size::show(volume.size)
+        );
+        return Err(Problem::new(Code::InvalidRequest, what).next("give the new total size"));
+    }
+    let () = call(
+        node,
+        &volume.pool,
+        ROUTE,
+        &Request::Grow {
+            id: volume.id.clone(),
+            size,
+        },
+    )
+    .await?;
+    ask(node, PoolCommand::Grown(volume.id, size).into()).await
+}
+
+async fn orphan(node: &Node, pool: &str, id: &str) -> Result<VolumeStatus, Problem> {
+    let status: Status = call(node, pool, ROUTE, &Request::Status).await?;
+    catch_up(node).await?;
+    let found = status.volumes.into_iter().find(|volume| volume.id == id);
+    found
+        .filter(|_| !look(node, |state| state.knows_volume(id)))
+        .ok_or_else(|| {
+            Problem::new(
+                Code::NotFound,
+                format!("pool {pool} has no orphan with ID {id}"),
+            )
+            .next(format!(
+                "list the orphans with `sanctum cluster pool show {pool}`"
+            ))
+        })
+}
+
+/// Makes an orphan a cluster disk, and returns the disk's name.
+pub async fn adopt(
+    node: &Node,
+    pool: &str,
+    id: &str,
+    name: Option<String>,
+) -> Result<String, Problem> {
+    let volume = orphan(node, pool, id).await?;
+    let stem = if volume.label.is_empty() {
+        "recovered"
+    } else {
+        &volume.label
+    };
+    let name = name.unwrap_or_else(|| look(node, |state| free_name(state, stem)));
+    look(node, |state| state.check_new_disk(&name)).map_err(refusal)?;
+    let granted = call(node, pool, ROUTE, &Request::Adopt { id: id.to_owned() }).await?;
+    // No intent is needed: after a failure the volume must remain an orphan.
+    let mut pending = PendingDisk::new(node, name, pool, volume.id, granted)?;
+    pending.set_iso(volume.sealed);
+    ask(
+        node,
+        Command::Each {
+            commands: pending.commands(),
+        },
+    )
+    .await?;
+    Box::pin(node.find_gateways(&pending.name)).await;
+    Ok(pending.name)
+}
+
+/// Marks an orphan for deletion.
+pub async fn delete_orphan(node: &Node, pool: &str, id: &str) -> Result<(), Problem> {
+    let (volume, intent) = (orphan(node, pool, id).await?, new_id()?);
+    let changes = [
+        PoolCommand::Begin {
+            id: intent.clone(),
+            what: format!("delete orphan {}", volume.label),
+            node: node.id().unwrap_or_default(),
+            lock: Lock::None,
+        },
+        PoolCommand::Reserve(intent.clone(), [(volume.id, pool.to_owned())].into()),
+        PoolCommand::Discard(intent),
+    ];
+    ask(
+        node,
+        Command::Each {
+            commands: changes.map(Command::from).into(),
+        },
+    )
+    .await
+}

@@ -1,0 +1,233 @@
+//! Compares the cluster's disks with the volumes on the SANs, and runs the cleanup.
+
+use std::collections::BTreeSet;
+
+use api::cluster_pools::{ClusterPool, PoolDisk, PoolDiskState};
+use api::health::HealthStatus::{Critical, Warning};
+use api::health::{CheckScope, HealthCheck};
+use api::{Code, Problem};
+use cluster::State;
+use cluster::model::Epoch;
+use cluster_ops::ClusterHost;
+use cluster_ops::members::look;
+use futures_util::future::join_all;
+use node::node::Node;
+use node::pool::{Request, Status};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::cleanup::{delete_discarded, discard_abandoned, is_leader};
+use crate::database::{self, catch_up};
+use crate::limits;
+use crate::san::{ROUTE, call};
+
+/// The disks and intents of a pool in the cluster database.
+fn known(state: &State, pool: &str) -> Vec<PoolDisk> {
+    let disk = |id: &String, name: &String, size, state| PoolDisk {
+        id: id.clone(),
+        name: name.clone(),
+        size,
+        allocated: None,
+        state,
+    };
+    let mut all = Vec::new();
+    for (name, stored) in &state.disks {
+        if let Some(volume) = stored.volume.as_ref().filter(|volume| volume.pool == pool) {
+            all.push(disk(&volume.id, name, volume.size, PoolDiskState::Ready));
+        }
+    }
+    for intent in state.intents.values() {
+        let state = if intent.discard {
+            PoolDiskState::Deleting
+        } else {
+            PoolDiskState::Creating
+        };
+        let volumes = intent.volumes.iter().filter(|(_, name)| *name == pool);
+        all.extend(volumes.map(|(id, _)| disk(id, &intent.what, 0, state)));
+    }
+    all
+}
+
+/// A pool with its disks and orphans. If the SAN does not respond, the view has only what the cluster knows.
+pub async fn view(node: &Node, name: &str) -> Result<ClusterPool, Problem> {
+    let pool = database::pool(node, name)?;
+    let before = look(node, |state| known(state, name));
+    let ask = Box::pin(async {
+        let status: Status = call(node, name, ROUTE, &Request::Status).await?;
+        catch_up(node).await.map(|()| status)
+    });
+    let status = timeout(limits::STATUS_TIME, ask).await;
+    let mut view = ClusterPool {
+        name: name.to_owned(),
+        remote_name: pool.remote,
+        sans: pool.sans,
+        disks: look(node, |state| known(state, name)),
+        ..ClusterPool::default()
+    };
+    match status.unwrap_or_else(|_| {
+        Err(Problem::new(
+            Code::TimedOut,
+            "the SAN did not respond in time",
+        ))
+    }) {
+        Ok(status) => merge(&mut view, &before, status),
+        Err(problem) => view.error = Some(problem.what),
+    }
+    Ok(view)
+}
+
+/// `before` is from before the request, so that a disk that was just created or deleted is not reported.
+fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
+    let earlier = |id: &str| {
+        before
+            .iter()
+            .find(|disk| disk.id == id)
+            .map(|disk| disk.state)
+    };
+    let present = BTreeSet::from_iter(status.volumes.iter().map(|volume| &volume.id));
+    for disk in &mut view.disks {
+        if !present.contains(&disk.id)
+            && disk.state == PoolDiskState::Ready
+            && earlier(&disk.id) == Some(disk.state)
+        {
+            disk.state = PoolDiskState::Missing;
+        }
+    }
+    for volume in status.volumes {
+        if let Some(disk) = view.disks.iter_mut().find(|disk| disk.id == volume.id) {
+            (disk.size, disk.allocated) = (volume.size, volume.allocated);
+            if disk.state != PoolDiskState::Ready {
+                disk.name = volume.label;
+            }
+        } else if earlier(&volume.id).is_none() {
+            view.disks.push(PoolDisk {
+                id: volume.id,
+                name: volume.label,
+                size: volume.size,
+                allocated: volume.allocated,
+                state: PoolDiskState::Orphan,
+            });
+        }
+    }
+    (view.quota, view.provisioned, view.free) =
+        (status.quota, Some(status.provisioned), status.free);
+    view.repositories = status.repositories;
+}
+
+/// The last survey of the pools, for the health checks.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    pools: Mutex<Vec<ClusterPool>>,
+}
+
+impl Monitor {
+    /// Surveys the pools and finishes abandoned operations, until the future is dropped.
+    pub async fn follow(&self, host: &ClusterHost) {
+        // Separate loops, so that an unreachable SAN does not keep a role locked.
+        tokio::join!(
+            repeat(host, limits::SWEEP, |node| async move {
+                discard_abandoned(&node).await
+            }),
+            repeat(host, limits::SWEEP, |node| async move {
+                if is_leader(&node)
+                    && let Some(error) = delete_discarded(&node, Epoch::default()).await
+                {
+                    tracing::debug!(%error, "cannot delete a discarded disk yet");
+                    tokio::time::sleep(limits::DELETE_RETRY).await;
+                }
+            }),
+            repeat(host, limits::SURVEY, |node| async move {
+                self.survey(&node).await;
+            }),
+        );
+    }
+
+    /// Asks the SANs for all pools.
+    pub async fn survey(&self, node: &Node) -> Vec<ClusterPool> {
+        let names = look(node, |state| Vec::from_iter(state.pools.keys().cloned()));
+        let pools = Vec::from_iter(
+            join_all(names.iter().map(|name| view(node, name)))
+                .await
+                .into_iter()
+                .flatten(),
+        );
+        let (mut last, mut next) = (self.pools.lock(), pools.clone());
+        // Without a response, the last known orphans stay reported.
+        for pool in next.iter_mut().filter(|pool| pool.error.is_some()) {
+            if let Some(earlier) = last.iter().find(|earlier| earlier.name == pool.name) {
+                pool.disks.clone_from(&earlier.disks);
+            }
+        }
+        *last = next;
+        pools
+    }
+
+    /// The failing health checks.
+    pub fn checks(&self) -> Vec<HealthCheck> {
+        let mut checks = Vec::new();
+        for pool in self.pools.lock().iter() {
+            let name = &pool.name;
+            let disks = |state| pool.disks.iter().filter(move |disk| disk.state == state);
+            if let Some(error) = &pool.error {
+                let check = HealthCheck::new(
+                    Warning,
+                    "pool-unreachable",
+                    name,
+                    format!("the cluster cannot create or delete disks in pool {name}"),
+                );
+                checks.push(
+                    check
+                        .cause(error)
+                        .remedy("check the SAN, and `sanctum pool list` on it"),
+                );
+            }
+            if let count @ 1.. = disks(PoolDiskState::Orphan).count() {
+                let check = HealthCheck::new(
+                    Warning,
+                    "pool-orphans",
+                    name,
+                    format!("pool {name} has disks that the cluster does not use: {count}"),
+                );
+                checks.push(check.cause("disks were removed from the cluster, or the cluster was restored or replaced")
+                    .remedy(format!("list them with `sanctum cluster pool show {name}`, then adopt or delete them")));
+            }
+            for PoolDisk { name: disk, .. } in disks(PoolDiskState::Missing) {
+                let check = HealthCheck::new(
+                    Critical,
+                    "pool-disk-missing",
+                    disk,
+                    format!("disk {disk} is missing from pool {name}"),
+                );
+                checks.push(check.cause("the SAN's settings or the cluster were restored from a backup")
+                    .remedy("restore the disk's VM from a backup, or delete the disk with `sanctum cluster disk delete`"));
+            }
+        }
+        checks
+            .into_iter()
+            .map(|check| HealthCheck {
+                scope: CheckScope::Cluster,
+                ..check
+            })
+            .collect()
+    }
+}
+
+/// Runs `pass` at intervals while the host is a node.
+async fn repeat<F: Future<Output = ()>>(
+    host: &ClusterHost,
+    period: std::time::Duration,
+    pass: impl Fn(Node) -> F,
+) {
+    let (mut ticks, mut changes) = (tasks::ticks(period), host.watch_changes());
+    loop {
+        ticks.tick().await;
+        match host.node() {
+            // A pass holds the node, so it ends when the node restarts or leaves.
+            Some(node) => tokio::select! {
+                () = Box::pin(pass(node)) => {}
+                _ = changes.changed() => {}
+            },
+            None => drop(timeout(limits::SURVEY, changes.changed()).await),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The files of a NoCloud disk. They are written as JSON, which is valid YAML, so that user text stays text.
+
+use api::machine::{CLOUD_INIT_BYTES_MAX, CloudInit, Machine};
+use api::{Code, Problem, Secret};
+use serde_json::json;
+
+fn invalid(what: impl Into<String>, next: &str) -> Problem {
+    Problem::new(Code::InvalidRequest, what).next(next)
+}
+
+/// The name and content of each file.
+pub(super) fn files(
+    config: &CloudInit,
+    vm: &str,
+    machine: &Machine,
+) -> Result<Vec<(&'static str, String)>, Problem> {
+    let hostname = config.hostname.as_deref().map_or_else(
+        || vm.replace('_', "-"),
+        |name| user_text::trim(name).to_owned(),
+    );
+    let is_label = |label: &str| {
+        (1..64).contains(&label.len())
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    if !hostname.split('.').all(is_label) {
+        return Err(invalid(
+            format!("invalid host name {hostname:?}"),
+            "use letters, digits, hyphens and dots in `--hostname`",
+        ));
+    }
+    let meta = json!({"instance-id": machine.identity, "local-hostname": hostname, "public-keys": ssh_keys(&config.ssh_keys)?});
+    let user_data = clean(
+        config
+            .user_data
+            .as_ref()
+            .map_or("#cloud-config\n{}", Secret::expose),
+    );
+    let lowercase = user_data.to_lowercase();
+    if ![
+        "#cloud-",
+        "#!",
+        "#include",
+        "#part-handler",
+        "## template:",
+        "#ps1",
+        "content-type:",
+        "mime-version:",
+    ]
+    .iter()
+    .any(|header| lowercase.starts_with(header))
+    {
+        return Err(invalid(
+            "cloud-init would ignore the user data: its first line is not a known header",
+            "start the file with #cloud-config, or with #! for a script",
+        ));
+    }
+    let mut files = vec![("meta-data", meta.to_string()), ("user-data", user_data)];
+    files.extend(network(config, machine)?.map(|text| ("network-config", text)));
+    match files
+        .iter()
+        .find(|(_, text)| text.len() > CLOUD_INIT_BYTES_MAX)
+    {
+        Some((name, _)) => Err(invalid(
+            format!(
+                "the cloud-init {name} is larger than {} KiB",
+                CLOUD_INIT_BYTES_MAX >> 10
+            ),
+            "shorten it",
+        )),
+        None => Ok(files),
+    }
+}
+
+/// Removes what editors add: a byte order mark, blank lines around the text, and carriage returns.
+fn clean(text: &str) -> String {
+    format!(
+        "{}\n",
+        user_text::trim(&text.replace("\r\n", "\n").replace('\r', "\n"))
+    )
+}
+
+fn ssh_keys(texts: &[String]) -> Result<Vec<&str>, Problem> {
+    let lines = texts
+        .iter()
+        .flat_map(|text| text.split(['\r', '\n']))
+        .map(user_text::trim);
+    let keys = Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#')));
+    let is_key = |line: &&str| {
+        line.split_whitespace()
+            .skip(1)
+            .any(|word| word.starts_with("AAAA"))
+    };
+    if !keys.iter().all(is_key) || keys.is_empty() && !texts.is_empty() {
+        return Err(invalid(
+            "an SSH key is not an OpenSSH public key",
+            "use a .pub file, with one line such as \"ssh-ed25519 AAAA...\" for each key",
+        ));
+    }
+    Ok(keys)
+}
+
+fn network(config: &CloudInit, machine: &Machine) -> Result<Option<String>, Problem> {
+    let Some(address) = &config.address else {
+        if config.gateway.is_some() || !config.dns.is_empty() {
+            return Err(invalid(
+                "a gateway or DNS server needs a static address",
+                "add `--ip`",
+            ));
+        }
+        return Ok(config.network_config.as_deref().map(clean));
+    };
+    if config.network_config.is_some() {
+        return Err(invalid(
+            "a static address conflicts with a network configuration",
+            "give only one of them",
+        ));
+    }
+    let address = user_text::address::with_prefix(address).map_err(|why| {
+        invalid(
+            format!("invalid address {address:?}: {why}"),
+            "use the form 10.0.1.50/24",
+        )
+    })?;
+    let card = machine
+        .cards
+        .first()
+        .ok_or_else(|| invalid("a static address needs a NIC", "add a NIC to the VM"))?;
+    let mut subnet = json!({"type": if address.addr().is_ipv4() { "static" } else { "static6" }, "address": address.to_string(), "dns_nameservers": config.dns});
+    if let Some(gateway) = config.gateway {
+        subnet["gateway"] = json!(gateway);
+    }
+    let nic = json!({"type": "physical", "name": "eth0", "mac_address": card.address, "subnets": [subnet]});
+    Ok(Some(json!({"version": 1, "config": [nic]}).to_string()))
+}

@@ -1,0 +1,326 @@
+//! A VM's definition with the disks that it still needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::cluster::RoleText;
+use api::machine::{CloudInit, NewVm, Os};
+use api::{Code, Problem};
+use cluster::limits::{DRIVES_MAX, EFI_DISK_BYTES, SATA_PORTS, TPM_DISK_BYTES};
+use cluster::machine::{Bus, Drive, Firmware, Mac, Machine, NicModel};
+use cluster::model::{Disk, Kind, Life, Resource, Role, Wish};
+use cluster::{Command, State};
+use cluster_ops::members::look;
+use node::node::Node;
+use node::pool::Source;
+use pool_ops::limits::{REPORT_WAIT, SEED_BYTES};
+use pool_ops::{Lock, NewDisk, Operation, new_uuid};
+use tasks::Running;
+
+use super::cloud_init;
+use crate::handlers::cluster::{role, vms};
+
+/// The resource name of a VM's cloud-init disk.
+pub(super) const SEED: &str = "cloud-init";
+
+/// A VM to create.
+#[derive(Debug)]
+pub(crate) struct Draft {
+    name: String,
+    /// The pool of disks that are not clones.
+    pool: Option<String>,
+    role: RoleText,
+    /// The resource name, size and content of each new disk.
+    disks: Vec<(String, u64, Source)>,
+    cloud_init: Option<CloudInit>,
+    start: bool,
+}
+
+/// A VM whose disks exist, but which is not in the cluster database yet.
+#[derive(Debug)]
+pub(crate) struct Created {
+    pub(crate) operation: Operation,
+    /// The new disks with their resource names.
+    pub(crate) disks: Vec<(String, Disk)>,
+    node: Node,
+    name: String,
+    role: Role,
+    start: bool,
+}
+
+/// Waits a limited time for nodes that have just joined to report their QEMU.
+pub(crate) async fn await_reports(node: &Node) {
+    let mut changes = node.member().voter().watch();
+    let is_waiting = |state: &State| {
+        state.settings.feature_level >= cluster::MACHINES
+            && state
+                .nodes
+                .values()
+                .any(|node| node.life != Life::Down && node.capacity.is_none())
+    };
+    let reported = async { while look(node, is_waiting) && changes.changed().await.is_ok() {} };
+    let _ = tokio::time::timeout(REPORT_WAIT, reported).await;
+}
+
+pub(super) fn machine_of(role: &mut RoleText) -> Result<&mut Machine, Problem> {
+    let found = role
+        .resources
+        .values_mut()
+        .find_map(|resource| match &mut resource.kind {
+            Kind::Machine { machine } => Some(&mut **machine),
+            _ => None,
+        });
+    found.ok_or_else(|| Problem::new(Code::InvalidRequest, "the definition contains no VM"))
+}
+
+impl Draft {
+    /// Applies the preset, and plans the data, EFI, TPM and cloud-init disks.
+    pub(crate) fn new(node: &Node, new: NewVm) -> Result<Self, Problem> {
+        let mut wanted = new.machine;
+        let is_windows = matches!(new.os, Some(Os::Windows | Os::Windows11));
+        let is_windows11 = new.os == Some(Os::Windows11);
+        let (secure_boot, tpm) = (new.secure_boot || is_windows11, new.tpm || is_windows11);
+        if is_windows && !new.virtio_drivers {
+            wanted.bus = Bus::Sata;
+            for card in &mut wanted.cards {
+                card.model.get_or_insert(NicModel::E1000e);
+            }
+        }
+        if secure_boot || tpm {
+            wanted.firmware = Firmware::Uefi;
+        }
+        wanted.local_time |= is_windows;
+        let (name, start, existing) = (wanted.name.clone(), !wanted.offline, wanted.disks.len());
+        // New disks get their names in `plan`.
+        wanted
+            .disks
+            .extend(new.new_disks.iter().map(|_| String::new()));
+        let mut draft = Self::of_role(
+            node,
+            &name,
+            new.pool.as_deref(),
+            vms::role_of(wanted)?,
+            BTreeMap::new(),
+            start,
+        )?;
+
+        let machine = machine_of(&mut draft.role)?;
+        let mut blank = |resource: &str, size| {
+            draft.disks.push((resource.to_owned(), size, Source::Blank));
+            Some(resource.to_owned())
+        };
+        for (drive, size) in machine.drives.iter().skip(existing).zip(new.new_disks) {
+            blank(&drive.on, size);
+        }
+        if machine.firmware == Firmware::Uefi && machine.variables.is_none() {
+            machine.variables = blank("efi", EFI_DISK_BYTES);
+        }
+        if tpm {
+            machine.tpm = blank("tpm", TPM_DISK_BYTES);
+        }
+        (machine.secure_boot, machine.hyperv) = (secure_boot, is_windows);
+        machine.generation_id = is_windows.then(new_uuid).transpose()?;
+        draft.set_cloud_init(new.cloud_init)?;
+        Ok(draft)
+    }
+
+    /// A VM with a given definition. The resources in `disks` get new disks of that size and content.
+    pub(crate) fn of_role(
+        node: &Node,
+        name: &str,
+        pool: Option<&str>,
+        role: RoleText,
+        disks: BTreeMap<String, (u64, Source)>,
+        start: bool,
+    ) -> Result<Self, Problem> {
+        Ok(Self {
+            name: name.to_owned(),
+            pool: pool
+                .map(|pool| pool_ops::choose(node, Some(pool)))
+                .transpose()?,
+            role,
+            disks: disks
+                .into_iter()
+                .map(|(resource, (size, source))| (resource, size, source))
+                .collect(),
+            cloud_init: None,
+            start,
+        })
+    }
+
+    /// Gives the VM a new UUID, new MAC addresses and a new generation ID.
+    pub(crate) fn renew_identity(&mut self) -> Result<(), Problem> {
+        let machine = machine_of(&mut self.role)?;
+        machine.identity = new_uuid()?;
+        if let Some(id) = &mut machine.generation_id {
+            *id = new_uuid()?;
+        }
+        for card in &mut machine.cards {
+            card.address = Mac::default();
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_cloud_init(&mut self, config: Option<CloudInit>) -> Result<(), Problem> {
+        self.cloud_init = config;
+        if self.cloud_init.is_none() {
+            return Ok(());
+        }
+        let drives = &mut machine_of(&mut self.role)?.drives;
+        // The kernels of some cloud images have no SATA driver, which a CD-ROM needs.
+        let (bus, limit) = match drives.iter().any(|drive| drive.bus == Bus::Virtio) {
+            true => (Bus::Virtio, DRIVES_MAX),
+            false => (Bus::Optical, SATA_PORTS),
+        };
+        let number = (0..limit).rfind(|number| drives.iter().all(|drive| drive.number != *number));
+        let number = number.ok_or_else(|| {
+            Problem::new(
+                Code::InvalidRequest,
+                "the VM has no free slot for a cloud-init disk",
+            )
+            .next("remove a disk or CD-ROM drive")
+        })?;
+        drives.push(Drive {
+            number,
+            on: SEED.to_owned(),
+            bus,
+            reservations: false,
+        });
+        self.disks
+            .push((SEED.to_owned(), SEED_BYTES, Source::Blank));
+        Ok(())
+    }
+
+    /// Names the new disks, and tries the VM on a copy of the database, so that no data is copied in vain.
+    fn plan(&mut self, node: &Node) -> Result<(Role, Vec<PlannedDisk>), Problem> {
+        let (mut state, mut planned) = (look(node, State::clone), Vec::new());
+        for (resource, size, source) in std::mem::take(&mut self.disks) {
+            let mut volumes = state.disks.values().filter_map(|disk| disk.volume.as_ref());
+            let original =
+                volumes.find(|volume| matches!(&source, Source::Volume { id } if *id == volume.id));
+            let pool = pool_ops::choose(
+                node,
+                original
+                    .map(|volume| volume.pool.as_str())
+                    .or(self.pool.as_deref()),
+            )?;
+            let name = pool_ops::free_name(&state, &format!("{}-{resource}", self.name));
+            let kind = Kind::Disk { disk: name.clone() };
+            let entry = self.role.resources.entry(resource.clone());
+            entry
+                .and_modify(|known| known.kind = kind.clone())
+                .or_insert_with(|| Resource::new(kind));
+            let stand_in = Disk {
+                gate: Some(String::new()),
+                guests: Some(cluster::model::Account::default()),
+                ..Disk::default()
+            };
+            state.disks.insert(name.clone(), stand_in);
+            planned.push(PlannedDisk {
+                resource,
+                pool,
+                disk: NewDisk { name, size, source },
+            });
+        }
+        let role = role(&state, &self.name, self.role.clone(), Wish::Offline)?;
+        let add = Command::AddRole {
+            name: self.name.clone(),
+            role: Box::new(role.clone()),
+        };
+        state.apply(0, &add).map_err(pool_ops::refusal)?;
+        Ok((role, planned))
+    }
+
+    /// Checks the VM and creates its disks.
+    pub(crate) async fn create(
+        self,
+        node: &Node,
+        lock: Lock,
+        running: &Running,
+    ) -> Result<Created, Problem> {
+        let operation = Operation::begin(node, &format!("create VM {}", self.name), lock).await?;
+        Box::pin(self.create_in(operation, node, running)).await
+    }
+
+    pub(crate) async fn create_in(
+        mut self,
+        mut operation: Operation,
+        node: &Node,
+        running: &Running,
+    ) -> Result<Created, Problem> {
+        await_reports(node).await;
+        let (role, planned) = self.plan(node)?;
+        let machine = role.machine().ok_or_else(|| vms::unknown(&self.name))?;
+        let seed = self
+            .cloud_init
+            .as_ref()
+            .map(|config| cloud_init::files(config, &self.name, machine))
+            .transpose()?;
+
+        running.step("creating disks");
+        let mut disks = Vec::new();
+        let pools = BTreeSet::from_iter(planned.iter().map(|disk| disk.pool.clone()));
+        for pool in pools {
+            let (resources, new): (Vec<_>, _) = planned
+                .iter()
+                .filter(|one| one.pool == pool)
+                .map(|one| (one.resource.clone(), one.disk.clone()))
+                .unzip();
+            let created = operation
+                .create(&pool, &machine.identity, new, running)
+                .await?;
+            disks.extend(resources.into_iter().zip(created));
+        }
+        if let Some(files) = &seed
+            && let Some((_, disk)) = disks.iter().find(|(resource, _)| resource == SEED)
+        {
+            let files = Vec::from_iter(files.iter().map(|(name, text)| (*name, text.as_bytes())));
+            Box::pin(crate::vm_images::write_seed(node, &operation, disk, &files)).await?;
+        }
+        let start = self.start && !machine.template;
+        Ok(Created {
+            operation,
+            disks,
+            node: node.clone(),
+            name: self.name,
+            role,
+            start,
+        })
+    }
+}
+
+struct PlannedDisk {
+    resource: String,
+    pool: String,
+    disk: NewDisk,
+}
+
+impl Created {
+    /// Adds the VM and its disks to the cluster, and starts the VM if that was requested.
+    pub(crate) async fn commit(self) -> Result<(), Problem> {
+        let name = self.name;
+        Box::pin(self.operation.commit(vec![Command::AddRole {
+            name: name.clone(),
+            role: Box::new(self.role),
+        }]))
+        .await?;
+        if !self.start {
+            return Ok(());
+        }
+        // The VM starts only now that the cluster knows all paths to its disks.
+        let started = pool_ops::ask(
+            &self.node,
+            Command::WishRole {
+                name: name.clone(),
+                wish: Wish::Online,
+            },
+        )
+        .await;
+        started.map_err(|problem| {
+            Problem::new(
+                problem.code,
+                format!("VM {name} was created, but not started: {problem}"),
+            )
+            .next(format!("run `sanctum vm start {name}`"))
+        })
+    }
+}

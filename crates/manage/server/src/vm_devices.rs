@@ -1,0 +1,305 @@
+//! Requests a change to a VM's devices, and follows it. The VM's owner carries it out even if this task ends.
+
+mod disks;
+
+use std::sync::Arc;
+
+use api::machine::NewCard;
+use api::vm_devices::{SetVmCdrom, SetVmNic};
+use api::{Code, Problem};
+use cluster::devices::{Edit, Phase, Step};
+use cluster::machine::{Card, HARDWARE, Machine};
+use cluster::model::{Kind, Role};
+use cluster::{Command, Standing};
+use cluster_ops::members::look;
+use node::limits::{DEVICE_RETRY, DEVICE_STALL_TIME};
+use node::node::Node;
+use tasks::Running;
+use tokio::time::{Instant, timeout};
+
+use crate::cluster_view;
+use crate::handlers::cluster::{role, vms};
+
+/// A VM as it was when a task began.
+pub(crate) struct Vm {
+    node: Node,
+    running: Arc<Running>,
+    name: String,
+    standing: Standing,
+    machine: Machine,
+    /// The revision of the cluster configuration.
+    changes: u64,
+    /// ID of the task's device change.
+    id: String,
+}
+
+impl Vm {
+    pub(crate) fn find(node: Node, name: String, running: Arc<Running>) -> Result<Self, Problem> {
+        let found = look(&node, |state| {
+            let standing = state.roles.get(&name)?;
+            Some((
+                standing.clone(),
+                standing.role.machine()?.clone(),
+                state.changes,
+            ))
+        });
+        let (standing, machine, changes) = found.ok_or_else(|| vms::unknown(&name))?;
+        Ok(Self {
+            node,
+            running,
+            name,
+            standing,
+            machine,
+            changes,
+            id: pool_ops::new_uuid()?,
+        })
+    }
+
+    pub(crate) async fn add_nic(self, new: NewCard) -> Result<String, Problem> {
+        let number = self
+            .free_number(|machine, number| machine.cards.iter().any(|card| card.number == number));
+        // The guest has a driver for the model that it already uses.
+        let model = new
+            .model
+            .or_else(|| self.machine.cards.first().map(|card| card.model))
+            .unwrap_or_default();
+        let card = Card {
+            number,
+            bridge: new.bridge,
+            address: new.address.unwrap_or_default(),
+            model,
+            vlan: new.vlan,
+        };
+        let role = self.wanted_with(|machine| machine.cards.push(card.clone()))?;
+        let card = role
+            .machine()
+            .and_then(|machine| machine.cards.last())
+            .cloned()
+            .unwrap_or(card);
+        let done = format!("added NIC {number} ({}) to VM {}", card.address, self.name);
+        self.change(Edit::AddNic(card)).await.map(|()| done)
+    }
+
+    pub(crate) async fn set_nic(self, nic: String, set: SetVmNic) -> Result<String, Problem> {
+        let mut card = self.nic(&nic)?;
+        card.bridge = set.bridge.unwrap_or(card.bridge);
+        card.vlan = set.vlan.or(card.vlan).filter(|tag| *tag != 0);
+        let vlan = card
+            .vlan
+            .map(|tag| format!(", VLAN {tag}"))
+            .unwrap_or_default();
+        let done = format!(
+            "connected NIC {} of VM {} to {}{vlan}",
+            card.number, self.name, card.bridge
+        );
+        self.change(Edit::SetNic(card)).await.map(|()| done)
+    }
+
+    pub(crate) async fn remove_nic(self, nic: String) -> Result<String, Problem> {
+        self.change(Edit::RemoveNic(self.nic(&nic)?)).await?;
+        Ok(format!("removed NIC {nic} from VM {}", self.name))
+    }
+
+    pub(crate) async fn set_cdrom(
+        self,
+        SetVmCdrom { number, disk }: SetVmCdrom,
+    ) -> Result<String, Problem> {
+        let number = match (number, Vec::from_iter(self.machine.cdroms()).as_slice()) {
+            (Some(number), _) | (None, &[number]) => number,
+            (None, []) => self.free_drive(),
+            (None, several) => {
+                let what = format!("VM {} has several CD-ROM drives: {several:?}", self.name);
+                return Err(
+                    Problem::new(Code::InvalidRequest, what).next("choose one with `--drive`")
+                );
+            }
+        };
+        let done = match &disk {
+            Some(disk) => format!("inserted {disk} into drive {number} of VM {}", self.name),
+            None => format!("emptied drive {number} of VM {}", self.name),
+        };
+        let present = disk
+            .as_ref()
+            .and_then(|disk| self.standing.role.drive_with(disk));
+        if present.is_none_or(|drive| {
+            drive.number != number || drive.bus != cluster::machine::Bus::Optical
+        }) {
+            self.change(Edit::SetDisc(number, disk)).await?;
+        } else if self.standing.at.is_some() {
+            // The guest may have ejected the disc.
+            let inserted = self
+                .node
+                .guest(&self.name, &cluster::guest::Ask::Insert { number })
+                .await;
+            inserted.map_err(|error| Problem::new(Code::Refused, error.to_string()))?;
+        }
+        Ok(done)
+    }
+
+    pub(crate) async fn upgrade(self) -> Result<String, Problem> {
+        let name = &self.name;
+        if self.machine.hardware == Some(HARDWARE) {
+            return Ok(format!(
+                "kept VM {name} at hardware revision {HARDWARE}, which is the latest"
+            ));
+        }
+        if self.standing.kept.is_some() {
+            let what =
+                format!("cannot upgrade VM {name}: its saved memory needs the present hardware");
+            return Err(Problem::new(Code::Refused, what).next("start the VM first"));
+        }
+        let role = Box::new(self.wanted_with(|machine| machine.hardware = Some(HARDWARE))?);
+        let command = Box::new(Command::SetRole {
+            name: name.clone(),
+            role,
+        });
+        pool_ops::ask(
+            &self.node,
+            Command::Given {
+                changes: self.changes,
+                command,
+            },
+        )
+        .await?;
+        Ok(format!(
+            "upgraded VM {name} to hardware revision {HARDWARE} from its next start; its NICs keep their MAC addresses, \
+             but may get new names in the guest"
+        ))
+    }
+
+    /// The wanted definition after an edit, with generated MAC addresses.
+    fn wanted_with(&self, edit: impl Fn(&mut Machine)) -> Result<Role, Problem> {
+        look(&self.node, |state| {
+            let mut text = cluster_view::text(state, &self.standing.wanted());
+            for resource in text.resources.values_mut() {
+                if let Kind::Machine { machine } = &mut resource.kind {
+                    edit(machine);
+                }
+            }
+            role(state, &self.name, text, self.standing.role.wish)
+        })
+    }
+
+    fn nic(&self, nic: &str) -> Result<Card, Problem> {
+        let mut cards = self.machine.cards.iter();
+        let card =
+            cards.find(|card| nic.parse() == Ok(card.number) || nic.parse() == Ok(card.address));
+        card.cloned()
+            .ok_or_else(|| self.lacks(&format!("NIC {nic}")))
+    }
+
+    fn lacks(&self, device: &str) -> Problem {
+        Problem::new(Code::NotFound, format!("VM {} has no {device}", self.name)).next(format!(
+            "list its hardware with `sanctum vm show {}`",
+            self.name
+        ))
+    }
+
+    /// The lowest number that neither the running nor the wanted definition uses.
+    fn free_number(&self, is_used: impl Fn(&Machine, u8) -> bool) -> u8 {
+        let wanted = self.standing.wanted();
+        let is_free = |number: &u8| {
+            !wanted
+                .machine()
+                .into_iter()
+                .chain([&self.machine])
+                .any(|machine| is_used(machine, *number))
+        };
+        (0..u8::MAX).find(is_free).unwrap_or(u8::MAX)
+    }
+
+    fn free_drive(&self) -> u8 {
+        self.free_number(|machine, number| {
+            machine.drive(number).is_some() || machine.empty_cdroms.contains(&number)
+        })
+    }
+
+    fn check(&self, edit: &Edit) -> Result<(), Problem> {
+        look(&self.node, |state| state.check_edit(&self.name, edit)).map_err(pool_ops::refusal)
+    }
+
+    fn command(&self, step: Step) -> Command {
+        Command::Device {
+            name: self.name.clone(),
+            id: self.id.clone(),
+            step,
+        }
+    }
+
+    async fn change(&self, edit: Edit) -> Result<(), Problem> {
+        pool_ops::ask(&self.node, self.command(Step::Begin(edit))).await?;
+        self.follow().await
+    }
+
+    /// Waits for the end of the change. A change to a stopped VM leaves no record, and is already complete.
+    async fn follow(&self) -> Result<(), Problem> {
+        let unknown = |why: &str| {
+            Problem::new(
+                Code::TimedOut,
+                format!(
+                    "the result of the change to VM {} is not known: {why}",
+                    self.name
+                ),
+            )
+            .next("check `sanctum cluster events` and the log of the VM's node")
+        };
+        let voter = self.node.member().voter();
+        let (mut updates, mut last, mut since) = (voter.watch(), None, Instant::now());
+        voter
+            .read()
+            .await
+            .map_err(|error| unknown(&error.to_string()))?;
+        while since.elapsed() < DEVICE_STALL_TIME {
+            let change = look(&self.node, |state| {
+                state.roles.get(&self.name)?.device_change.clone()
+            });
+            let Some(change) = change.filter(|change| change.id == self.id) else {
+                return last.map_or(Ok(()), |_| Err(unknown("another change has followed it")));
+            };
+            match &change.phase {
+                Phase::Done => return Ok(()),
+                Phase::Failed(why) => return Err(self.failure(&change.edit, why)),
+                Phase::Applying
+                    if self.running.is_cancelled()
+                        && matches!(change.edit, Edit::MoveDisk { .. }) =>
+                {
+                    // This is refused if the switch was committed first.
+                    let _ =
+                        pool_ops::ask(&self.node, self.command(Step::Abort(CANCELED.to_owned())))
+                            .await;
+                }
+                _ => {}
+            }
+            if last.replace(change.progress) != Some(change.progress) {
+                since = Instant::now();
+                self.running.step(&change.edit.to_string());
+                self.running.progress(change.progress.0, change.progress.1);
+            }
+            if matches!(timeout(DEVICE_RETRY, updates.changed()).await, Ok(Err(_))) {
+                return Err(unknown("this node is stopping"));
+            }
+        }
+        Err(unknown(
+            "it continues, but has made no progress for a long time",
+        ))
+    }
+
+    fn failure(&self, edit: &Edit, why: &str) -> Problem {
+        let code = if why == CANCELED {
+            Code::Cancelled
+        } else {
+            Code::Refused
+        };
+        Problem::new(code, format!("VM {}: {edit} failed: {why}", self.name)).next(match edit {
+            Edit::RemoveDisk(_) | Edit::RemoveNic(_) => {
+                "stop using the device in the guest and repeat the command; otherwise it is removed at the VM's next start"
+            }
+            Edit::MoveDisk { .. } => "the disk stays where it was, with all its data",
+            Edit::GrowDisk { .. } => "repeat the command",
+            _ => "the VM keeps its previous devices",
+        })
+    }
+}
+
+/// The reason that a canceled disk move records.
+const CANCELED: &str = "it was canceled";

@@ -1,0 +1,237 @@
+//! Adds, removes, grows and moves the disks of a VM.
+
+use api::vm_devices::{AddVmDisk, MoveVmDisk};
+use api::{Code, Problem};
+use cluster::Command;
+use cluster::devices::{Edit, Phase, Step};
+use cluster::model::Disk;
+use cluster_ops::members::look;
+use node::pool::Source;
+use pool_ops::{Lock, NewDisk, Operation};
+
+use super::{CANCELED, Vm};
+
+impl Vm {
+    pub(crate) async fn add_disk(
+        self,
+        AddVmDisk {
+            disk,
+            size,
+            pool,
+            bus,
+        }: AddVmDisk,
+    ) -> Result<String, Problem> {
+        if size.is_none() && (disk.is_none() || pool.is_some()) {
+            let what = "give the name of an existing cluster disk, or the size of a new disk";
+            return Err(Problem::new(Code::InvalidRequest, what));
+        }
+        let number = self.free_drive();
+        let disk = disk.unwrap_or_else(|| self.free_name(&format!("{}-disk{number}", self.name)));
+        let edit = Edit::AddDisk(number, bus, disk.clone());
+        let done = format!("added disk {disk} to VM {} as drive {number}", self.name);
+        let Some(size) = size else {
+            return self.change(edit).await.map(|()| done);
+        };
+        self.check(&edit)?;
+        let pool = pool_ops::choose(&self.node, pool.as_deref())?;
+        let what = format!("add a disk to VM {}", self.name);
+        let mut operation =
+            Operation::begin(&self.node, &what, Lock::Role(self.name.clone())).await?;
+        self.create(&mut operation, &pool, &disk, size).await?;
+        operation
+            .commit(vec![self.command(Step::Begin(edit))])
+            .await?;
+        let added = self.follow().await;
+        if added.is_err() {
+            // This is refused if the VM has the disk after all.
+            let _ = pool_ops::ask(&self.node, Command::DeleteDisk { name: disk }).await;
+        }
+        added.map(|()| done)
+    }
+
+    pub(crate) async fn remove_disk(self, disk: String) -> Result<String, Problem> {
+        self.standing
+            .role
+            .drive_with(&disk)
+            .ok_or_else(|| self.lacks(&format!("drive with disk {disk}")))?;
+        self.change(Edit::RemoveDisk(disk.clone())).await?;
+        Ok(format!(
+            "removed disk {disk} from VM {}; it remains a cluster disk",
+            self.name
+        ))
+    }
+
+    pub(crate) async fn resize_disk(self, disk: String, size: u64) -> Result<String, Problem> {
+        self.disk(&disk)?;
+        self.check(&Edit::GrowDisk {
+            disk: disk.clone(),
+            size,
+        })?;
+        pool_ops::grow(&self.node, &disk, size).await?;
+        let size = look(&self.node, |state| pool_ops::volume_of(state, &disk))?.size;
+        let done = format!(
+            "resized disk {disk} of VM {} to {}",
+            self.name,
+            user_text::size::show(size)
+        );
+        self.change(Edit::GrowDisk { disk, size })
+            .await
+            .map(|()| done)
+    }
+
+    pub(crate) async fn move_disk(
+        self,
+        disk: String,
+        request: MoveVmDisk,
+    ) -> Result<String, Problem> {
+        let pool = pool_ops::choose(&self.node, Some(&request.pool))?;
+        let [to, old_name] =
+            ["new", "old"].map(|suffix| self.free_name(&format!("{disk}-{suffix}")));
+        let copied = self.standing.at.is_none();
+        let bandwidth = request.bandwidth.unwrap_or(0);
+        let edit = Edit::MoveDisk {
+            disk: disk.clone(),
+            to: to.clone(),
+            old_name: old_name.clone(),
+            copied,
+            bandwidth,
+        };
+        self.disk(&disk)?;
+        self.check(&edit)?;
+        let what = format!("move disk {disk}");
+        let lock = if copied { Lock::Stopped } else { Lock::Role };
+        let mut operation = Operation::begin(&self.node, &what, lock(self.name.clone())).await?;
+        look(&self.node, |state| state.check_rollback(&self.name, &what))
+            .map_err(pool_ops::refusal)?;
+        let (source, size) = self.movable(&disk, &pool).await?;
+        for target in self.create(&mut operation, &pool, &to, size).await? {
+            if copied {
+                Box::pin(crate::vm_images::copy_disk(
+                    &self.node,
+                    &operation,
+                    &source,
+                    &target,
+                    &self.running,
+                ))
+                .await?;
+            }
+        }
+        operation
+            .commit(vec![self.command(Step::Begin(edit))])
+            .await?;
+        self.follow().await?;
+        let done = format!("moved disk {disk} of VM {} to pool {pool}", self.name);
+        let why = match (&source.volume, request.keep_source) {
+            (None, _) => "its LUN is not in a pool".to_owned(),
+            (_, true) => "requested".to_owned(),
+            _ => match self.delete_old_copy(&old_name, &source).await {
+                Ok(()) => return Ok(done),
+                Err(problem) => problem.what,
+            },
+        };
+        Ok(format!(
+            "{done}; the old copy is kept as cluster disk {old_name} ({why})"
+        ))
+    }
+
+    pub(crate) async fn cancel_move(mut self) -> Result<String, Problem> {
+        let change = self.standing.changing().filter(|change| {
+            change.phase == Phase::Applying && matches!(change.edit, Edit::MoveDisk { .. })
+        });
+        self.id = change
+            .ok_or_else(|| self.lacks("live disk move in progress"))?
+            .id
+            .clone();
+        pool_ops::ask(&self.node, self.command(Step::Abort(CANCELED.to_owned()))).await?;
+        match self.follow().await {
+            Err(problem) if problem.code != Code::Cancelled => Err(problem),
+            _ => Ok(format!("canceled the disk move of VM {}", self.name)),
+        }
+    }
+
+    /// A disk that can move to this pool, and its size.
+    async fn movable(&self, name: &str, pool: &str) -> Result<(Disk, u64), Problem> {
+        let disk = self.disk(name)?;
+        let why = if disk.is_iso() {
+            "it is in the ISO library. Upload the image to the other pool instead"
+        } else if disk
+            .volume
+            .as_ref()
+            .is_some_and(|volume| volume.pool == pool)
+        {
+            "it is already in that pool"
+        } else if look(&self.node, |state| state.roles_of_disk(name).count()) > 1 {
+            "other VMs share it. Remove it from them first"
+        } else if let Some(size) = self.node.disk_size(name).await {
+            return Ok((disk, size));
+        } else {
+            "this node cannot reach it. Check `sanctum cluster status`"
+        };
+        Err(Problem::new(
+            Code::Refused,
+            format!("cannot move disk {name} to pool {pool}: {why}"),
+        ))
+    }
+
+    async fn delete_old_copy(&self, name: &str, source: &Disk) -> Result<(), Problem> {
+        if !crate::vm_backups::snapshots::of_disk(&self.node, name)
+            .await?
+            .is_empty()
+        {
+            return Err(Problem::new(Code::InUse, "it has snapshots"));
+        }
+        if look(&self.node, |state| {
+            state
+                .disks
+                .get(name)
+                .is_some_and(|disk| disk.identity == source.identity)
+        }) {
+            pool_ops::ask(
+                &self.node,
+                Command::DeleteDisk {
+                    name: name.to_owned(),
+                },
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// A cluster disk that the VM has now.
+    fn disk(&self, name: &str) -> Result<Disk, Problem> {
+        let disk = look(&self.node, |state| {
+            let role = &state.roles.get(&self.name)?.role;
+            role.machine()?
+                .disks()
+                .find(|resource| role.cluster_disk(resource) == Some(name))?;
+            state.disks.get(name).cloned()
+        });
+        disk.ok_or_else(|| self.lacks(&format!("disk {name}")))
+    }
+
+    fn free_name(&self, stem: &str) -> String {
+        look(&self.node, |state| pool_ops::free_name(state, stem))
+    }
+
+    async fn create(
+        &self,
+        operation: &mut Operation,
+        pool: &str,
+        name: &str,
+        size: u64,
+    ) -> Result<Vec<Disk>, Problem> {
+        let disk = NewDisk {
+            name: name.to_owned(),
+            size,
+            source: Source::Blank,
+        };
+        operation
+            .create(
+                pool,
+                &self.machine.identity.to_lowercase(),
+                vec![disk],
+                &self.running,
+            )
+            .await
+    }
+}

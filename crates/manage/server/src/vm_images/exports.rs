@@ -1,0 +1,198 @@
+//! Exports a VM as its definition and a qcow2 file for each disk, and imports such an export.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::sync::Arc;
+
+use api::cluster::RoleText;
+use api::vm_images::ExportImport;
+use api::{Code, Problem};
+use cluster::State;
+use cluster::model::{Disk, Kind};
+use node::node::Node;
+use pool_ops::{Lock, Operation};
+use tasks::Running;
+use vm_image::{Image, Input, Source};
+
+use super::copy::{attach_read_only, cancelable, image_problem, pool_size, report, write_images};
+use crate::handlers::cluster::vms;
+use crate::vm_create::Draft;
+
+/// The VM without what belongs to this cluster: placement rules, library images, saved memory and other resources.
+pub(crate) fn definition(state: &State, vm: &str) -> Result<RoleText, Problem> {
+    let role = state
+        .roles
+        .get(vm)
+        .ok_or_else(|| vms::unknown(vm))?
+        .wanted();
+    let mut machine = role.machine().ok_or_else(|| vms::unknown(vm))?.clone();
+    let is_iso = |resource: &str| {
+        let kind = role.resources.get(resource).map(|resource| &resource.kind);
+        matches!(kind, Some(Kind::Disk { disk }) if state.disks.get(disk).is_some_and(Disk::is_iso))
+    };
+    let ejected = machine.drives.extract_if(.., |drive| is_iso(&drive.on));
+    machine
+        .empty_cdroms
+        .extend(ejected.map(|drive| drive.number));
+    machine.memory_on = None;
+    let mut resources = role.resources.clone();
+    resources.retain(|name, resource| {
+        resource.needs.clear();
+        if let Kind::Machine { machine: stored } = &mut resource.kind {
+            **stored = machine.clone();
+            return true;
+        }
+        machine.disks().any(|disk| disk == name)
+    });
+    Ok(RoleText {
+        resources,
+        priority: role.priority,
+        ..RoleText::default()
+    })
+}
+
+/// The resource name, disk name and file of each disk of an export.
+fn pair<F>(
+    role: &RoleText,
+    mut files: BTreeMap<String, F>,
+) -> Result<Vec<(String, String, F)>, Problem> {
+    let invalid = |what: String| {
+        Problem::new(Code::InvalidRequest, what)
+            .next("correct the definition, or export the VM again")
+    };
+    let mut paired = Vec::new();
+    for (name, resource) in &role.resources {
+        match &resource.kind {
+            Kind::Machine { .. } => {}
+            Kind::Disk { disk } => {
+                let file = files
+                    .remove(disk)
+                    .ok_or_else(|| invalid(format!("the export has no file for disk {disk}")))?;
+                paired.push((name.clone(), disk.clone(), file));
+            }
+            // Importing an image from elsewhere must not run programs on the nodes.
+            _ => {
+                return Err(invalid(format!(
+                    "resource {name} of the export is neither a VM nor a disk"
+                )));
+            }
+        }
+    }
+    Ok(paired)
+}
+
+/// Writes the disks of a stopped VM, whose definition must still be `role`.
+pub(crate) async fn write(
+    node: &Node,
+    vm: &str,
+    role: RoleText,
+    files: BTreeMap<String, Arc<File>>,
+    running: &Running,
+) -> Result<(), Problem> {
+    let operation = Operation::begin(
+        node,
+        &format!("export VM {vm}"),
+        Lock::Shared(vm.to_owned()),
+    )
+    .await?;
+    let (current, disks) = node
+        .member()
+        .voter()
+        .look(|state| (definition(state, vm), state.disks.clone()));
+    let changed = || {
+        Problem::new(
+            Code::Refused,
+            format!("VM {vm} changed when the export began"),
+        )
+        .next("try again")
+    };
+    if current? != role {
+        return Err(changed());
+    }
+    let (mut done, total) = (
+        0,
+        files
+            .keys()
+            .filter_map(|name| pool_size(disks.get(name)?))
+            .sum(),
+    );
+    for (_, name, file) in pair(&role, files)? {
+        running.step(&format!("copying {name}"));
+        let disk = disks.get(&name).ok_or_else(changed)?;
+        let (attached, size) = (attach_read_only(node, disk).await?, pool_size(disk));
+        let source = Source::Disk {
+            name: &name,
+            socket: attached.socket(),
+            size: size.unwrap_or(vm_image::limits::DISK_BYTES_MAX),
+        };
+        let progress = report(running, done, size.unwrap_or(0), total);
+        cancelable(running, async {
+            Box::pin(source.export(file, &progress))
+                .await
+                .map_err(image_problem)
+        })
+        .await?;
+        done += size.unwrap_or(0);
+    }
+    // This fails if the lock was lost, in which case the VM may have run during the copy.
+    Box::pin(operation.commit(Vec::new())).await
+}
+
+/// Creates a VM from an export.
+pub(crate) async fn import(
+    node: &Node,
+    new: ExportImport,
+    files: BTreeMap<String, Input>,
+    running: &Running,
+) -> Result<(), Problem> {
+    let mut role = new.files.role;
+    let mut images = BTreeMap::new();
+    for (resource, _, file) in pair(&role, files)? {
+        images.insert(
+            resource,
+            tasks::blocking(|| Image::open(file))
+                .await?
+                .map_err(image_problem)?,
+        );
+    }
+    for resource in role.resources.values_mut() {
+        let Kind::Machine { machine } = &mut resource.kind else {
+            continue;
+        };
+        // The guest returns to an earlier state, which a domain controller has to know.
+        machine.generation_id = machine
+            .generation_id
+            .as_ref()
+            .map(|_| pool_ops::new_uuid())
+            .transpose()?;
+        let twin = node.member().voter().look(|state| {
+            let mut vms = state
+                .roles
+                .iter()
+                .filter_map(|(name, standing)| Some((name, standing.role.machine()?)));
+            vms.find(|(_, other)| other.identity.eq_ignore_ascii_case(&machine.identity))
+                .map(|(name, _)| name.clone())
+        });
+        if let Some(twin) = twin.filter(|_| !new.new_identity) {
+            let what = format!("cannot import VM {}: VM {twin} has the same UUID", new.name);
+            return Err(Problem::new(Code::AlreadyExists, what)
+                .next("add `--new-identity` to import a copy"));
+        }
+    }
+    let disks = images
+        .iter()
+        .map(|(resource, image)| (resource.clone(), (image.size, node::pool::Source::Blank)))
+        .collect();
+    let mut draft = Draft::of_role(node, &new.name, new.pool.as_deref(), role, disks, new.start)?;
+    if new.new_identity {
+        draft.renew_identity()?;
+    }
+    let created = Box::pin(draft.create(node, Lock::None, running)).await?;
+    let pairs = created
+        .disks
+        .iter()
+        .filter_map(|(resource, disk)| Some((images.get(resource)?, disk)))
+        .collect();
+    write_images(node, &created.operation, pairs, running).await?;
+    created.commit().await
+}

@@ -1,0 +1,156 @@
+//! Creates a VM from disk images, an OVA or an OVF.
+
+use api::machine::{Firmware, MEMORY, Mac, NewCard, NewVm, Os, PROCESSORS};
+use api::vm_images::{ImageDisk, ImportPlan, cluster_name};
+use api::{Code, Problem};
+use cluster::State;
+use node::node::Node;
+use pool_ops::Lock;
+use tasks::Running;
+use vm_image::{Hardware, Image, Input, Nic, Package, Partitions, Source};
+
+use super::copy::{cancelable, image_problem, write_images};
+use crate::vm_create::{Draft, await_reports};
+
+async fn open(files: Vec<Input>) -> Result<Package, Problem> {
+    let package = tasks::blocking(|| Package::open(files))
+        .await?
+        .map_err(image_problem)?;
+    if package.disks.is_empty() {
+        return Err(Problem::new(
+            Code::Refused,
+            "the OVF descriptor attaches no disk to its VM",
+        )
+        .next("import the disk files instead"));
+    }
+    Ok(package)
+}
+
+/// Checks the files, and proposes a VM for them.
+pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan, Problem> {
+    let named = files
+        .iter()
+        .find(|file| file.name.ends_with(".ovf"))
+        .or_else(|| files.first());
+    let name = named.map_or("", |file| &file.name);
+    let name = cluster_name(name.rsplit_once('.').map_or(name, |(stem, _)| stem));
+    let Package {
+        hardware, disks, ..
+    } = open(files).await?;
+    let partitions = match disks.first() {
+        Some((_, Some(image))) => Partitions::read(
+            &Box::pin(Source::Image(image).head(Partitions::BYTES))
+                .await
+                .map_err(image_problem)?,
+        ),
+        _ => Partitions::default(),
+    };
+    await_reports(node).await;
+    let mut vm = NewVm::named(name);
+    vm.machine.offline = true;
+    let uefi = hardware.uefi.unwrap_or(partitions.needs_uefi);
+    vm.machine.firmware = if uefi { Firmware::Uefi } else { Firmware::Bios };
+    vm.machine.processors = hardware.cpus.unwrap_or(PROCESSORS);
+    vm.machine.memory = hardware.memory.unwrap_or(MEMORY);
+    vm.machine.cards = node.member().voter().look(|state| cards(state, &hardware));
+    vm.os = (hardware.windows || partitions.windows).then_some(Os::Windows);
+    (vm.secure_boot, vm.tpm) = (hardware.secure_boot, hardware.tpm && uefi);
+    let warnings = [
+        (
+            hardware.tpm,
+            "the contents of the TPM cannot be imported; a guest with BitLocker will ask for its recovery key",
+        ),
+        (
+            hardware.nics.iter().any(|nic| nic.address.is_none()),
+            "the OVF descriptor does not include all MAC addresses; a NIC without one gets a new address",
+        ),
+    ];
+    let disks = disks.iter().map(|(size, image)| ImageDisk {
+        name: image
+            .as_ref()
+            .map(|image| image.input.name.clone())
+            .unwrap_or_default(),
+        format: image
+            .as_ref()
+            .map_or("blank", Image::format_name)
+            .to_owned(),
+        size: *size,
+    });
+    let warnings = warnings
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, text)| text.to_owned());
+    Ok(ImportPlan {
+        vm,
+        disks: disks.collect(),
+        warnings: warnings.collect(),
+    })
+}
+
+/// Connects each NIC to the bridge with its network's name, or the VM's only network to the cluster's only bridge.
+/// Bare disk images get one NIC on that bridge.
+fn cards(state: &State, hardware: &Hardware) -> Vec<NewCard> {
+    let nodes = state
+        .nodes
+        .values()
+        .filter_map(|node| node.capacity.as_ref());
+    let bridges =
+        std::collections::BTreeSet::from_iter(nodes.flat_map(|capacity| &capacity.bridges));
+    let is_obvious = bridges.len() == 1
+        && hardware
+            .nics
+            .windows(2)
+            .all(|pair| pair[0].network == pair[1].network);
+    let default = [Nic::default()];
+    let is_bare = hardware.memory.is_none() && hardware.nics.is_empty();
+    let nics = if is_bare && is_obvious {
+        &default[..]
+    } else {
+        &hardware.nics
+    };
+    let cards = nics.iter().map(|nic| NewCard {
+        bridge: bridges
+            .iter()
+            .find(|bridge| is_obvious || ***bridge == nic.network)
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        address: nic.address.map(Mac),
+        model: None,
+        vlan: None,
+    });
+    cards.collect()
+}
+
+/// Creates the VM. It exists only once all its disks are complete and match the manifest.
+pub(crate) async fn run(
+    node: &Node,
+    files: Vec<Input>,
+    mut vm: NewVm,
+    running: &Running,
+) -> Result<(), Problem> {
+    running.step("checking the files");
+    let Package {
+        disks, checksums, ..
+    } = cancelable(running, open(files)).await?;
+    vm.new_disks
+        .splice(0..0, disks.iter().map(|(size, _)| *size));
+    let created = Box::pin(Draft::new(node, vm)?.create(node, Lock::None, running)).await?;
+    let images = disks
+        .iter()
+        .zip(&created.disks)
+        .filter_map(|((_, image), (_, disk))| Some((image.as_ref()?, disk)));
+    let write = Box::pin(write_images(
+        node,
+        &created.operation,
+        images.collect(),
+        running,
+    ));
+    let verify = async {
+        for checksum in checksums {
+            checksum.verify().await.map_err(image_problem)?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(cancelable(running, verify), write)?;
+    created.commit().await
+}

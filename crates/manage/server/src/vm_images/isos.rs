@@ -1,0 +1,82 @@
+//! The ISO library: read-only pool disks that any number of VMs use as CD-ROMs.
+
+use api::vm_images::{ISO_CHECKSUM_BYTES, Iso};
+use api::{Code, Problem};
+use cluster::State;
+use cluster::model::Disk;
+use node::node::Node;
+use pool_ops::{Lock, NewDisk, Operation};
+use tasks::Running;
+use vm_image::{Image, Input, Source};
+
+use super::copy::{attach_read_only, image_problem, pool_size, write_images};
+
+pub(crate) fn list(state: &State) -> Vec<Iso> {
+    let isos = state.disks.iter().filter_map(|(name, disk)| {
+        let volume = disk.volume.as_ref().filter(|volume| volume.iso)?;
+        Some(Iso {
+            name: name.clone(),
+            pool: volume.pool.clone(),
+            size: volume.size,
+            used_by: state.roles_of_disk(name).map(ToString::to_string).collect(),
+        })
+    });
+    isos.collect()
+}
+
+pub(crate) fn find(node: &Node, name: &str) -> Result<Disk, Problem> {
+    let disk = node
+        .member()
+        .voter()
+        .look(|state| state.disks.get(name).cloned());
+    disk.filter(Disk::is_iso).ok_or_else(|| {
+        Problem::new(Code::NotFound, format!("ISO image {name} does not exist"))
+            .next("check the name with `sanctum vm iso list`")
+    })
+}
+
+pub(crate) async fn add(
+    node: &Node,
+    name: &str,
+    pool: &str,
+    file: Input,
+    running: &Running,
+) -> Result<(), Problem> {
+    let image = tasks::blocking(|| Image::open_iso(file))
+        .await?
+        .map_err(image_problem)?;
+    let mut operation =
+        Operation::begin(node, &format!("add ISO image {name}"), Lock::None).await?;
+    let disk = NewDisk {
+        name: name.to_owned(),
+        size: image.size.next_multiple_of(1 << 20),
+        source: node::pool::Source::Blank,
+    };
+    let disks =
+        Box::pin(operation.create(pool, &pool_ops::new_uuid()?, vec![disk], running)).await?;
+    write_images(
+        node,
+        &operation,
+        disks.iter().map(|disk| (&image, disk)).collect(),
+        running,
+    )
+    .await?;
+    operation.make_iso(name).await?;
+    Box::pin(operation.commit(Vec::new())).await
+}
+
+pub(crate) async fn checksum(node: &Node, name: &str) -> Result<u32, Problem> {
+    let disk = find(node, name)?;
+    let attached = attach_read_only(node, &disk).await?;
+    let source = Source::Disk {
+        name,
+        socket: attached.socket(),
+        size: pool_size(&disk).unwrap_or_default(),
+    };
+    let head = Box::pin(source.head(ISO_CHECKSUM_BYTES))
+        .await
+        .map_err(image_problem)?;
+    let mut crc = flate2::Crc::new();
+    crc.update(&head);
+    Ok(crc.sum())
+}

@@ -1,0 +1,338 @@
+//! Files that users have sent to this node.
+//!
+//! No request names a path. Uploaded data goes to a file without a name, so that nothing outlives the service. A local
+//! client passes a descriptor instead, which proves that it may use the file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{FileExt, PermissionsExt, chown};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::sync::Arc;
+
+use api::vm_images::{NewUpload, Upload};
+use api::{Code, Problem};
+use parking_lot::Mutex;
+use tempfile::NamedTempFile;
+use tokio::sync::watch;
+use user_text::size::show;
+use vm_image::Input;
+
+use super::limits;
+
+/// The uploads by ID. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Uploads(Arc<Mutex<BTreeMap<String, Entry>>>);
+
+#[derive(Debug)]
+struct Entry {
+    user: String,
+    upload: Upload,
+    content: Content,
+    /// Restarts the expiry timer.
+    used: watch::Sender<()>,
+}
+
+/// Where the data of an upload is.
+#[derive(Debug)]
+pub(crate) enum Content {
+    Stored(Arc<File>),
+    /// The socket on which a local client's descriptor arrives.
+    Expected(NamedTempFile<UnixDatagram>),
+    Local(Arc<File>),
+}
+
+impl Content {
+    /// An empty file in `directory`. Blocks.
+    pub(crate) fn stored(directory: &Path) -> io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        let file = tempfile::tempfile_in(directory)?;
+        // Only a process with the descriptor can reach the file, and qemu-img has to open it again.
+        let _ = file.set_permissions(Permissions::from_mode(0o444));
+        Ok(Self::Stored(file.into()))
+    }
+
+    /// A socket in `directory` for one local user.
+    pub(crate) fn expected(directory: &Path, uid: u32) -> io::Result<Self> {
+        let socket = tempfile::Builder::new()
+            .prefix("file-")
+            .make_in(directory, |path| UnixDatagram::bind(path))?;
+        socket.as_file().set_nonblocking(true)?;
+        fs::set_permissions(socket.path(), Permissions::from_mode(0o600))?;
+        chown(socket.path(), Some(uid), None)?;
+        Ok(Self::Expected(socket))
+    }
+}
+
+pub(crate) fn storage_problem(error: &io::Error) -> Problem {
+    Problem::new(
+        Code::Refused,
+        format!("cannot store the upload on this node: {error}"),
+    )
+    .next("check the uploads directory in the node's data directory")
+}
+
+fn invalid(what: String, next_step: &str) -> Problem {
+    Problem::new(Code::InvalidRequest, what).next(next_step)
+}
+
+/// The bytes that uploads may still take on a file's file system.
+fn free_space(file: &File) -> Result<u64, Problem> {
+    let status = rustix::fs::fstatvfs(file).map_err(|error| storage_problem(&error.into()))?;
+    Ok(status
+        .f_bavail
+        .saturating_mul(status.f_frsize)
+        .saturating_sub(limits::FREE_BYTES_MIN))
+}
+
+fn no_space(upload: &Upload, free: u64) -> Problem {
+    let what = format!(
+        "cannot upload {} ({}): this node has only {} free for uploads",
+        upload.name,
+        show(upload.size),
+        show(free)
+    );
+    Problem::new(Code::NoSpace, what).next(
+        "free space on the node, or mount the file's storage on a node and run the command there",
+    )
+}
+
+impl Uploads {
+    /// Starts an upload. Blocks.
+    pub(crate) fn add(
+        &self,
+        user: &str,
+        new: NewUpload,
+        content: Content,
+    ) -> Result<Upload, Problem> {
+        let NewUpload { name, size, .. } = new;
+        if !(1..=limits::FILE_NAME_BYTES_MAX).contains(&name.len())
+            || name.contains(|c: char| c == '/' || c.is_control())
+        {
+            return Err(invalid(
+                format!("invalid file name {name:?}"),
+                "use a name of 1 to 255 bytes, without a directory",
+            ));
+        }
+        let mut upload = Upload {
+            id: pool_ops::new_uuid()?,
+            name,
+            size,
+            received: 0,
+            socket: None,
+        };
+        let free = match &content {
+            Content::Stored(file) | Content::Local(file) => free_space(file)?,
+            Content::Expected(socket) => {
+                (upload.received, upload.socket) = (size, Some(socket.path().to_owned()));
+                0
+            }
+        };
+        let mut all = self.0.lock();
+        if all.len() >= limits::UPLOADS_MAX {
+            let what = format!("this node already holds {} uploads", all.len());
+            return Err(Problem::new(Code::Busy, what)
+                .next("try again later; unused uploads expire after an hour"));
+        }
+        let free = free.saturating_sub(
+            all.values()
+                .map(|entry| entry.upload.size - entry.upload.received)
+                .sum(),
+        );
+        if size - upload.received > free {
+            return Err(no_space(&upload, free));
+        }
+        let (used, uses) = watch::channel(());
+        all.insert(
+            upload.id.clone(),
+            Entry {
+                user: user.to_owned(),
+                upload: upload.clone(),
+                content,
+                used,
+            },
+        );
+        tokio::spawn(self.clone().expire(upload.id.clone(), uses));
+        Ok(upload)
+    }
+
+    async fn expire(self, id: String, mut uses: watch::Receiver<()>) {
+        while let Ok(Ok(())) = tokio::time::timeout(limits::UPLOAD_IDLE_MAX, uses.changed()).await {
+        }
+        self.forget(&[id]);
+    }
+
+    /// Deletes uploads. A task that has a file open can still read it.
+    pub(crate) fn forget(&self, ids: &[String]) {
+        let removed = Vec::from_iter(ids.iter().filter_map(|id| self.0.lock().remove(id)));
+        // Freeing the blocks of a large file takes time.
+        tokio::task::spawn_blocking(move || drop(removed));
+    }
+
+    pub(crate) fn remove(&self, user: &str, id: String) -> Result<(), Problem> {
+        self.with(user, &id, |_| Ok(()))
+            .map(|()| self.forget(&[id]))
+    }
+
+    pub(crate) fn list(&self, user: &str) -> Vec<Upload> {
+        self.0
+            .lock()
+            .values()
+            .filter(|entry| entry.user == user)
+            .map(|entry| entry.upload.clone())
+            .collect()
+    }
+
+    fn with<T>(
+        &self,
+        user: &str,
+        id: &str,
+        work: impl FnOnce(&mut Entry) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let mut all = self.0.lock();
+        let entry = all.get_mut(id).filter(|entry| entry.user == user).ok_or_else(|| {
+            Problem::new(Code::NotFound, format!("upload {id} does not exist on this node"))
+                .next("upload the file again; uploads expire after an hour without use, and when the service restarts")
+        })?;
+        entry.used.send_replace(());
+        if let Content::Expected(socket) = &entry.content {
+            let mut message = vec![0; id.len()];
+            if let Ok((_, Some(file))) =
+                export::fuse::receive_device(socket.as_file(), &mut message)
+                && message == id.as_bytes()
+            {
+                (entry.content, entry.upload.socket) =
+                    (Content::Local(Arc::new(file.into())), None);
+            }
+        }
+        work(entry)
+    }
+
+    /// Stores a chunk. Data that has already arrived is kept. Blocks.
+    pub(crate) fn write(
+        &self,
+        user: &str,
+        id: &str,
+        offset: u64,
+        chunk: &[u8],
+    ) -> Result<Upload, Problem> {
+        static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
+        let end = offset.saturating_add(chunk.len() as u64);
+        let (file, upload) = self.with(user, id, |entry| match (&entry.content, &entry.upload) {
+            (Content::Stored(file), upload) if offset <= upload.received && end <= upload.size => Ok((Arc::clone(file), upload.clone())),
+            (_, Upload { name, received, size, .. }) => Err(invalid(
+                format!("cannot store bytes {offset} to {end} of {name}: {received} of its {size} bytes have arrived"),
+                "send the chunks in order",
+            )),
+        })?;
+        let new = usize::try_from(upload.received - offset)
+            .ok()
+            .and_then(|known| chunk.get(known..))
+            .unwrap_or_default();
+        let free = free_space(&file)?;
+        if free < new.len() as u64 {
+            return Err(no_space(&upload, free));
+        }
+        let store = || {
+            if upload.received == 0 {
+                file.set_len(upload.size)?;
+            }
+            for (block, at) in new
+                .chunks(ZEROS.len())
+                .zip((upload.received..).step_by(ZEROS.len()))
+            {
+                if !ZEROS.starts_with(block) {
+                    file.write_all_at(block, at)?;
+                }
+            }
+            // Gigabytes of dirty pages would delay the syncs of the cluster database.
+            file.sync_data()
+        };
+        store().map_err(|error| storage_problem(&error))?;
+        // The first disk of a VM must not expire while the second is being uploaded.
+        for entry in self
+            .0
+            .lock()
+            .values()
+            .filter(|entry| entry.user == user && entry.upload.received == entry.upload.size)
+        {
+            entry.used.send_replace(());
+        }
+        self.with(user, id, |entry| {
+            entry.upload.received = entry.upload.received.max(end);
+            Ok(entry.upload.clone())
+        })
+    }
+
+    /// A complete upload, for reading.
+    pub(crate) fn input(&self, user: &str, id: &str) -> Result<Input, Problem> {
+        self.with(
+            user,
+            id,
+            |Entry {
+                 upload, content, ..
+             }| match content {
+                Content::Stored(file) | Content::Local(file) if upload.received == upload.size => {
+                    Ok(Input::new(
+                        upload.name.clone(),
+                        Arc::clone(file),
+                        upload.size,
+                    ))
+                }
+                _ => Err(invalid(
+                    format!("the upload of {} is incomplete", upload.name),
+                    "send the whole file first",
+                )),
+            },
+        )
+    }
+
+    pub(crate) fn inputs(&self, user: &str, ids: &[String]) -> Result<Vec<Input>, Problem> {
+        let max = vm_image::limits::FILES_MAX;
+        if !(1..=max).contains(&ids.len()) {
+            return Err(invalid(
+                format!("an import needs 1 to {max} files"),
+                "give the disk images, OVA or OVF of one VM",
+            ));
+        }
+        ids.iter().map(|id| self.input(user, id)).collect()
+    }
+
+    /// A local client's file, for writing.
+    pub(crate) fn output(&self, user: &str, id: &str) -> Result<Arc<File>, Problem> {
+        self.with(user, id, |entry| match &entry.content {
+            Content::Local(file) => Ok(Arc::clone(file)),
+            _ => Err(invalid(
+                format!("{} is not a local file", entry.upload.name),
+                "run `sanctum vm export` on a node",
+            )),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_is_private_and_expires_when_idle() {
+        let (uploads, directory) = (Uploads::default(), tempfile::tempdir().unwrap());
+        let new = NewUpload {
+            name: "disk.raw".to_owned(),
+            size: 0,
+            local: false,
+        };
+        let id = uploads
+            .add("ann", new, Content::stored(directory.path()).unwrap())
+            .unwrap()
+            .id;
+        assert_eq!(uploads.input("bob", &id).unwrap_err().code, Code::NotFound);
+        for _ in 0..2 {
+            tokio::time::sleep(limits::UPLOAD_IDLE_MAX * 3 / 4).await;
+            uploads.input("ann", &id).unwrap();
+        }
+        tokio::time::sleep(limits::UPLOAD_IDLE_MAX * 2).await;
+        assert_eq!(uploads.list("ann"), []);
+    }
+}

@@ -1,0 +1,82 @@
+//! qcow2, as in QEMU's `docs/interop/qcow2`.
+
+use super::{CONVERT, check_size, encrypted};
+use crate::error::Result;
+use crate::input::{Input, be};
+
+const CORRUPT: u64 = 1 << 1;
+const DATA_FILE: u64 = 1 << 2;
+const SUBCLUSTERS: u64 = 1 << 4;
+
+const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
+const COMPRESSED: u64 = 1 << 62;
+const ZERO: u64 = 1;
+
+/// Returns the virtual size.
+pub(super) fn check(input: &Input) -> Result<u64> {
+    let header = input.read(0, 104)?;
+    let features = match be(&header, 4, 4) {
+        2 => 0,
+        3 => be(&header, 72, 8),
+        version => {
+            return Err(input.refuse(
+                format!("has the unsupported qcow version {version}"),
+                CONVERT,
+            ));
+        }
+    };
+    if be(&header, 8, 8) != 0 {
+        return Err(input.refuse(
+            "is a differencing disk: it refers to a backing file",
+            CONVERT,
+        ));
+    }
+    if features & DATA_FILE != 0 {
+        return Err(input.refuse("refers to another file for its data", CONVERT));
+    }
+    if be(&header, 32, 4) != 0 {
+        return Err(encrypted(input));
+    }
+    let bits = be(&header, 20, 4);
+    if features & CORRUPT != 0 || !(9..=21).contains(&bits) {
+        return Err(input.damaged("its header is invalid or marks it as corrupt"));
+    }
+    let size = check_size(input, be(&header, 24, 8))?;
+    let (cluster, width) = (1 << bits, if features & SUBCLUSTERS == 0 { 8 } else { 16 });
+    let span = cluster / width as u64 * cluster;
+    let directory = input.read(be(&header, 40, 8), size.div_ceil(span) * 8)?;
+    let mut table_bytes = 0;
+    for (entry, index) in directory.chunks(8).zip(0..) {
+        let table = be(entry, 0, 8) & OFFSET;
+        if table == 0 {
+            continue;
+        }
+        // Bounds the work if many entries point to one table.
+        table_bytes += cluster;
+        input.require(0, table_bytes)?;
+        for (entry, slot) in input.read(table, cluster)?.chunks(width).zip(0..) {
+            let left = size.saturating_sub(index * span + slot * cluster);
+            input.require(0, data_end(entry, bits, left))?;
+        }
+    }
+    Ok(size)
+}
+
+/// The file size that an L2 entry needs. `left` is the distance from its cluster to the end of the disk.
+fn data_end(entry: &[u8], bits: u64, left: u64) -> u64 {
+    let word = be(entry, 0, 8);
+    if word & COMPRESSED != 0 {
+        let shift = 70 - bits;
+        let (offset, more_sectors) = (word % (1 << shift), (word % COMPRESSED) >> shift);
+        return offset.max((offset / 512 + more_sectors) * 512) + 1;
+    }
+    let len = match entry.len() {
+        8 if word & ZERO != 0 => 0,
+        8 => 1 << bits,
+        _ => u64::from(64 - be(entry, 12, 4).leading_zeros()) << (bits - 5),
+    };
+    match (word & OFFSET, len.min(left)) {
+        (0, _) | (_, 0) => 0,
+        (offset, len) => offset + len,
+    }
+}

@@ -1,0 +1,114 @@
+//! The QEMU devices of a VM's disks and NICs.
+
+use cluster::limits::DRIVES_MAX;
+use cluster::machine::{Bus, Card, HOT_PLUG, Machine, NicModel};
+use serde_json::{Value, json};
+
+use super::{Served, Setup, Words, at, drive_id, nbd, node_name, places};
+
+/// The PCI bridge for virtio disks and NICs, and its slot. The root bus of q35 has no hot-plug.
+const BRIDGE: &str = "hotplug";
+const BRIDGE_SLOT: u8 = 0x1d;
+/// The bridge's memory and I/O windows, which fit the most disks and NICs.
+const BRIDGE_MEMORY: u64 = 8 << 20;
+const BRIDGE_PORTS: u64 = 4 << 10;
+
+impl Setup<'_> {
+    pub(super) fn add_disks(&self, all: &mut Words) {
+        let machine = self.machine;
+        if machine.hardware >= Some(HOT_PLUG) {
+            all.device(&json!({"driver": "pci-bridge", "id": BRIDGE, "addr": at(BRIDGE_SLOT, 0), "chassis_nr": 1,
+                               "shpc": false, "msi": "off", "io-reserve": BRIDGE_PORTS,
+                               "mem-reserve": BRIDGE_MEMORY, "pref64-reserve": BRIDGE_MEMORY}));
+        }
+        for drive in &machine.drives {
+            if let Some(served) = self.disks.get(&drive.number) {
+                all.block(&disk_node(&node_name(drive.number), drive.bus, served));
+                all.device(&drive_device(machine, drive.number, drive.bus, true));
+            }
+        }
+        for number in machine
+            .cdroms()
+            .filter(|number| machine.drive(*number).is_none())
+        {
+            all.device(&drive_device(machine, number, Bus::Optical, false));
+        }
+    }
+
+    pub(super) fn add_cards(&self, all: &mut Words) {
+        for card in &self.machine.cards {
+            if let Some(tap) = self.taps.get(&card.number) {
+                all.add("-netdev", netdev(card.number, tap).to_string());
+                all.device(&nic_device(self.machine, card));
+            }
+        }
+    }
+}
+
+pub(crate) fn disk_node(name: &str, bus: Bus, served: &Served) -> Value {
+    json!({"driver": "raw", "node-name": name, "file": nbd(served), "read-only": bus == Bus::Optical,
+           "discard": "unmap", "cache": {"direct": true, "no-flush": false}})
+}
+
+pub(crate) fn drive_device(machine: &Machine, number: u8, bus: Bus, has_medium: bool) -> Value {
+    let (node, optical) = (node_name(number), bus == Bus::Optical);
+    // Disks boot first, or a system would be installed again and again.
+    let turn = u16::from(number) + if optical { u16::from(DRIVES_MAX) } else { 0 } + 1;
+    // A disk error pauses the guest: the VM may have migrated, and the guest must not see the fence.
+    let mut device = json!({"id": drive_id(number), "serial": node, "werror": "stop", "rerror": "stop", "bootindex": turn});
+    if has_medium {
+        device["drive"] = node.into();
+    }
+    if bus == Bus::Virtio {
+        device["driver"] = "virtio-blk-pci".into();
+        return in_slot(machine, device, at(places::DRIVES, number));
+    }
+    device["driver"] = if optical { "ide-cd" } else { "ide-hd" }.into();
+    device["bus"] = format!("ide.{number}").into();
+    device
+}
+
+pub(crate) fn nic_id(number: u8) -> String {
+    format!("card{number}")
+}
+
+pub(crate) fn netdev_id(number: u8) -> String {
+    format!("plug{number}")
+}
+
+pub(crate) fn netdev(number: u8, tap: &str) -> Value {
+    json!({"type": "tap", "id": netdev_id(number), "ifname": tap, "script": "no", "downscript": "no"})
+}
+
+pub(crate) fn nic_device(machine: &Machine, card: &Card) -> Value {
+    let driver = match card.model {
+        NicModel::Virtio => "virtio-net-pci",
+        NicModel::E1000e => "e1000e",
+    };
+    // No ROM: its size would be part of the machine, and differs between releases of QEMU.
+    let mut device = json!({"driver": driver, "id": nic_id(card.number), "netdev": netdev_id(card.number), "romfile": "",
+                            "mac": card.address.to_string()});
+    // A guest that uses UDP segmentation offload cannot migrate to a host before Linux 6.2.
+    if card.model.is_virtio() && machine.hardware >= Some(1) && offers_uso(&machine.kind) {
+        for feature in ["host_uso", "guest_uso4", "guest_uso6"] {
+            device[feature] = false.into();
+        }
+    }
+    in_slot(machine, device, at(places::CARDS, card.number))
+}
+
+fn in_slot(machine: &Machine, mut device: Value, slot: String) -> Value {
+    device["addr"] = slot.into();
+    if machine.hardware >= Some(HOT_PLUG) {
+        device["bus"] = BRIDGE.into();
+    }
+    device
+}
+
+/// Whether NICs of a machine type, such as `pc-q35-8.2`, offer UDP segmentation offload by default.
+pub(super) fn offers_uso(kind: &str) -> bool {
+    let version = kind.rsplit('-').next().unwrap_or_default().split('.');
+    version
+        .map(|number| number.parse::<u32>().unwrap_or(0))
+        .ge([8, 2])
+}
