@@ -19,6 +19,7 @@ mod previous;
 mod process;
 mod prove;
 mod requirements;
+mod secure_boot;
 mod service;
 mod suite;
 mod test;
@@ -56,6 +57,11 @@ enum Task {
     Bench(bench::Bench),
     /// Builds the Debian packages
     Package(package::Package),
+    /// Creates the Secure Boot template for a service that was built from source
+    SecureBoot {
+        /// The directory that contains sanctumd
+        directory: PathBuf,
+    },
     /// Fuzzes one target, or all of them in turn
     Fuzz(fuzz::Fuzz),
     /// Checks without changing anything: formatting, lints, repository rules
@@ -93,6 +99,9 @@ fn run(task: Task) -> Result<bool> {
         Task::Prove(prove) => prove.run(&root),
         Task::Bench(bench) => bench.run(&root),
         Task::Package(package) => package.run(&root),
+        Task::SecureBoot { directory } => {
+            secure_boot::write_template(&root, &directory).map(|()| true)
+        }
         Task::Fuzz(fuzz) => fuzz.run(&root),
         Task::Verify => test::Test::verify().run(&root),
         Task::Fix => workspace::fix(&root),

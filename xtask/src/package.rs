@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use crate::workspace::{cargo, target_dir};
-use crate::{console, packages, process};
+use crate::{console, packages, process, secure_boot};
 
 /// What packs, and what the packed programs are built with.
 const TOOLS: [&str; 5] = ["debhelper", "dpkg-dev", "help2man", "libssl-dev", "pkgconf"];
@@ -132,6 +132,7 @@ fn lay_out(root: &Path, tree: &Path, programs: &Path) -> Result<()> {
             &tree.join("share").join(name),
         )?;
     }
+    secure_boot::write_template(root, &tree.join("share"))?;
     copy_all(&root.join("docs"), &tree.join("docs"))?;
     let client = tree.join("bin/sanctum");
     for (shell, name) in [
