@@ -25,6 +25,7 @@ _PLACEHOLDERS = {
     "JOIN_TOKEN": ("host token", r"(sanctum-join-[\w-]+)"),
     "WITNESS_TOKEN": ("host token", r"(sanctum-witness-[\w-]+)"),
     "DISK_TOKEN": ("host token", r"(sanctum-disk-[\w-]+)"),
+    "POOL_TOKEN": ("host token", r"(sanctum-pool-[\w-]+)"),
     "GATEWAY_TOKEN": ("gateway token", r"(gateway1\.[\w-]+)"),
     "BLOCK_DEVICE": ("cluster disk show", r"(/dev/\S+)"),
     "TARGET_IQN": ("(lun|target) create", r"(iqn\.[\w.:-]*\w)"),

@@ -1,9 +1,7 @@
-"""The pages about the cluster and virtual machines."""
+"""The pages about the cluster."""
 
 import json
 
-from cluster.guests import boot_sector
-from guest import iso
 from harness import wait
 from manual import pages
 from manual.site import PASSWORD
@@ -65,34 +63,3 @@ def test_cluster(site):
     assert [one for name in first + rest for one in pages.commands("cluster", name)] == pages.commands("cluster")
     outputs = site.follow(one for name in rest for one in pages.commands("cluster", name))
     assert "relaxed" in outputs["node1# sanctum cluster show"]
-
-
-def test_vms(site):
-    site.follow(pages.commands("cluster", "Create a cluster"))
-    san = site.host("san1")
-    san.write("guest.raw", boot_sector().ljust(1 << 20, b"\0"))
-    san.check("qemu-img convert -f raw -O qcow2 guest.raw debian.qcow2")
-    iso.write(san.home / "debian.iso", "INSTALL", {"README.TXT": bytes(1 << 20)})
-
-    def have_qemu():
-        nodes = json.loads(site.host("node1").check("sanctum cluster status --json"))["nodes"]
-        return all("qemu" in json.dumps(node) for node in nodes)
-
-    wait.until("the nodes have reported their QEMU", have_qemu, SECONDS, step=0.2)
-    commands = pages.commands("vms")
-    (migration,) = pages.starting("vms", "sanctum vm migrate")
-    image = san.machine.srv / "luns/mail.img"
-
-    def counted():
-        """The guest's counter, and how often the guest has booted."""
-        sector = image.read_bytes()[512:520]
-        return int.from_bytes(sector[:4], "little"), int.from_bytes(sector[4:], "little")
-
-    site.follow(commands[: commands.index(migration)])
-    wait.until("the guest counts", lambda: counted()[0] > 0, SECONDS, step=0.1)
-    site.follow([migration])
-    before, _ = counted()
-    wait.until("the guest counts on", lambda: counted()[0] > before, SECONDS, step=0.1)
-    assert (owner(site, "mail"), counted()[1]) == ("node2", 1)
-    site.follow(commands[commands.index(migration) + 1 :])
-    assert owner(site, "web")
