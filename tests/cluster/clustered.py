@@ -69,10 +69,10 @@ class _Local(http.client.HTTPConnection):
         self.sock.connect(str(self._path))
 
 
-def peek(host: Machine, what: str = "") -> Any:
+def peek(host: Machine, what: str = "", below: str = "/cluster") -> Any:
     """The same, or a part of it, without a program that asks: for what lasts a moment."""
     with contextlib.closing(_Local(host.data / "api.sock")) as connection:
-        connection.request("GET", f"/api/v1/cluster{what}")
+        connection.request("GET", f"/api/v1{below}{what}")
         return json.loads(connection.getresponse().read())
 
 

@@ -87,7 +87,6 @@ LONG = (
     "machines/test_moves.py::test_taken_back",
     "machines/test_post_copy.py::*",
     "machines/test_reservations.py::*",
-    "manual/test_cluster.py::test_vms",
     "manual/test_storage.py::test_install",
     "packages/test_packages.py::*",
     "soak/test_kills.py::test_kill_9_amid_atomic",
@@ -97,6 +96,7 @@ LONG = (
     "shares/*::test_long_*",
     "snapshots/*::test_long_*",
     "backup/*::test_long_*",
+    "vms/*::test_long_*",
     "ceph/*::test_long_*",
     "ceph/test_faults.py::test_commands_queued_*owner*",
     "ceph/test_paths.py::test_abort_*",
@@ -129,6 +129,8 @@ ALONE = (
     "cluster/test_moving.py::*",
     "cluster/test_proofs.py::*",
     "cluster/test_refusals.py::*",
+    # It compares the blackouts of two builds.
+    "vms/test_blackout.py::*",
     # They fail if an overloaded machine delays a gateway for a second or two.
     "ceph/test_conformance.py::test_long_*",
     "ceph/test_outages.py::test_long_frozen_osd_*",
