@@ -35,6 +35,7 @@ from perf import (  # noqa: E402
     hosted_cache,
     snapshots,
     vm_disks,
+    vm_images,
 )
 from perf.programs import ROOT  # noqa: E402
 from perf.report import Promise, Report, Section, machine, said  # noqa: E402
@@ -106,6 +107,11 @@ def gateways(options: argparse.Namespace) -> dict[str, Measuring]:
     return _select(options, [], whole)
 
 
+def vms(options: argparse.Namespace) -> dict[str, Measuring]:
+    """Import and clones."""
+    return _select(options, [], {"import": vm_images.measure_import, "clones": vm_images.measure_clones})
+
+
 def _packaged(name: str) -> tuple[str, ...]:
     return ("dpkg-query", "--show", "--showformat", "${Version}", name)
 
@@ -120,6 +126,7 @@ REPORTS = {
     ),
     "san": Plan("The SAN, measured", whole_san, _SAN_PEERS),
     "snapshots": Plan("Snapshots and backups, measured", data_protection, {"restic": ("restic", "version")}),
+    "vms": Plan("VM import and clones, measured", vms, {"qemu-img": _packaged("qemu-utils")}),
     "ceph": Plan("LUNs on Ceph, measured", gateways, {name: _packaged(name) for name in ("ceph-osd", "fio", "tgt-rbd")}),
 }
 

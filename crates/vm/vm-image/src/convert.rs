@@ -72,7 +72,17 @@ impl Source<'_> {
                 .convert(sandbox, &arguments, connect(socket).await?.into(), progress)
                 .await
         };
-        copy.await.map_err(|error| self.failure("copy", &error))
+        let copied = copy.await;
+        if let Self::Image(image) = self {
+            let input = image.input.clone();
+            if blocking(move || Ok(input.version())).await.ok() != Some(image.version) {
+                return Err(image.input.refuse(
+                    "changed during the import",
+                    "shut the source VM down, or wait until the file is copied completely",
+                ));
+            }
+        }
+        copied.map_err(|error| self.failure("copy", &error))
     }
 
     /// Writes a qcow2 image to an empty file, and syncs it.

@@ -31,6 +31,8 @@ pub struct Image {
     /// The size that the guest sees, in bytes: a multiple of 512.
     pub size: u64,
     pub(crate) format: Format,
+    /// The version of the file that was checked.
+    pub(crate) version: Option<(u64, std::time::SystemTime)>,
 }
 
 const UNPACK: &str = "unpack the file first";
@@ -81,6 +83,7 @@ impl Image {
     /// # Errors
     /// The file is not a supported, complete and self-contained image.
     pub fn open(mut input: Input) -> Result<Self> {
+        let version = input.version();
         let head = input.head(64 << 10)?;
         let tail = input.read(input.len.saturating_sub(512), input.len.min(512))?;
         let (format, size) = if head.starts_with(b"vhdxfile") {
@@ -105,6 +108,7 @@ impl Image {
             input,
             size,
             format,
+            version,
         })
     }
 
@@ -132,6 +136,7 @@ impl Image {
         }
         let size = check_size(&input, input.len)?.next_multiple_of(512);
         Ok(Self {
+            version: input.version(),
             input,
             size,
             format: Format::Raw,

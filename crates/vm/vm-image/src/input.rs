@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rustix::fs::{MemfdFlags, SeekFrom, memfd_create, seek};
 
@@ -45,6 +46,12 @@ impl Input {
             file,
             offset: 0,
         }
+    }
+
+    /// The length and modification time of the whole file. Blocks.
+    pub(crate) fn version(&self) -> Option<(u64, SystemTime)> {
+        let metadata = self.file.metadata().ok()?;
+        Some((metadata.len(), metadata.modified().ok()?))
     }
 
     pub(crate) fn ends_with(&self, suffix: &str) -> bool {

@@ -20,6 +20,8 @@ pub struct Package {
     pub disks: Vec<(u64, Option<Image>)>,
     /// The manifest's checksums, which the caller has to verify.
     pub checksums: Vec<Checksum>,
+    /// Names of the files that may hold data, but that the descriptor does not attach as disks.
+    pub unused: Vec<String>,
 }
 
 /// A line of a manifest.
@@ -71,10 +73,25 @@ impl Package {
                 Ok(image)
             }
         });
+        let disks = disks.collect::<Result<Vec<_>>>()?;
+        let is_used = |file: &Input| {
+            [".ovf", ".mf", ".cert", ".nvram"]
+                .iter()
+                .any(|suffix| file.ends_with(suffix))
+                || disks
+                    .iter()
+                    .flat_map(|(_, image)| image)
+                    .any(|image| image.input.name == file.name)
+        };
         let manifest = files.iter().find(|file| file.ends_with(".mf"));
         Ok(Self {
             hardware,
-            disks: disks.collect::<Result<_>>()?,
+            unused: files
+                .iter()
+                .filter(|file| !is_used(file))
+                .map(|file| file.name.clone())
+                .collect(),
+            disks,
             checksums: manifest
                 .map(|manifest| checksums(manifest, &files))
                 .transpose()?

@@ -91,7 +91,9 @@ impl Sandbox {
                     .and_then(|rest| rest.split('.').next()?.parse::<u64>().ok())
                 {
                     Some(percent) => progress(percent.min(100)),
-                    None if line.is_empty() || first_error.is_some() => {}
+                    None if line.is_empty()
+                        || line.contains("warning:")
+                        || first_error.is_some() => {}
                     None => first_error = Some(line.to_owned()),
                 }
             }

@@ -253,7 +253,12 @@ impl Shared {
         if let Some(host) = host {
             let _ = host.lower(true).await;
         }
-        let _ = self.stop().await;
+        if flushed.is_some() || self.wanted.read_only {
+            let _ = self.stop().await;
+        } else {
+            // The writes in flight are no longer wanted, and the next owner preempts the reservation.
+            self.lun.give_up().await;
+        }
         if let Some(flushed) = flushed {
             let word = match flushed {
                 Ok(()) => Word::Finished,

@@ -81,6 +81,35 @@ fn pair<F>(
     Ok(paired)
 }
 
+/// Refuses a VM whose disks another VM can write, or that are inconsistent without its saved memory.
+fn check_at_rest(
+    state: &State,
+    vm: &str,
+    disks: &BTreeMap<String, Arc<File>>,
+) -> Result<(), Problem> {
+    let refused =
+        |why: String| Problem::new(Code::Refused, format!("cannot export VM {vm}: {why}"));
+    if let Some(disk) = disks
+        .keys()
+        .find(|disk| state.roles_of_disk(disk).count() > 1)
+    {
+        return Err(refused(format!("it shares disk {disk} with another VM"))
+            .next("remove that disk from one of the VMs first"));
+    }
+    if state
+        .roles
+        .get(vm)
+        .is_some_and(|standing| standing.kept.is_some())
+    {
+        return Err(
+            refused("it is saved, not shut down".to_owned()).next(format!(
+                "start it, then run `sanctum vm stop {vm} --shutdown`"
+            )),
+        );
+    }
+    Ok(())
+}
+
 /// Writes the disks of a stopped VM, whose definition must still be `role`.
 pub(crate) async fn write(
     node: &Node,
@@ -109,6 +138,9 @@ pub(crate) async fn write(
     if current? != role {
         return Err(changed());
     }
+    node.member()
+        .voter()
+        .look(|state| check_at_rest(state, vm, &files))?;
     let (mut done, total) = (
         0,
         files

@@ -35,7 +35,10 @@ pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan, P
     let name = named.map_or("", |file| &file.name);
     let name = cluster_name(name.rsplit_once('.').map_or(name, |(stem, _)| stem));
     let Package {
-        hardware, disks, ..
+        hardware,
+        disks,
+        unused,
+        ..
     } = open(files).await?;
     let partitions = match disks.first() {
         Some((_, Some(image))) => Partitions::read(
@@ -80,10 +83,13 @@ pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan, P
         .into_iter()
         .filter(|(applies, _)| *applies)
         .map(|(_, text)| text.to_owned());
+    let unused = unused.iter().map(|name| {
+        format!("{name} is not imported: the OVF descriptor does not attach it as a disk")
+    });
     Ok(ImportPlan {
         vm,
         disks: disks.collect(),
-        warnings: warnings.collect(),
+        warnings: warnings.chain(unused).collect(),
     })
 }
 
@@ -121,6 +127,31 @@ fn cards(state: &State, hardware: &Hardware) -> Vec<NewCard> {
     cards.collect()
 }
 
+/// Refuses a second import of one VM onto the same network.
+fn check_addresses(state: &State, new: &[NewCard]) -> Result<(), Problem> {
+    for (name, standing) in &state.roles {
+        for card in standing
+            .role
+            .machine()
+            .into_iter()
+            .flat_map(|machine| &machine.cards)
+        {
+            if new.iter().any(|new| {
+                (new.address, &new.bridge, new.vlan)
+                    == (Some(card.address), &card.bridge, card.vlan)
+            }) {
+                let what = format!(
+                    "VM {name} already has the MAC address {} on bridge {}",
+                    card.address, card.bridge
+                );
+                return Err(Problem::new(Code::AlreadyExists, what)
+                    .next("give another address, or add `--new-identity` to import a copy"));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Creates the VM. It exists only once all its disks are complete and match the manifest.
 pub(crate) async fn run(
     node: &Node,
@@ -128,6 +159,9 @@ pub(crate) async fn run(
     mut vm: NewVm,
     running: &Running,
 ) -> Result<(), Problem> {
+    node.member()
+        .voter()
+        .look(|state| check_addresses(state, &vm.machine.cards))?;
     running.step("checking the files");
     let Package {
         disks, checksums, ..

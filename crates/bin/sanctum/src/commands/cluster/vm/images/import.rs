@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::machine::{Firmware, NewVm};
+use api::machine::{Firmware, NewCard, NewVm};
 use api::view::Task;
 use api::vm_images::{ExportFiles, ExportImport, ImageFiles, NewImport};
 use api::{Client, Code, Problem};
@@ -131,6 +131,8 @@ impl Import {
                 next,
             ));
         }
+        plan.warnings
+            .extend(network_warnings(client, &machine.cards).await?);
         if machine.cards.is_empty() {
             plan.warnings.push(format!(
                 "VM {} has no NIC; add one with `sanctum vm nic add`",
@@ -205,6 +207,25 @@ impl Import {
     }
 }
 
+/// Bridges that a node lacks.
+async fn network_warnings(client: &Client, cards: &[NewCard]) -> Result<Vec<String>, Failure> {
+    let (cluster, mut warnings) = (client.cluster().await?, Vec::new());
+    for card in cards {
+        let nodes = cluster.nodes.iter().filter(|node| {
+            node.machines
+                .as_ref()
+                .is_some_and(|room| !room.bridges.contains(&card.bridge))
+        });
+        warnings.extend(nodes.map(|node| {
+            format!(
+                "the VM cannot run on {}: bridge {} does not exist there",
+                node.name, card.bridge
+            )
+        }));
+    }
+    Ok(warnings)
+}
+
 /// The only files that a descriptor or definition may refer to: no links, and nothing outside its directory.
 fn regular_files(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -221,6 +242,16 @@ fn is_descriptor(path: impl AsRef<Path>) -> bool {
 }
 
 fn open(paths: &[PathBuf]) -> Result<Vec<LocalFile>, Failure> {
+    let mut seen = std::collections::BTreeSet::new();
+    if let Some(path) = paths
+        .iter()
+        .find(|path| path.canonicalize().is_ok_and(|real| !seen.insert(real)))
+    {
+        return Err(Failure::usage(
+            format!("{} is given twice", path.display()),
+            "name each disk once, boot disk first",
+        ));
+    }
     match paths {
         [path] if path.is_dir() => match &Vec::from_iter(
             regular_files(path)

@@ -68,6 +68,8 @@ impl Command {
                 )
             }
             Self::Delete { name } => {
+                let is_known = client.isos().await?.iter().any(|iso| iso.name == name);
+                let name = if is_known { name } else { cluster_name(&name) };
                 progress::report(context, client.remove_iso(&name).await?).await
             }
         }

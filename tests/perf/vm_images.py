@@ -1,0 +1,107 @@
+"""Importing a VM beside plain `qemu-img convert`, and cloning a template."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+from cluster.clustered import sanctum
+from cluster.judge import image_of
+from cluster.site import Site
+from harness.model import MIB
+from harness.runner import Context
+from harness.server import NoServer
+from perf.report import OURS, Measure, Promise, Section, in_turn, stable
+from vms import images
+from vms.site import disk_file, pooled
+
+_SIZE, _DATA, _EXTENT = 8 << 30, 2 << 30, 32 * MIB
+_PLAIN = "qemu-img"
+_TIME = Measure("time", "s", 2, more=False, swings=True)
+
+
+@contextlib.contextmanager
+def _site(directory: Path, xfs: bool) -> Iterator[Site]:
+    """A cluster whose first node has the raw disk /srv/source."""
+    with contextlib.ExitStack() as cleanup, pooled(Context(NoServer(directory, "", 0), directory, cleanup), xfs=xfs) as site:
+        with (site.nodes[0].srv / "source").open("wb") as file:
+            file.truncate(_SIZE)
+            # Half of each page compresses.
+            extent = b"".join(os.urandom(2048).rjust(4096, b"x") for _ in range(_EXTENT // 4096))
+            for offset in range(0, _SIZE, _EXTENT * _SIZE // _DATA):
+                os.pwrite(file.fileno(), extent, offset)
+        yield site
+
+
+def _import(site: Site, section: Section, case: str, name: str) -> None:
+    start = time.monotonic()
+    sanctum(site.nodes[0], "vm", "import", "vm", f"/srv/{name}", seconds=600)
+    seconds = time.monotonic() - start
+    section.add(case, OURS, time=seconds, space=disk_file(site, "vm-disk0").stat().st_blocks * 512 / MIB)
+    sanctum(site.nodes[0], "vm", "delete", "vm", "--delete-disks", "--yes")
+
+
+def _convert(site: Site, section: Section, case: str, name: str) -> None:
+    # A dynamic VHD is rounded up to whole cylinders.
+    target = site.add_disk("plain", _SIZE + 16 * MIB)
+    words = ["convert", "-n", "--target-is-zero", "-O", "raw", f"/srv/{name}", f"iscsi://{site.portal}/{target}/0"]
+    start = time.monotonic()
+    site.nodes[0].run(["qemu-img", *words], seconds=600)
+    seconds = time.monotonic() - start
+    section.add(case, _PLAIN, time=seconds, space=image_of(site, "plain").stat().st_blocks * 512 / MIB)
+    site.san.cli.delete_target(target)
+    site.san.cli.remove_device("plain")
+
+
+def measure_import(directory: Path, _charts: Path, rounds: int) -> Section:
+    """The whole command for each format."""
+    text = (
+        "An 8 GiB disk with 2 GiB of data. `sanctum vm import` also checks the image and creates the LUN and the VM. "
+        "A pool's LUNs are fenced, so `qemu-img convert -n --target-is-zero` writes over iSCSI to an equal, existing LUN "
+        "on the same SAN and file system. For the OVA, it reads the unpacked VMDK and verifies no checksum."
+    )
+    section = Section("VM import", text, {"time": _TIME, "space": Measure("allocated", "MiB", more=False)}, _PLAIN)
+    with _site(directory, xfs=False) as site:
+        srv = site.nodes[0].srv
+        for case, name, mode in (
+            ("VHDX", "dynamic.vhdx", 0o644),
+            ("VHDX that only root can read", "dynamic.vhdx", 0o600),
+            ("VHD", "dynamic.vhd", 0o644),
+            ("VMDK", "sparse.vmdk", 0o644),
+            ("qcow2", "plain.qcow2", 0o644),
+            ("raw", "plain.raw", 0o644),
+            ("OVA", "stream.vmdk", 0o644),
+        ):
+            ours = file = images.convert(srv / "source", srv / name)
+            if case == "OVA":
+                ovf = images.descriptor([name], images.item(17, HostResource="ovf:/disk/d0"))
+                ours = images.ova(srv / "vm.ova", ovf, {name: file.read_bytes()})
+            ours.chmod(mode)
+            stable(srv)
+            in_turn(rounds, [partial(_import, site, section, case, ours.name), partial(_convert, site, section, case, name)])
+            section.promise(case, "time", 1.3, at_least=False)
+            section.promise(case, "space", 1.01, at_least=False)
+            file.unlink()
+    return section
+
+
+def measure_clones(directory: Path, _charts: Path, rounds: int) -> Section:
+    """Ten clones in one command."""
+    text = "`sanctum vm clone --cloud-init` of a template with 2 GiB of data, in a pool on XFS."
+    section, times = Section("VM clones", text, {"time": _TIME}, ""), []
+    with _site(directory, xfs=True) as site:
+        node = site.nodes[0]
+        sanctum(node, "vm", "import", "base", "/srv/source", seconds=600)
+        sanctum(node, "vm", "template", "base")
+        stable(node.srv)
+        for turn in range(rounds):
+            start = time.monotonic()
+            sanctum(node, "vm", "clone", "base", *(f"vm{turn}-{n}" for n in range(10)), "--cloud-init", seconds=300)
+            times.append(time.monotonic() - start)
+            section.add("ten clones", OURS, time=times[-1])
+    section.promises.append(Promise("ten clones: seconds of the slowest round", max(times), 10, at_least=False))
+    return section
