@@ -34,7 +34,7 @@ NAME, ADDRESS, MEMORY = "guest", f"{NETS[PUBLIC]}.60", 128
 #: The client hears it.
 _EAR = f"{NETS[PUBLIC]}.201"
 #: What the disk begins with is shorter; the records follow.
-_BEHIND = 32 * MIB // BLOCK
+BEHIND = 32 * MIB // BLOCK
 #: Memory that the guest changes, in MiB, and the pages of it for each record.
 _CHANGED, PAGES = 32, 64
 #: The guest writes some hundred records a second, and has to have room for all hops; what it does not write takes none.
@@ -168,11 +168,15 @@ class Outside(Guest):
 
 def install(place: Site, directory: Path, disk: str, address: str, port: int) -> Path:
     """Puts a guest with an address on its disk, where the SAN keeps it; where that is. Its beats go to a port."""
-    script = f"ifconfig eth0 {address} netmask 255.255.255.0 up\nexec /counter /dev/vda {_CHANGED} {_BEHIND}"
+    return install_at(image_of(place, disk), directory, address, port)
+
+
+def install_at(path: Path, directory: Path, address: str, port: int) -> Path:
+    """The same for an image file."""
+    script = f"ifconfig eth0 {address} netmask 255.255.255.0 up\nexec /counter /dev/vda {_CHANGED} {BEHIND}"
     archive = initramfs(directory, f"{script} {_EAR}:{port}", ["virtio_net"])
     data = beginning(setting.debian_kernel(), archive, directory, MEMORY)
-    assert len(data) <= _BEHIND * BLOCK, "the records begin too early"
-    path = image_of(place, disk)
+    assert len(data) <= BEHIND * BLOCK, "the records begin too early"
     with path.open("r+b") as file:
         file.write(data)
         file.flush()
@@ -186,7 +190,7 @@ def listening(
 ) -> Iterator[tuple[Beats, Records]]:
     """Has a guest on a disk, and the client listen; its machine is still to be started."""
     with contextlib.ExitStack() as ends:
-        records = Records(install(place, directory, disk, address, port), ends, _BEHIND)
+        records = Records(install(place, directory, disk, address, port), ends, BEHIND)
         yield ends.enter_context(beats.heard(place.client, directory / f"beats-{disk}", port)), records
 
 

@@ -285,7 +285,27 @@ impl Agent {
 
     /// Tracks the extra disk of a device change. It later becomes a running resource of the role, or is stopped.
     fn follow_device_change(&mut self, now: Instant, state: &State, role: &str) {
-        let Some(change) = state.roles[role].changing() else {
+        let standing = &state.roles[role];
+        if let Some(at) = standing
+            .at
+            .as_ref()
+            .filter(|at| at.last_device_change.is_some())
+        {
+            for (name, resource) in &standing.role.resources {
+                let place = Place {
+                    role: role.to_owned(),
+                    resource: name.clone(),
+                    epoch: at.epoch,
+                };
+                // A VM that is already stopping needs its new disk too.
+                if let Some(unit) = self.units.get_mut(&place)
+                    && unit.accept_device_change(at.last_device_change, &resource.kind)
+                {
+                    unit.needs = standing.role.needs_of(name);
+                }
+            }
+        }
+        let Some(change) = standing.changing() else {
             return;
         };
         let Some(resource) = change.extra_resource() else {
@@ -314,7 +334,7 @@ impl Agent {
         placement: &Placement,
         heard: Instant,
     ) {
-        let fenced = role.fenced();
+        let fenced = role.fenced(&state.disks);
         let maintenance = state.in_maintenance(name);
         let stopped = state.roles[name].stopped_resources();
         for (resource, definition) in &role.resources {
@@ -326,6 +346,7 @@ impl Agent {
             let wait = match &definition.kind {
                 crate::model::Kind::Address { .. } => placement.wait.addresses,
                 // What is left of it there can write nothing.
+                crate::model::Kind::Disk { .. } => 0,
                 _ if fenced.contains(resource) => 0,
                 _ => placement.wait.others,
             };

@@ -631,14 +631,16 @@ impl Role {
     }
 
     /// The resources that stand on a cluster disk of this role: what is left of them on a node that
-    /// was lost can write nothing once the disk has another owner.
+    /// was lost can write nothing once the disk has another owner. An ISO image fences nothing.
     #[must_use]
-    pub fn fenced(&self) -> BTreeSet<String> {
+    pub fn fenced(&self, disks: &BTreeMap<String, Disk>) -> BTreeSet<String> {
         let mut fenced = BTreeSet::new();
         // Each round takes what stands on the rounds before; needs have no cycles.
         loop {
             let stands = |name: &String| {
-                let on_disk = matches!(self.resources[name].kind, Kind::Disk { .. });
+                let on_disk = self
+                    .cluster_disk(name)
+                    .is_some_and(|disk| !disks.get(disk).is_some_and(Disk::is_iso));
                 let needs = self.needs_of(name);
                 on_disk
                     || needs

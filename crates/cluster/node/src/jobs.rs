@@ -367,6 +367,10 @@ pub(crate) fn disk_orders(
         None => opened(inner, &name, &sealed),
     });
     Ok(DiskOrders {
+        epoch: inner.look(|state| {
+            let at = state.roles.get(&place.role)?.at.as_ref()?;
+            at.device_epoch.filter(|_| at.epoch == place.epoch)
+        }),
         disk,
         initiator,
         tag: tag(&inner.home.cluster),
@@ -441,11 +445,7 @@ async fn admit_writer(
     again: Option<Again>,
 ) -> Result<(), CallError> {
     let writers = Writers::try_from(vec![disk.initiator.clone()]);
-    let hot_plugged = inner.look(|state| {
-        let at = state.roles.get(&orders.place.role)?.at.as_ref()?;
-        at.device_epoch.filter(|_| at.epoch == orders.place.epoch)
-    });
-    let epoch = hot_plugged.unwrap_or(orders.place.epoch);
+    let epoch = disk.epoch.unwrap_or(orders.place.epoch);
     let call = Advance {
         lun: disk.disk.identity.clone(),
         epoch: again.map_or(epoch, |again| again.epoch).0,

@@ -9,7 +9,7 @@ use attach::owned::{Claim, Owned, Seen, Temporary};
 use attach::wanted::Secrets;
 use attach::{Finder, Owner, Proven, Refusal};
 use cluster::Place;
-use cluster::model::Disk;
+use cluster::model::{Disk, Epoch};
 use parking_lot::Mutex;
 use secrecy::ExposeSecret;
 use tokio::task::AbortHandle;
@@ -35,6 +35,8 @@ pub(crate) struct Disks {
     pub(crate) ended: Arc<Ended>,
     /// Disks of virtual machines that still run elsewhere.
     pub(crate) seen: Mutex<BTreeMap<Place, Seen>>,
+    /// The disks that were claimed under another epoch than their placement's.
+    pub(crate) epochs: Mutex<BTreeMap<Place, Epoch>>,
     /// Who looks after the disks that are here.
     pub(crate) watchers: Mutex<BTreeMap<Place, AbortHandle>>,
     /// The last wait of each disk for its SAN.
@@ -77,17 +79,27 @@ impl Disks {
         Owned::new(directory, self.program.clone())
     }
 
+    /// The epoch in a disk's reservation key, which identifies its claim.
+    fn epoch(&self, place: &Place) -> u64 {
+        self.epochs
+            .lock()
+            .get(place)
+            .unwrap_or(&place.epoch)
+            .0
+            .into()
+    }
+
     fn watch(&self, place: &Place) {
         let mut watchers = self.watchers.lock();
         if watchers.get(place).is_some_and(|one| !one.is_finished()) {
             return;
         }
         let (disk, ended, watched) = (self.disk(place), self.ended.clone(), place.clone());
-        let waited = Arc::clone(&self.waited);
+        let (waited, epoch) = (Arc::clone(&self.waited), self.epoch(place));
         let watches = async move {
             // It has just been seen, or is still on its way.
             sleep(WATCH_EVERY).await;
-            while disk.look(epoch(&watched)).await.is_ok() {
+            while disk.look(epoch).await.is_ok() {
                 let is_waiting = disk.is_waiting().await;
                 let was_waiting = matches!(waited.lock().get(&watched), Some(Wait::Since(_)));
                 if is_waiting != was_waiting {
@@ -211,10 +223,6 @@ impl Host {
     }
 }
 
-fn epoch(place: &Place) -> u64 {
-    place.epoch.0.into()
-}
-
 impl From<Refusal> for Trouble {
     fn from(refusal: Refusal) -> Self {
         Self::Disk {
@@ -246,7 +254,11 @@ fn claim(orders: &Orders) -> Result<(Claim, Secrets), Trouble> {
         portals: disk.portals.clone(),
         user: disk.chap.as_ref().map(|account| account.user.clone()),
         identity: disk.identity.clone(),
-        owner: Owner(cluster::key::key(more.tag, more.node, place.epoch)),
+        owner: Owner(cluster::key::key(
+            more.tag,
+            more.node,
+            more.epoch.unwrap_or(place.epoch),
+        )),
         machine: more.machine,
         gated: disk.gate.is_some(),
         timeout: more.timeout.unwrap_or(cluster::limits::DISK_TIMEOUT),
@@ -261,13 +273,14 @@ fn claim(orders: &Orders) -> Result<(Claim, Secrets), Trouble> {
 pub(crate) async fn take(orders: &Orders, disks: &Disks) -> Result<PathBuf, Trouble> {
     let place = &orders.place;
     let disk = disks.disk(place);
+    disks.epochs.lock().extend(orders.claim_epoch());
     let seen = disks.seen.lock().remove(place);
     if let Some(seen) = seen {
         let device = take_seen(seen, orders, disks).await?;
         disks.watch(place);
         return Ok(device);
     }
-    let device = match disk.look(epoch(place)).await {
+    let device = match disk.look(disks.epoch(place)).await {
         Ok(device) => device,
         Err(_) if orders.is_iso() => see(orders, disks).await?,
         Err(_) => {
@@ -299,7 +312,7 @@ async fn take_seen(seen: Seen, orders: &Orders, disks: &Disks) -> Result<PathBuf
     };
     let device = device?;
     if !ours {
-        disks.disk(place).drop_now(epoch(place)).await?;
+        disks.disk(place).drop_now(disks.epoch(place)).await?;
         return Err(not_ours(place));
     }
     Ok(device)
@@ -339,26 +352,30 @@ pub(crate) async fn is_ready(host: &Shared, place: &Place) -> bool {
     let disks = &host.disks;
     !is_ours
         || disks.seen.lock().contains_key(place)
-        || disks.disk(place).look(epoch(place)).await.is_ok()
+        || disks.disk(place).look(disks.epoch(place)).await.is_ok()
 }
 
 /// Gives a disk back, with everything written; nobody uses its device any more.
 pub(crate) async fn give_back(place: &Place, disks: &Disks) -> Result<(), Trouble> {
     // Where it stays, the next look watches it again.
     disks.forget(place);
-    Ok(disks.disk(place).give_back(epoch(place)).await?)
+    disks.disk(place).give_back(disks.epoch(place)).await?;
+    disks.epochs.lock().remove(place);
+    Ok(())
 }
 
 /// Lets go of a disk at once, whoever uses its device: whatever they do fails from now on.
 pub(crate) async fn drop_now(place: &Place, disks: &Disks) -> Result<(), Trouble> {
     disks.forget(place);
-    Ok(disks.disk(place).drop_now(epoch(place)).await?)
+    disks.disk(place).drop_now(disks.epoch(place)).await?;
+    disks.epochs.lock().remove(place);
+    Ok(())
 }
 
 /// Whether a disk is ours, and can be used or will be again soon: the process that has it asks the target
 /// every second.
 pub(crate) async fn look(place: &Place, disks: &Disks) -> Result<(), Trouble> {
-    disks.disk(place).look(epoch(place)).await?;
+    disks.disk(place).look(disks.epoch(place)).await?;
     disks.watch(place);
     Ok(())
 }

@@ -181,6 +181,11 @@ impl Host {
                 directory: disks,
                 confirm: options.confirm,
                 ended: ended.clone(),
+                epochs: parking_lot::Mutex::new(
+                    all.iter()
+                        .filter_map(|record| record.orders.claim_epoch())
+                        .collect(),
+                ),
                 seen: parking_lot::Mutex::default(),
                 watchers: parking_lot::Mutex::default(),
                 waited: Arc::default(),

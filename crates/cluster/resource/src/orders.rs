@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use cluster::Place;
-use cluster::model::{Disk, Kind, NodeId};
+use cluster::model::{Disk, Epoch, Kind, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A secret on its way to the program that needs it: not shown, and wiped when dropped.
@@ -52,6 +52,9 @@ pub struct DiskOrders {
     pub tag: u16,
     /// This node's number.
     pub node: NodeId,
+    /// The epoch for the SAN and the reservation key, if a hot-plug has raised it above the placement's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<Epoch>,
     /// Seconds for which its I/O waits for the SAN. Records of the first release do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u32>,
@@ -67,6 +70,11 @@ pub struct DiskOrders {
 }
 
 impl Orders {
+    /// The place and [`DiskOrders::epoch`], if that is set.
+    pub(crate) fn claim_epoch(&self) -> Option<(Place, Epoch)> {
+        Some((self.place.clone(), self.disk.as_ref()?.epoch?))
+    }
+
     /// Whether this is a disk of the ISO library, which is read-only and not fenced.
     #[must_use]
     pub fn is_iso(&self) -> bool {

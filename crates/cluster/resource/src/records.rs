@@ -112,9 +112,16 @@ impl Records {
     /// Notes what is about to be started. What is known of an earlier start of it stays.
     pub(crate) fn begin(&self, orders: &Orders) -> Result<(), Trouble> {
         let before = self.get(&orders.place);
+        let mut orders = orders.clone();
+        // A disk keeps its claim when its VM returns from a failed migration.
+        if let Some(disk) = &mut orders.disk {
+            disk.epoch = disk
+                .epoch
+                .or_else(|| before.as_ref()?.orders.disk.as_ref()?.epoch);
+        }
         self.put(Record {
             boot: self.boot.clone(),
-            orders: orders.clone(),
+            orders,
             runs: before.as_ref().is_some_and(|record| record.runs),
             paused: before.as_ref().is_some_and(|record| record.paused),
             idle: before.as_ref().is_some_and(|record| record.idle),

@@ -17,8 +17,9 @@ pub struct AddVmDisk {
     /// Pool of the new disk. Default: the cluster's only pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// Bus. A running VM accepts only `virtio`, the default.
-    pub bus: Bus,
+    /// Bus. A running VM accepts only `virtio`. Default for a stopped VM: `sata` if all of its disks use that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bus: Option<Bus>,
 }
 
 /// The new size of a VM's pool disk.

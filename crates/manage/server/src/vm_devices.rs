@@ -181,9 +181,11 @@ impl Vm {
     }
 
     fn nic(&self, nic: &str) -> Result<Card, Problem> {
+        let digits = |address: &str| address.replace([':', '-', '.'], "").to_lowercase();
         let mut cards = self.machine.cards.iter();
-        let card =
-            cards.find(|card| nic.parse() == Ok(card.number) || nic.parse() == Ok(card.address));
+        let card = cards.find(|card| {
+            nic.parse() == Ok(card.number) || digits(nic) == digits(&card.address.to_string())
+        });
         card.cloned()
             .ok_or_else(|| self.lacks(&format!("NIC {nic}")))
     }
@@ -290,14 +292,17 @@ impl Vm {
         } else {
             Code::Refused
         };
-        Problem::new(code, format!("VM {}: {edit} failed: {why}", self.name)).next(match edit {
-            Edit::RemoveDisk(_) | Edit::RemoveNic(_) => {
-                "stop using the device in the guest and repeat the command; otherwise it is removed at the VM's next start"
+        let problem = Problem::new(code, format!("VM {}: {edit} failed: {why}", self.name));
+        match edit {
+            Edit::RemoveDisk(_) | Edit::RemoveNic(_) => problem
+                .detail("the device is removed at the VM's next start at the latest")
+                .next("stop using the device in the guest, and repeat the command"),
+            Edit::MoveDisk { .. } => {
+                problem.detail("the disk stays where it was, with all its data")
             }
-            Edit::MoveDisk { .. } => "the disk stays where it was, with all its data",
-            Edit::GrowDisk { .. } => "repeat the command",
-            _ => "the VM keeps its previous devices",
-        })
+            Edit::GrowDisk { .. } => problem.next("repeat the command"),
+            _ => problem.detail("the VM keeps its previous devices"),
+        }
     }
 }
 

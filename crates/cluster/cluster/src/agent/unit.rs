@@ -263,13 +263,14 @@ impl Unit {
         self.control.stopped || self.suspended
     }
 
-    /// Takes the definition that a device change has given a running VM. Call it before [`Self::wish`].
-    pub(super) fn accept_device_change(&mut self, change: Option<Epoch>, kind: &Kind) {
-        if std::mem::replace(&mut self.device_change, change) != change
-            && matches!(self.kind, Some(Kind::Machine { .. }))
-        {
+    /// Takes the definition that a device change has given a VM, and returns whether it is new. Call it before [`Self::wish`].
+    pub(super) fn accept_device_change(&mut self, change: Option<Epoch>, kind: &Kind) -> bool {
+        let is_new = std::mem::replace(&mut self.device_change, change) != change
+            && matches!(self.kind, Some(Kind::Machine { .. }));
+        if is_new {
             self.kind = Some(kind.clone());
         }
+        is_new
     }
 
     /// Whether the next job is a start or an orderly stop.

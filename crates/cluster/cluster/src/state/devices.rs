@@ -66,6 +66,17 @@ impl State {
         }
     }
 
+    /// Keeps the copies of unfinished disk moves after a forced quorum: the lost members may have switched to them.
+    pub(super) fn keep_disk_copies(&mut self) {
+        let changes = self
+            .roles
+            .values_mut()
+            .filter_map(|standing| standing.device_change.as_mut());
+        for change in changes.filter(|change| change.phase == Phase::Applying) {
+            change.reserved = None;
+        }
+    }
+
     fn check_idle(&self, name: &str) -> Result<(), Refusal> {
         let change = self
             .roles
@@ -94,6 +105,18 @@ impl State {
             return Err(senseless(
                 name,
                 format!("wait for the task \"{}\"", intent.what),
+            ));
+        }
+        if let Some(disk) = edit.new_disk()
+            && self
+                .disks
+                .get(disk)
+                .and_then(|disk| disk.volume.as_ref())
+                .is_some_and(|volume| volume.rollback.is_some())
+        {
+            return Err(senseless(
+                disk,
+                "the disk's rollback is unfinished: repeat the rollback first",
             ));
         }
         let why = match &standing.at {
@@ -300,7 +323,8 @@ impl State {
                 .reached
                 .retain(|resource, _| standing.role.resources.contains_key(resource));
         }
-        (change.reserved, change.previous) = (None, None);
+        let owns_copy = change.reserved.take().is_some();
+        change.previous = None;
         change.phase = match (&change.phase, &change.edit) {
             (Phase::Undoing(why), _) => Phase::Failed(why.clone()),
             (Phase::Applying, Edit::MoveDisk { .. }) => {
@@ -314,7 +338,9 @@ impl State {
             _ => format!("finished {}", change.edit),
         };
         self.note(at, Code::Changed, name, &detail);
-        if let (Phase::Failed(_), Edit::MoveDisk { to, .. }) = (&change.phase, &change.edit) {
+        if let (Phase::Failed(_), Edit::MoveDisk { to, .. }) = (&change.phase, &change.edit)
+            && owns_copy
+        {
             // The change must end in any case. A copy that cannot be deleted stays listed as an unused disk.
             let _ = self.delete_disk(at, to);
         }

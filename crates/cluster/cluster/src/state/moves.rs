@@ -299,7 +299,7 @@ impl State {
         if !is_up || order == Order::Stop || !standing.arrives() {
             return Err(stale(name));
         }
-        if knows_endings && standing.role.fenced().is_empty() {
+        if knows_endings && self.roles[name].role.fenced(&self.disks).is_empty() {
             let what = why.to_owned();
             return self.stop(at, name, epoch, &Cause::Failed { what });
         }
@@ -307,6 +307,7 @@ impl State {
             epoch: next,
             after: from.gate,
         };
+        let standing = self.standing(name)?;
         standing.at = Some(Placement {
             again: Some(again),
             ..Placement::new(from.node, from.epoch, Wait::NONE)

@@ -111,3 +111,19 @@ fn a_migration_waits_for_the_end_of_the_change() {
     }
     state.apply(0, &depart).unwrap();
 }
+
+#[test]
+fn an_abandoned_copy_is_deleted_unless_quorum_was_forced() {
+    for forced in [false, true] {
+        let mut state = moving();
+        let volume = serde_json::json!({"pool": "main", "id": "1", "size": 512});
+        state.disks.get_mut("new").unwrap().volume = serde_json::from_value(volume).unwrap();
+        if forced {
+            let crate::model::Node { host, voter, .. } = state.nodes[&NodeId(2)].clone();
+            state.apply(0, &Command::Reform { host, voter }).unwrap();
+        }
+        lose_owner(&mut state);
+        step(&mut state, Step::Finish).unwrap();
+        assert_eq!(state.disks.contains_key("new"), forced);
+    }
+}

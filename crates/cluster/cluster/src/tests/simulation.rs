@@ -445,7 +445,7 @@ impl World {
             for (place, life) in &host.runs {
                 let fenced = self.state.roles[&place.role]
                     .role
-                    .fenced()
+                    .fenced(&self.state.disks)
                     .contains(&place.resource);
                 // A program goes on while the service that would end it hangs, and a little longer: see the
                 // crate's docs.

@@ -364,7 +364,7 @@ fn fenced_is_what_stands_on_a_disk() {
             ..program("/bin/either")
         },
     );
-    let fenced = role.fenced();
+    let fenced = role.fenced(&state.disks);
     let names: Vec<&str> = fenced.iter().map(String::as_str).collect();
     assert_eq!(names, ["disk", "files", "program"]);
 }

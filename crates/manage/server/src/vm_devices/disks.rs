@@ -4,9 +4,10 @@ use api::vm_devices::{AddVmDisk, MoveVmDisk};
 use api::{Code, Problem};
 use cluster::Command;
 use cluster::devices::{Edit, Phase, Step};
+use cluster::machine::Bus;
 use cluster::model::Disk;
 use cluster_ops::members::look;
-use node::pool::Source;
+use node::pool::{Request, Source, Status};
 use pool_ops::{Lock, NewDisk, Operation};
 
 use super::{CANCELED, Vm};
@@ -21,14 +22,45 @@ impl Vm {
             bus,
         }: AddVmDisk,
     ) -> Result<String, Problem> {
+        if let Some(size) = size.filter(|size| *size < 1 << 20) {
+            let what = format!("a disk of {size} bytes is too small: the minimum is 1 MiB");
+            return Err(Problem::new(Code::InvalidRequest, what)
+                .next("give the size with a unit, such as 40G"));
+        }
+        if let (None, Some(disk)) = (size, &disk)
+            && !look(&self.node, |state| state.disks.contains_key(disk))
+        {
+            return Err(Problem::new(
+                Code::NotFound,
+                format!("cluster disk {disk} does not exist"),
+            )
+            .next(
+                "create a disk with `--size`, or import an image file with `sanctum vm import`",
+            ));
+        }
         if size.is_none() && (disk.is_none() || pool.is_some()) {
             let what = "give the name of an existing cluster disk, or the size of a new disk";
             return Err(Problem::new(Code::InvalidRequest, what));
         }
-        let number = self.free_drive();
+        let has = |bus| self.machine.drives.iter().any(|drive| drive.bus == bus);
+        let only_sata = has(Bus::Sata) && !has(Bus::Virtio);
+        let default = if only_sata && self.standing.at.is_none() {
+            Bus::Sata
+        } else {
+            Bus::Virtio
+        };
+        let (number, bus) = (self.free_drive(), bus.unwrap_or(default));
+        let hint = if only_sata && bus == Bus::Virtio {
+            "; the guest needs a virtio driver"
+        } else {
+            ""
+        };
         let disk = disk.unwrap_or_else(|| self.free_name(&format!("{}-disk{number}", self.name)));
         let edit = Edit::AddDisk(number, bus, disk.clone());
-        let done = format!("added disk {disk} to VM {} as drive {number}", self.name);
+        let done = format!(
+            "added disk {disk} to VM {} as drive {number}{hint}",
+            self.name
+        );
         let Some(size) = size else {
             return self.change(edit).await.map(|()| done);
         };
@@ -50,6 +82,7 @@ impl Vm {
     }
 
     pub(crate) async fn remove_disk(self, disk: String) -> Result<String, Problem> {
+        let disk = self.disk_name(disk);
         self.standing
             .role
             .drive_with(&disk)
@@ -62,6 +95,7 @@ impl Vm {
     }
 
     pub(crate) async fn resize_disk(self, disk: String, size: u64) -> Result<String, Problem> {
+        let disk = self.disk_name(disk);
         self.disk(&disk)?;
         self.check(&Edit::GrowDisk {
             disk: disk.clone(),
@@ -84,6 +118,7 @@ impl Vm {
         disk: String,
         request: MoveVmDisk,
     ) -> Result<String, Problem> {
+        let disk = self.disk_name(disk);
         let pool = pool_ops::choose(&self.node, Some(&request.pool))?;
         let [to, old_name] =
             ["new", "old"].map(|suffix| self.free_name(&format!("{disk}-{suffix}")));
@@ -120,7 +155,14 @@ impl Vm {
             .commit(vec![self.command(Step::Begin(edit))])
             .await?;
         self.follow().await?;
-        let done = format!("moved disk {disk} of VM {} to pool {pool}", self.name);
+        let warning = self
+            .backup_warning(&source, &pool)
+            .await
+            .unwrap_or_default();
+        let done = format!(
+            "moved disk {disk} of VM {} to pool {pool}{warning}",
+            self.name
+        );
         let why = match (&source.volume, request.keep_source) {
             (None, _) => "its LUN is not in a pool".to_owned(),
             (_, true) => "requested".to_owned(),
@@ -130,7 +172,8 @@ impl Vm {
             },
         };
         Ok(format!(
-            "{done}; the old copy is kept as cluster disk {old_name} ({why})"
+            "{done}; the old copy is kept as cluster disk {old_name} ({why}). Run `sanctum cluster backup`, because earlier \
+             backups of the cluster name the old copy"
         ))
     }
 
@@ -178,7 +221,10 @@ impl Vm {
             .await?
             .is_empty()
         {
-            return Err(Problem::new(Code::InUse, "it has snapshots"));
+            return Err(Problem::new(
+                Code::InUse,
+                "it has snapshots; the VM can no longer be rolled back to them",
+            ));
         }
         if look(&self.node, |state| {
             state
@@ -195,6 +241,39 @@ impl Vm {
             .await?;
         }
         Ok(())
+    }
+
+    /// A warning if the new pool lacks a backup repository of the old one.
+    async fn backup_warning(&self, source: &Disk, pool: &str) -> Option<String> {
+        let old: Status = pool_ops::call(
+            &self.node,
+            &source.volume.as_ref()?.pool,
+            "pool",
+            &Request::Status,
+        )
+        .await
+        .ok()?;
+        let new: Status = pool_ops::call(&self.node, pool, "pool", &Request::Status)
+            .await
+            .ok()?;
+        let lost = old
+            .repositories
+            .iter()
+            .find(|name| !new.repositories.contains(name))?;
+        Some(format!(
+            "; backups to {lost} fail until the SAN grants it to this pool with `sanctum pool set --repository`"
+        ))
+    }
+
+    /// Resolves a drive number. The name of one of the VM's disks takes precedence.
+    fn disk_name(&self, typed: String) -> String {
+        let drive = typed
+            .parse()
+            .ok()
+            .and_then(|number| self.machine.drive(number));
+        let name = drive.and_then(|drive| self.standing.role.cluster_disk(&drive.on));
+        name.filter(|_| self.disk(&typed).is_err())
+            .map_or(typed, ToOwned::to_owned)
     }
 
     /// A cluster disk that the VM has now.

@@ -199,7 +199,12 @@ impl Hands {
         self.machine().kernel.lock().runs.insert(place.clone(), run);
         let fenced = self.service.voter.look(|database| {
             let role = database.state.roles.get(&place.role);
-            role.is_some_and(|standing| standing.role.fenced().contains(&place.resource))
+            role.is_some_and(|standing| {
+                standing
+                    .role
+                    .fenced(&database.state.disks)
+                    .contains(&place.resource)
+            })
         });
         let late = matches!(run, Run::Program) && self.machine().is_late(now());
         if fenced || late {

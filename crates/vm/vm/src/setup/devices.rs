@@ -9,7 +9,8 @@ use super::{Served, Setup, Words, at, drive_id, nbd, node_name, places};
 /// The PCI bridge for virtio disks and NICs, and its slot. The root bus of q35 has no hot-plug.
 const BRIDGE: &str = "hotplug";
 const BRIDGE_SLOT: u8 = 0x1d;
-/// The bridge's memory and I/O windows, which fit the most disks and NICs.
+/// The bridge's memory and I/O windows, for 16 disks and 8 NICs. The last devices may get no I/O ports,
+/// which only legacy drivers need.
 const BRIDGE_MEMORY: u64 = 8 << 20;
 const BRIDGE_PORTS: u64 = 4 << 10;
 
@@ -17,8 +18,9 @@ impl Setup<'_> {
     pub(super) fn add_disks(&self, all: &mut Words) {
         let machine = self.machine;
         if machine.hardware >= Some(HOT_PLUG) {
+            // Hot-plug uses ACPI, but OVMF reserves windows only for a bridge with a hot-plug controller (SHPC).
             all.device(&json!({"driver": "pci-bridge", "id": BRIDGE, "addr": at(BRIDGE_SLOT, 0), "chassis_nr": 1,
-                               "shpc": false, "msi": "off", "io-reserve": BRIDGE_PORTS,
+                               "shpc": true, "msi": "off", "io-reserve": BRIDGE_PORTS,
                                "mem-reserve": BRIDGE_MEMORY, "pref64-reserve": BRIDGE_MEMORY}));
         }
         for drive in &machine.drives {

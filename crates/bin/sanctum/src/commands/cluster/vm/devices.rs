@@ -66,7 +66,7 @@ pub(crate) enum Disk {
         /// Pool for the new disk (default: the only pool)
         #[arg(long, requires = "size")]
         pool: Option<String>,
-        /// Bus; sata needs a stopped VM (default: virtio)
+        /// Bus; sata needs a stopped VM (default: virtio, or sata for a stopped VM with only SATA disks)
         #[arg(long, value_enum)]
         bus: Option<Reach>,
     },
@@ -75,7 +75,7 @@ pub(crate) enum Disk {
     Remove {
         /// VM name
         vm: String,
-        /// Cluster disk name
+        /// Cluster disk name or drive number
         disk: String,
     },
     /// Grow a pool disk of a VM
@@ -83,7 +83,7 @@ pub(crate) enum Disk {
     Resize {
         /// VM name
         vm: String,
-        /// Cluster disk name
+        /// Cluster disk name or drive number
         disk: String,
         /// New total size, such as 200G
         #[arg(long, value_parser = size::positive)]
@@ -96,7 +96,7 @@ pub(crate) enum Disk {
     Move {
         /// VM name
         vm: String,
-        /// Cluster disk name
+        /// Cluster disk name or drive number
         disk: String,
         /// Destination pool
         #[arg(long)]
@@ -208,7 +208,7 @@ impl Disk {
                 pool,
                 bus,
             } => {
-                let bus = bus.map(Into::into).unwrap_or_default();
+                let bus = bus.map(Into::into);
                 client
                     .add_vm_disk(
                         &vm,
