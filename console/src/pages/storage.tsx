@@ -3,7 +3,7 @@
 import { Alert, Button, Stack } from "@patternfly/react-core";
 import { Link, Route, Switch } from "wouter";
 import { client, type Schemas } from "../api/client";
-import { answerOf } from "../parts/act";
+import { answerOf, useAct } from "../parts/act";
 import { Brief } from "../parts/details";
 import type { Question } from "../parts/dialog";
 import { completed, useDialog } from "../parts/job";
@@ -48,7 +48,7 @@ export default function Storage() {
 
 const removal = (pool: string): Question => ({
   title: `Remove pool ${pool}?`,
-  lost: "The cluster can no longer create disks in the pool. The pool stays on its SAN.",
+  lost: "The cluster can no longer create disks in the pool. To grant it to another cluster, also release it on the SAN.",
   act: "Remove",
   done: `Pool ${pool} removed`,
   work: () => answerOf(client.DELETE("/api/v1/cluster/pools/{pool}", { params: { path: { pool } } })),
@@ -112,6 +112,7 @@ const deletion = ({ id, name, pool, state }: Disk): Question => ({
 function Disks({ cluster, pools }: { cluster: Cluster; pools: Pool[] }) {
   const administrator = useMayAct("administrator");
   const { dialog, open, ask, onClose } = useDialog();
+  const act = useAct();
   const isos = cluster.disks.filter(({ iso }) => iso);
   const roles = new Map(cluster.disks.map(({ name, role }) => [name, role]));
   const disks: Disk[] = pools
@@ -127,8 +128,16 @@ function Disks({ cluster, pools }: { cluster: Cluster; pools: Pool[] }) {
       onClick: () => ask(deletion(disk)),
     };
     const adopt = { title: "Adopt", onClick: () => open(<Adopt {...disk} onClose={onClose} />) };
+    const request = { params: { path: { pool: disk.pool, orphan: disk.id } }, body: {} };
+    const recover = {
+      title: "Recover",
+      onClick: () =>
+        void act(`Disk ${disk.name} recovered`, () =>
+          completed(client.POST("/api/v1/cluster/pools/{pool}/orphans/{orphan}", request)),
+        ),
+    };
     const resize = { title: "Resize", onClick: () => open(<ResizeDisk disk={disk} onClose={onClose} />) };
-    return { ready: [resize, remove], orphan: [adopt, remove], missing: [remove], creating: [], deleting: [] }[
+    return { ready: [resize, remove], orphan: [adopt, remove], missing: [recover, remove], creating: [], deleting: [] }[
       disk.state
     ];
   };

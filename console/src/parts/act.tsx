@@ -9,6 +9,8 @@ import { ProblemText } from "./trouble";
 
 /** How long good news stay, in milliseconds. Bad news stay until somebody has read them. */
 const SHOWN = 6000;
+/** A longer result has advice in it, so it stays too. */
+const BRIEF = 120;
 
 interface Note {
   id: number;
@@ -37,8 +39,8 @@ export function NotesAbove({ children }: { children: ReactNode }) {
             key={id}
             isInline
             variant={problem ? "danger" : "success"}
-            title={problem ? withCode(problem.what) : done}
-            timeout={problem ? false : SHOWN}
+            title={withCode(problem?.what ?? done)}
+            timeout={problem || done.length > BRIEF ? false : SHOWN}
             onTimeout={() => close(id)}
             actionClose={<AlertActionCloseButton onClose={() => close(id)} />}
           >

@@ -29,7 +29,7 @@ async function sendChunk(upload: string, file: File, offset: number, signal: Abo
       headers: { "content-type": "application/octet-stream" },
       // The generated type of a binary body is a string.
       body: "",
-      bodySerializer: () => chunk,
+      bodySerializer: () => new Blob([chunk]),
       signal: AbortSignal.any([signal, AbortSignal.timeout(CHUNK_TIMEOUT_MS)]),
     });
     try {

@@ -7,7 +7,7 @@ import { optionsOf, useForm } from "../../parts/form";
 import { JobDialog } from "../../parts/job";
 import type { Cluster } from "../cluster/acts";
 import { IsoField } from "../storage/iso";
-import { diskSize, freeDisks, PoolField, SizeField, usePool } from "../storage/shared";
+import { diskSize, freeDisks, PoolField, poolOf, SizeField, usePool } from "../storage/shared";
 import { cardOf, isNic, NicFields, newNic, nicOf } from "./nic";
 import { BUSES } from "./steps";
 
@@ -18,8 +18,15 @@ interface Props {
   onClose: () => void;
 }
 
-export function AddDisk({ cluster, role, running, onClose }: Props & { cluster: Cluster; running: boolean }) {
-  const { values, bind } = useForm({ disk: "", size: "", pool: "", bus: "virtio" });
+export function AddDisk({ cluster, role, vm, onClose }: Props & { cluster: Cluster; vm: Schemas["MachineView"] }) {
+  const running = Boolean(vm.node);
+  const usesSata = vm.machine.drives.some(({ bus }) => bus === "sata");
+  const { values, bind } = useForm({
+    disk: "",
+    size: "",
+    pool: poolOf(cluster, role),
+    bus: usesSata && !running ? "sata" : "virtio",
+  });
   const free = freeDisks(cluster);
   const [disk, size, pool] = [values.disk, diskSize(values.size), usePool(values.pool)];
   const body = { ...(disk ? { disk } : { size, pool }), bus: values.bus as Schemas["VirtualBus"] };
@@ -50,7 +57,7 @@ export function MoveDisk({ role, disk, from, onClose }: Props & { disk: string; 
   return (
     <JobDialog
       title={`Move disk ${disk}`}
-      about="A running VM keeps running, but cannot migrate until the move ends."
+      about="A running VM keeps running, but cannot migrate until the move ends. Snapshots stay with the old copy, so the VM can no longer be rolled back to them. Backups need a repository in the new pool."
       save="Move"
       onSave={(run) => run(client.POST("/api/v1/cluster/machines/{role}/disks/{disk}/move", request))}
       onClose={onClose}

@@ -76,10 +76,7 @@ export function Drives({ cluster, vm }: Props) {
                 Add CD-ROM
               </Button>
             )}
-            <Button
-              variant="secondary"
-              onClick={() => open(<AddDisk {...common} cluster={cluster} running={Boolean(vm.node)} />)}
-            >
+            <Button variant="secondary" onClick={() => open(<AddDisk {...common} cluster={cluster} vm={vm} />)}>
               Add disk
             </Button>
           </>

@@ -15,6 +15,10 @@ export const useIsos = () => api.useQuery("get", "/api/v1/cluster/isos", {}, use
 /** The cluster disks that no role uses, without the ISO library. */
 export const freeDisks = ({ disks }: Cluster) => disks.filter(({ role, iso }) => !role && !iso).map(({ name }) => name);
 
+/** The pool that has a VM's disks. */
+export const poolOf = ({ disks }: Cluster, vm: string) =>
+  disks.find(({ role, pool, iso }) => role === vm && pool && !iso)?.pool ?? "";
+
 export const VmTasks = () => <Tasks filter={({ what }) => /\b(VM|disk|ISO|orphan)\b/.test(what)} />;
 
 interface FieldProps {

@@ -15,11 +15,9 @@ import { bytes, moment } from "../../parts/words";
 import { type Cluster, useMayAct } from "../cluster/acts";
 import { wrongName } from "../machines/draft";
 import { bridgesOf } from "../machines/nic";
-import { usePools } from "../storage/shared";
+import { poolOf, usePools } from "../storage/shared";
 
 type Backup = Schemas["VmBackup"];
-
-export const useRepositories = () => [...new Set(usePools().data?.flatMap(({ repositories }) => repositories))];
 
 const deletion = ({ id: backup, repository, vm, created }: Backup): Question => ({
   title: `Delete this backup of ${vm}?`,
@@ -42,6 +40,7 @@ export function Backups({ cluster, vm }: { cluster: Cluster; vm?: string }) {
   const { dialog, open, ask, onClose } = useDialog();
   const pools = usePools().data;
   const enabled = Boolean(pools?.some(({ repositories, error }) => error || repositories.length));
+  const granted = pools?.find(({ name }) => vm && name === poolOf(cluster, vm))?.repositories ?? [];
   const backups = api.useQuery("get", "/api/v1/cluster/vm-backups", { params: { query: { vm } } }, { enabled });
   const actions = (backup: Backup) => [
     { title: "Restore", onClick: () => open(<Restore cluster={cluster} backup={backup} onClose={onClose} />) },
@@ -53,8 +52,11 @@ export function Backups({ cluster, vm }: { cluster: Cluster; vm?: string }) {
       actions={
         operator &&
         vm &&
-        enabled && (
-          <Button variant="secondary" onClick={() => open(<BackUp role={vm} onClose={onClose} />)}>
+        granted.length > 0 && (
+          <Button
+            variant="secondary"
+            onClick={() => open(<BackUp role={vm} repositories={granted} onClose={onClose} />)}
+          >
             Back up now
           </Button>
         )
@@ -97,8 +99,7 @@ export function Backups({ cluster, vm }: { cluster: Cluster; vm?: string }) {
   );
 }
 
-function BackUp({ role, onClose }: { role: string; onClose: () => void }) {
-  const repositories = useRepositories();
+function BackUp({ role, repositories, onClose }: { role: string; repositories: string[]; onClose: () => void }) {
   const { values: body, bind } = useForm({ repository: repositories[0] ?? "", full: false });
   return (
     <JobDialog

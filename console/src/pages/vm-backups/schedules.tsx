@@ -17,8 +17,7 @@ import { type Cluster, isMachine, useMayAct } from "../cluster/acts";
 import { State } from "../cluster/shown";
 import { PERIODS } from "../schedules/form";
 import { describeRetention, type Retention, RetentionFields } from "../schedules/retention";
-import { usePolling } from "../storage/shared";
-import { useRepositories } from "./backups";
+import { usePolling, usePools } from "../storage/shared";
 
 type Row = Schemas["VmScheduleView"];
 type Schedule = Row["schedule"];
@@ -114,7 +113,7 @@ export function Schedules({ cluster }: { cluster: Cluster }) {
 }
 
 function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Schedule; onClose: () => void }) {
-  const repositories = useRepositories();
+  const repositories = usePools().data?.flatMap(({ repositories }) => repositories) ?? [];
   const { values, bind, change } = useForm({
     name: old?.name ?? "",
     repository: (old ? old.repository : repositories[0]) ?? "",
