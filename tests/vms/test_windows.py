@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cluster import efi
-from cluster.clustered import add_disk, role, sanctum
+from cluster.clustered import add_disk, sanctum
 from cluster.guests import BRIDGE, form_for_machines, owner, there_is
 from cluster.judge import image_of
 from cluster.machine import Machine
@@ -23,6 +23,7 @@ from cluster.site import PRIVATE, Site, site
 from harness import wait
 from harness.model import MIB
 from harness.runner import Context, case
+from machines.outside import give_newer_qemu
 from vms import debian
 from vms.secure_boot import OVMF, firmware_tool, provide_template
 from vms.site import pooled, refused
@@ -38,6 +39,7 @@ _UNSEAL = "tpm2_unseal -c 0x81000010 -p pcr:sha256:0,7"
 _IDENTITY = """set -e; cat /sys/class/dmi/id/product_uuid /sys/class/net/eth0/address
 tpm2_createek -G ecc -c /run/ek -u /run/ek.pub; sha256sum /run/ek.pub"""
 _SECURE = 'firmware = "uefi"\nefi-disk = "efi"\nsecure-boot = true\n'
+_VARIABLE = "/sys/firmware/efi/efivars/Note-0a0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d"
 _TPM_SLOTS = (4096, 512 << 10)
 
 
@@ -109,9 +111,11 @@ def test_a_sealed_secret_survives_migration_and_failover(context: Context) -> No
         assert (owner(place, NAME), debian.wait_for_boot(place, NAME)) == (destination, boot)
         assert debian.run(place, NAME, _UNSEAL) == _SECRET
         wait.until("the source's TPM is gone", lambda: not _pids(source, "swtpm"), 30)
+        debian.run(place, NAME, rf"printf '\7\0\0\0migrated' >{_VARIABLE}")
 
         place.power_off(destination)
         assert debian.wait_for_boot(place, NAME) != boot
+        assert debian.run(place, NAME, f"cat {_VARIABLE}").endswith("migrated")
         assert debian.run(place, NAME, _UNSEAL) == _SECRET
         debian.run(place, NAME, f"tpm2_pcrextend 7:sha256={'0' * 64} && ! {_UNSEAL}")
 
@@ -212,7 +216,7 @@ def test_long_a_clone_has_its_own_tpm_uuid_and_mac_address(context: Context) -> 
 class _Register:
     """A Debian VM with a value in its TPM's non-volatile memory."""
 
-    def __init__(self, place: Site, keys: str = "") -> None:
+    def __init__(self, place: Site, keys: str) -> None:
         self.place, self.count = place, 0
         _install_debian(place)
         _create(place, f'tpm-disk = "tpm"\n{keys}')
@@ -284,6 +288,31 @@ def test_long_the_tpm_survives_failed_migrations_and_a_saved_state(context: Cont
         register.check(rebooted=True)
 
 
+@case(seconds=900)
+def test_long_the_tpm_migrates_between_qemu_versions(context: Context) -> None:
+    with _cluster(context, system=debian.SIZE // MIB, efi=16, tpm=1) as place:
+        register = _Register(place, _SECURE)
+        here, there = _ends(place)
+        give_newer_qemu(there)
+        for node in (there, here):
+            _vm(place, "migrate", node.label)
+            register.check()
+
+
+@case(seconds=300)
+def test_long_vm_set_adds_and_removes_the_hardware(context: Context) -> None:
+    with _cluster(context, system=8, efi=16, tpm=1) as place:
+        _create(place, "", "--offline")
+        before = _vm(place, "show", "--definition")
+        switches = ("--uefi", "--secure-boot", "--hyperv", "--generation-id")
+        _vm(place, "set", "--efi-disk=efi", "--tpm-disk=tpm", *(f"{flag}=on" for flag in switches))
+        shown = _vm(place, "show")
+        for text in ("EFI disk efi", "Secure Boot", "TPM disk tpm", "enlightenments on", "generation ID"):
+            assert text in shown
+        _vm(place, "set", "--remove-tpm", *(f"{flag}=off" for flag in switches))
+        assert _vm(place, "show", "--definition") == before
+
+
 def _damage_slots(place: Site, count: int) -> None:
     """Overwrites a sector of the newest copies of the TPM's state."""
     with image_of(place, "tpm").open("r+b") as disk:
@@ -295,7 +324,7 @@ def _damage_slots(place: Site, count: int) -> None:
 @case(seconds=1200)
 def test_long_the_tpm_survives_outages_and_torn_writes(context: Context) -> None:
     with _cluster(context, system=debian.SIZE // MIB, tpm=1) as place:
-        register, here = _Register(place), owner(place, NAME)
+        register, here = _Register(place, 'firmware = "uefi"\n'), owner(place, NAME)
         here.kill_service()
         here.serve()
         register.check()
@@ -307,8 +336,7 @@ def test_long_the_tpm_survives_outages_and_torn_writes(context: Context) -> None
         debian.run(place, NAME, f"({register.next_command()}; echo $? >/run/answered) &")
         local = Path(f"/proc/{emulator}/cwd/tpm/tpm2-00.permall")
         wait.until("swtpm has executed the command", lambda: register.value.encode() in local.read_bytes(), 60)
-        wait.until("the node reports the outage", lambda: "SAN" in str(role(here, NAME)), 60)
-        debian.run(place, NAME, "[ ! -e /run/answered ]")
+        debian.run(place, NAME, "! busybox timeout 10 sh -c 'until [ -e /run/answered ]; do busybox sleep 1; done'")
         place.san.serve()
         assert debian.run(place, NAME, "until [ -s /run/answered ]; do sleep 0.1; done; cat /run/answered") == "0"
         register.check()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::cluster::{Kind, Resource, RoleText};
-use api::machine::{Bus, Card, Drive, Machine, NewCard};
+use api::machine::{Bus, Card, Drive, Firmware, Machine, NewCard};
 use clap::Args;
 
 use super::super::file::random_uuid;
@@ -62,10 +62,13 @@ struct Changes {
     /// Set the hardware clock to local time instead of UTC, as Windows expects
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     local_time: Option<bool>,
+    /// Boot with UEFI instead of BIOS; `off` also detaches the EFI disk
+    #[arg(long, value_name = "on|off", value_parser = on_off)]
+    uefi: Option<bool>,
     /// Store the UEFI variables on this cluster disk of at least 16 MiB
     #[arg(long, value_name = "DISK")]
     efi_disk: Option<String>,
-    /// Enforce Secure Boot; requires UEFI and an EFI disk. Suspend BitLocker before a change
+    /// Enforce Secure Boot; requires --uefi and --efi-disk. Suspend BitLocker before a change
     #[arg(long, value_name = "on|off", value_parser = on_off)]
     secure_boot: Option<bool>,
     /// Add a TPM 2.0 that stores its state on this cluster disk of at least 1 MiB
@@ -138,6 +141,14 @@ impl Changes {
             }
             Some(false) => machine.generation_id = None,
             _ => {}
+        }
+        machine.firmware = match self.uefi {
+            Some(true) => Firmware::Uefi,
+            Some(false) => Firmware::Bios,
+            None => machine.firmware,
+        };
+        if let Some(old) = machine.variables.take_if(|_| self.uefi == Some(false)) {
+            role.resources.remove(&old);
         }
         if let Some(old) = machine.tpm.take_if(|_| self.remove_tpm) {
             role.resources.remove(&old);
