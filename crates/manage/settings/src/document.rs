@@ -180,6 +180,15 @@ impl Document {
         toml::to_string_pretty(self).map_err(|error| WriteError::new(&error))
     }
 
+    /// Removes a device from all schedules, and deletes the schedules that had no other device.
+    pub fn unschedule(&mut self, device: &str) {
+        self.schedules
+            .retain(|schedule| schedule.devices != [device]);
+        for schedule in &mut self.schedules {
+            schedule.devices.retain(|name| name != device);
+        }
+    }
+
     /// The document as a tree.
     pub(crate) fn to_table(&self) -> Result<toml::Table, WriteError> {
         toml::Table::try_from(self).map_err(|error| WriteError::new(&error))

@@ -77,6 +77,17 @@ pub(crate) fn keep_pools(old: &mut Loaded, now: &Document) -> Option<String> {
     }
     let mut document = old.document.clone();
     document.iscsi.copy_pools_from(&kept);
+    for volume in old
+        .document
+        .iscsi
+        .pools
+        .iter()
+        .flat_map(|pool| &pool.volumes)
+    {
+        if document.iscsi.device(&volume.device).is_none() {
+            document.unschedule(&volume.device);
+        }
+    }
     (old.text, old.document) = (document.to_text().ok()?, document);
     Some("storage pools, their clusters and their disks are not rolled back".to_owned())
 }

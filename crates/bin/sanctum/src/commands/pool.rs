@@ -97,9 +97,11 @@ pub(crate) enum Command {
 /// Parses a quota; `none` becomes 0.
 fn quota(text: &str) -> Result<u64, String> {
     if text == "none" {
-        Ok(0)
-    } else {
-        size::positive(text)
+        return Ok(0);
+    }
+    match size::positive(text)? {
+        bytes if bytes < 1 << 20 => Err("the minimum is 1 MiB; add a unit, as in 500G".to_owned()),
+        bytes => Ok(bytes),
     }
 }
 

@@ -95,6 +95,10 @@ async fn remove(
 ) -> Answer<Applied> {
     let what = format!("remove LUN {number} of target {target}");
     let changed = admin.edit(by, what, move |document| {
+        let mut luns = find(document, &target)?.luns.iter();
+        if let Some(lun) = luns.find(|lun| lun.number == number).cloned() {
+            crate::pools::check_not_pooled(document, &lun.device, "remove the LUN of")?;
+        }
         let target = find(document, &target)?;
         let before = target.luns.len();
         target.luns.retain(|lun| lun.number != number);

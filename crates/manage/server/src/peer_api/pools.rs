@@ -130,6 +130,7 @@ async fn status(app: &App, pool: &Pool) -> Result<Status, Problem> {
         size: disk.size,
         allocated: disk.allocated,
         sealed: disk.sealed,
+        served: disk.device.is_some(),
     });
     Ok(Status {
         quota: view.quota,

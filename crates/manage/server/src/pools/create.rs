@@ -16,7 +16,7 @@ use tasks::{Running, Tasks, blocking};
 use tokio::time::timeout;
 
 use super::usage::{snapshot_bytes, sum};
-use super::volumes::{check_id, check_size, remove_files, wait_until_ready};
+use super::volumes::{check_id, check_size, is_forgotten, remove_files, wait_until_ready};
 use super::{by, device, edit, enrolment, find, layout, limits, quota, with_storage};
 use crate::app::App;
 use crate::pool_state::Creation;
@@ -29,6 +29,14 @@ pub(crate) async fn create(
     volumes: &[NewVolume],
 ) -> Result<Option<(u64, u64)>, Problem> {
     check(pool, group, volumes)?;
+    for NewVolume { id, .. } in volumes {
+        if is_forgotten(app, pool, id).await? {
+            let what = format!("pool {} already has an image with ID {id}", pool.name);
+            return Err(
+                Problem::new(Code::AlreadyExists, what).next("use `sanctum cluster pool adopt`")
+            );
+        }
+    }
     let creation = start(app, pool, group, volumes)?;
     let task = wait(&creation, limits::CREATE_POLL).await?;
     if task.state == TaskState::Running {

@@ -99,6 +99,16 @@ pub(super) fn add(
     Ok(())
 }
 
+/// Makes a device at least `wanted` bytes large.
+pub(super) fn enlarge(config: &mut Config, name: &str, wanted: u64) {
+    let device = config.devices.iter_mut().find(|device| device.name == name);
+    if let Some(Backing::Image { size, .. } | Backing::Rbd { size, .. }) =
+        device.map(|device| &mut device.backing)
+    {
+        *size = wanted.max(*size);
+    }
+}
+
 /// Removes a volume from the settings, and records it as deleted.
 pub(super) fn remove(pool: &mut Pool, document: &mut Document, id: &str) {
     if check_not_deleted(pool, id).is_ok() {
@@ -115,12 +125,7 @@ pub(super) fn remove(pool: &mut Pool, document: &mut Document, id: &str) {
         target.luns.retain(|lun| lun.device != name);
         !(target.luns.is_empty() && pool.has_target(target))
     });
-    document
-        .schedules
-        .retain(|schedule| schedule.devices != [name.as_str()]);
-    for schedule in &mut document.schedules {
-        schedule.devices.retain(|device| *device != name);
-    }
+    document.unschedule(&name);
 }
 
 /// Derives the access rules and accounts from the pool's volumes and cluster. Returns the secrets of new accounts.

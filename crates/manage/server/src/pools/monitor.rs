@@ -8,7 +8,7 @@ use san_config::info::DeviceState;
 use san_config::pool::Pool;
 use user_text::size::show;
 
-use super::{limits, usage};
+use super::{limits, usage, volumes};
 use crate::app::App;
 
 /// Runs until the future is dropped.
@@ -28,14 +28,17 @@ async fn measure(app: &App) -> Result<Vec<PoolView>, Problem> {
     let mut views = Vec::new();
     for pool in &app.current()?.document.iscsi.pools {
         let view = usage::view(app, pool).await?;
-        let was_unavailable = app
+        let was_available = app
             .pools()
             .views
             .lock()
             .iter()
-            .any(|last| last.name == pool.name && last.error.is_some());
-        if was_unavailable && view.error.is_none() && pool.path.is_some() {
+            .any(|last| last.name == pool.name && last.error.is_none());
+        if !was_available && view.error.is_none() && pool.path.is_some() {
             load_devices(app, pool).await;
+            if let Err(problem) = volumes::restore_sizes(app, pool).await {
+                tracing::warn!(pool = pool.name, %problem, "cannot restore the sizes of disks");
+            }
         }
         views.push(view);
     }

@@ -71,7 +71,16 @@ pub(crate) async fn wait_until_ready(app: &App, device: &Device) -> Result<Devic
 pub(crate) async fn adopt(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
     check_id(id)?;
     if pool.volume(id).is_none() {
-        recover(app, pool, id).await?;
+        // Restored settings may have an old quota, which must not keep a disk with data offline.
+        let wanted = id.to_owned();
+        let _reservation =
+            match with_storage(app, pool, move |storage| Ok(storage.find(&wanted))).await? {
+                Some(Backing::Image { size, .. }) if !is_forgotten(app, pool, id).await? => {
+                    Some(quota::reserve(app, pool, vec![(id.to_owned(), size)], 0).await?)
+                }
+                _ => None,
+            };
+        recover(app, by(pool), pool, id).await?;
     }
     let (device, owner) = (device(app, pool, id)?, enrolment(pool)?);
     let lun = format!("naa.{}", wait_until_ready(app, &device).await?.naa);
@@ -102,8 +111,8 @@ pub(crate) async fn adopt(app: &App, pool: &Pool, id: &str) -> Result<(), Proble
     app.act(by(pool), entry, replace).await
 }
 
-/// Serves a complete image file that the settings lack, for example after the SAN was reinstalled.
-async fn recover(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
+/// Serves a complete image file that the settings lack, for example after they were restored from a backup.
+async fn recover(app: &App, by: By, pool: &Pool, id: &str) -> Result<(), Problem> {
     let wanted = id.to_owned();
     let found = with_storage(app, pool, move |storage| match storage.find(&wanted) {
         Some(backing) => Ok(storage
@@ -116,24 +125,53 @@ async fn recover(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
         .await?
         .filter(|_| create::creation_of(app, pool, id).is_none())
         .ok_or_else(|| no_volume(pool, id))?;
-    let (id, snapshots) = (id.to_owned(), snapshot_bytes(app, pool).await?);
-    let added = edit(
-        app,
-        by(pool),
-        pool,
-        format!("recover disk {id} in pool {}", pool.name),
-        move |pool, document| {
-            layout::add(
-                pool,
-                &mut document.iscsi,
-                &id,
-                (&id, &format!("recovered-{id:.8}")),
-                backing,
-            )?;
-            quota::check(pool, &document.iscsi, snapshots, &[])
-        },
-    );
+    let (id, label) = (id.to_owned(), format!("recovered-{id:.8}"));
+    let what = format!("recover disk {id} in pool {}", pool.name);
+    let added = edit(app, by, pool, what, move |pool, document| {
+        layout::add(pool, &mut document.iscsi, &id, (&id, &label), backing)
+    });
     added.await.map(drop)
+}
+
+/// Whether the settings lack a volume whose image file has been in use.
+pub(super) async fn is_forgotten(app: &App, pool: &Pool, id: &str) -> Result<bool, Problem> {
+    let (pool, id) = (super::find(app, &pool.name)?, id.to_owned());
+    if pool.path.is_none() || pool.volume(&id).is_some() || pool.deleted.contains(&id) {
+        return Ok(false);
+    }
+    let state = with_storage(app, &pool, move |storage| {
+        storage
+            .find(&id)
+            .map_or(Ok(None), |backing| storage.state(&backing))
+    });
+    Ok(state.await?.is_some_and(|state| {
+        state.snapshots.is_some() || state.gate.is_some_and(|gate| gate.highest() > 0)
+    }))
+}
+
+/// Gives volumes the size of their image files, if the settings are from before they grew.
+pub(super) async fn restore_sizes(app: &App, pool: &Pool) -> Result<(), Problem> {
+    let (current, own) = (app.current()?, pool.clone());
+    let grown = with_storage(app, pool, move |storage| {
+        let larger = own
+            .devices(&current.document.iscsi)
+            .filter_map(|(volume, device)| match storage.find(&volume.id)? {
+                Backing::Image { size, .. } if size > volume_size(device) => {
+                    Some((device.name.clone(), size))
+                }
+                _ => None,
+            });
+        Ok(Vec::from_iter(larger))
+    });
+    for (name, size) in grown.await? {
+        let what = format!("resize device {name} to the size of its image file");
+        let resized = edit(app, by(pool), pool, what, move |_, document| {
+            layout::enlarge(&mut document.iscsi, &name, size);
+            Ok(())
+        });
+        resized.await?;
+    }
+    Ok(())
 }
 
 /// Makes a volume at least `wanted` bytes large.
@@ -158,16 +196,7 @@ pub(crate) async fn grow(app: &App, pool: &Pool, id: &str, wanted: u64) -> Resul
                     format!("cannot resize disk {}: it is read-only", volume.label),
                 ));
             }
-            let device = document
-                .iscsi
-                .devices
-                .iter_mut()
-                .find(|device| device.name == volume.device);
-            if let Some(Backing::Image { size, .. } | Backing::Rbd { size, .. }) =
-                device.map(|device| &mut device.backing)
-            {
-                *size = wanted.max(*size);
-            }
+            layout::enlarge(&mut document.iscsi, &volume.device, wanted);
             quota::check(pool, &document.iscsi, snapshots, &[])
         });
         grown.await?;
@@ -208,6 +237,10 @@ pub(crate) async fn delete(
     epoch: u32,
 ) -> Result<(), Problem> {
     check_id(id)?;
+    // Only a served device has its epoch and its snapshot locks checked.
+    if is_forgotten(app, pool, id).await? {
+        recover(app, by.clone(), pool, id).await?;
+    }
     let mut what = format!("discard disk {id} of pool {}", pool.name);
     if let Ok(Device { name, backing, .. }) = device(app, pool, id) {
         what = format!("delete device {name} of pool {}", pool.name);
@@ -238,6 +271,16 @@ pub(crate) async fn delete(
 
 /// Only the gateway that serves an RBD image can delete its snapshots. Snapshot files go with their image instead.
 async fn delete_rbd_snapshots(app: &App, by: &By, device: String) -> Result<(), Problem> {
+    let prepare = |device: String| {
+        snapshots::call(app, |service| async move {
+            service.prepare_image_removal(&device).await
+        })
+    };
+    // The owner's refusal also updates this gateway's list of the snapshots.
+    match prepare(device.clone()).await {
+        Err(problem) if problem.code == Code::InUse => {}
+        result => return result,
+    }
     let mut all = app.snapshots();
     all.retain(|snapshot| snapshot.device == device);
     // A lock refuses the deletion before any snapshot is lost.
@@ -245,10 +288,7 @@ async fn delete_rbd_snapshots(app: &App, by: &By, device: String) -> Result<(), 
     for snapshot in all {
         snapshots::delete(app, by, snapshot).await?;
     }
-    snapshots::call(app, |service| async move {
-        service.prepare_image_removal(&device).await
-    })
-    .await
+    prepare(device).await
 }
 
 /// Removes the files or RBD images of these volumes that no device uses.
