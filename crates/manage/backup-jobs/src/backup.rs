@@ -83,6 +83,7 @@ impl Job {
             self.results.save(&self.admin).await;
             result?;
         }
+        self.warn_if_damaged();
         Ok(())
     }
 
@@ -121,21 +122,28 @@ impl Job {
                 Err(problem)
             }
         };
-        let is_suspect = self.results.edit(repository, |record| {
-            record.running.clear();
+        self.results
+            .edit(repository, |record| record.running.clear());
+        if result.is_ok() {
+            self.warn_if_damaged();
+        }
+        self.results.save(&self.admin).await;
+        result
+    }
+
+    fn warn_if_damaged(&self) {
+        let is_suspect = self.results.edit(&self.worker.repository, |record| {
             record
                 .verification
                 .as_ref()
                 .is_some_and(|last| last.error.is_some())
         });
-        if is_suspect && result.is_ok() {
+        if is_suspect {
             let warning = "warning: the repository failed its last verification, and this backup can share the \
                            damaged data. Repair the repository, then back up and verify again";
             self.task
                 .report(|report| report.summary.push(warning.to_owned()));
         }
-        self.results.save(&self.admin).await;
-        result
     }
 }
 

@@ -166,6 +166,7 @@ impl Group {
                 }
                 _ => self.freeze_and_cut(node).await?,
             };
+        let is_stopped = look(node, |state| node::guests::owner(state, &self.vm).is_none());
         running.step("saving");
         loop {
             let cancel = running.is_cancelled();
@@ -188,6 +189,7 @@ impl Group {
         };
         Ok(match reason {
             None => format!("on {}, with the guest's file systems frozen", self.san),
+            Some(_) if is_stopped => format!("on {}, while the VM was stopped", self.san),
             Some(reason) => format!("on {}, crash-consistent: {reason}", self.san),
         })
     }

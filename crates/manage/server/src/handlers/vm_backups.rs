@@ -14,8 +14,8 @@ use axum::middleware::from_fn;
 use changes::By;
 use node::node::Node;
 
-use super::cluster::tell;
 use crate::app::App;
+use crate::cluster_audit::tell;
 use crate::extract::{Body, Names, Params};
 use crate::middleware::run_to_completion;
 use crate::response::Answer;

@@ -67,6 +67,7 @@ impl Backup {
         let BackupOrder { vm, repository, .. } = &self.order;
         running.step(&format!("freezing VM {vm}"));
         let (task, not_frozen) = self.cut_on_owner(node).await?;
+        let is_stopped = look(node, |state| node::guests::owner(state, vm).is_none());
         running.step(&format!("backing up VM {vm}"));
         let report = self
             .remote
@@ -79,6 +80,7 @@ impl Backup {
             .ok_or_else(|| Problem::new(Code::Internal, "the SAN reported an incomplete backup"))?;
         let how = match (backup.consistency, not_frozen) {
             (Consistency::Frozen, _) => "with the guest's file systems frozen".to_owned(),
+            _ if is_stopped => "while the VM was stopped".to_owned(),
             (_, Some(why)) => format!("crash-consistent: {why}"),
             (_, None) => "crash-consistent: the SAN did not learn of the thaw in time".to_owned(),
         };

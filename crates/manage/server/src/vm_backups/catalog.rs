@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use api::vm_backups::{PoolRepository, VmBackup};
 use api::{Code, Problem};
+use changes::limits::CLOCK_JUMP_SECONDS;
 use cluster_ops::members::look;
 use futures_util::future::join_all;
+use jiff::Timestamp;
 use node::node::Node;
 use tasks::Running;
 
@@ -124,6 +126,11 @@ pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBa
         .any(|(other, _)| (&other.uuid, &other.cluster) != (&newest.uuid, &newest.cluster))
     {
         format!("several VMs named {wanted} have backups")
+    } else if !by_id
+        && !all.is_empty()
+        && newest.created.as_second() > Timestamp::now().as_second() + CLOCK_JUMP_SECONDS
+    {
+        format!("a backup of {wanted} is dated in the future, so the newest one is unknown")
     } else {
         return Ok((newest, place));
     };

@@ -20,5 +20,11 @@ pub(super) const PROBLEM_CHARS_MAX: usize = 500;
 /// How often the leader looks for schedules that are due.
 pub(super) const SCHEDULE_TICK: Duration = Duration::from_secs(5);
 
+/// Retries in one run of a schedule, for VMs whose disks or SAN are busy or unavailable.
+pub(super) const BUSY_RETRIES: usize = 30;
+
+/// Pause before such a retry. Each attempt can freeze the guest.
+pub(super) const BUSY_PAUSE: Duration = Duration::from_secs(60);
+
 /// Attempts to update a shared record that other nodes change at the same time.
 pub(super) const RECORD_ATTEMPTS: usize = 8;

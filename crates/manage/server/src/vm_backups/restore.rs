@@ -12,6 +12,7 @@ use cluster::pool::Lock;
 use cluster_ops::members::look;
 use node::node::Node;
 use node::pool::Source;
+use pool_ops::Operation;
 use tasks::Running;
 
 use super::catalog;
@@ -41,6 +42,13 @@ pub(crate) async fn run(
             )
             .next("upgrade to the release that made the backup")
         })?;
+    if stored.machine.template && request.start {
+        return Err(Problem::new(
+            Code::InvalidRequest,
+            format!("{} is a template, which cannot be started", backup.vm),
+        )
+        .next("omit --start"));
+    }
     stored.renew_generation()?;
     let disks = sources(&backup, &stored.machine);
     look(node, |state| {
@@ -61,18 +69,16 @@ pub(crate) async fn run(
         );
     }
     let role = look(node, |state| adapt(state, &stored, &mut notes));
-    let name = request.name.unwrap_or_else(|| {
-        match look(node, |state| state.roles.contains_key(&backup.vm)) {
-            true => format!("{}-restored", backup.vm),
-            false => backup.vm.clone(),
-        }
-    });
+    let name = request
+        .name
+        .unwrap_or_else(|| look(node, |state| free_name(state, &backup.vm)));
     let mut draft = Draft::of_role(node, &name, Some(&remote.pool), role, disks, request.start)?;
     if is_copy {
         draft.renew_identity()?;
     }
-    draft
-        .create(node, Lock::None, running)
+    let mut operation = Operation::begin(node, &format!("restore VM {name}"), Lock::None).await?;
+    operation.san = Some(remote.san);
+    Box::pin(draft.create_in(operation, node, running))
         .await?
         .commit()
         .await?;
@@ -87,6 +93,16 @@ pub(crate) async fn run(
         format!("restored backup {id} from {time} as VM {name}, with {identity} MAC addresses"),
     );
     Ok(notes.join("; "))
+}
+
+fn free_name(state: &State, vm: &str) -> String {
+    let numbered = (2..=state.roles.len()).map(|number| format!("{vm}-restored-{number}"));
+    let mut names = [vm.to_owned(), format!("{vm}-restored")]
+        .into_iter()
+        .chain(numbered);
+    names
+        .find(|name| !state.roles.contains_key(name))
+        .unwrap_or_default()
 }
 
 async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, Remote), Problem> {

@@ -166,6 +166,17 @@ async fn run(
             .await?;
     }
     pool_ops::ask(node, mark(Some(name))).await?;
+    // Only the marks keep the snapshot from being deleted, so check it again before any data changes.
+    if let Err(problem) = check_parts(node, snapshot).await {
+        if snapshot
+            .parts
+            .iter()
+            .all(|part| part.volume.rollback.is_none())
+        {
+            pool_ops::ask(node, mark(None)).await?;
+        }
+        return Err(problem);
+    }
     let unfinished = |problem: Problem| {
         problem.next("fix the cause and repeat the rollback; until then, the disks cannot be used")
     };
@@ -184,6 +195,16 @@ async fn run(
             .map_err(unfinished)?;
     }
     pool_ops::ask(node, finish).await.map_err(unfinished)
+}
+
+async fn check_parts(node: &Node, snapshot: &Snapshot) -> Result<(), Problem> {
+    for part in &snapshot.parts {
+        usable(
+            snapshots::of_disk(node, &part.disk).await?,
+            &snapshot.view.name,
+        )?;
+    }
+    Ok(())
 }
 
 /// The call that leaves a disk without a writer.

@@ -16,6 +16,7 @@ use jiff::Timestamp;
 use node::node::Node;
 use pool_ops::volume_of;
 use tasks::Running;
+use tokio::time::timeout;
 
 use super::backup::Backup;
 use super::definition::Definition;
@@ -178,18 +179,34 @@ fn may_expire(node: &Node, schedule: &VmSchedule) -> bool {
 async fn run(node: &Node, schedule: &VmSchedule, running: &Running) -> Result<usize, Problem> {
     let vms = look(node, |state| vms(state, schedule));
     let (mut failures, mut by_san) = (Vec::new(), BTreeMap::new());
+    let mut retries = 0..limits::BUSY_RETRIES;
     for vm in &vms {
-        let result = match schedule.repository {
-            None => snapshot(node, schedule, vm, running).await,
-            Some(_) => {
-                back_up(node, schedule, vm, running)
-                    .await
-                    .map(|Backup { remote, order }| {
-                        let (_, uuids) = by_san
-                            .entry(remote.san.clone())
-                            .or_insert((remote, Vec::new()));
-                        uuids.push(order.uuid);
-                    })
+        let result = loop {
+            let result =
+                match schedule.repository {
+                    None => snapshot(node, schedule, vm, running).await,
+                    Some(_) => back_up(node, schedule, vm, running).await.map(
+                        |Backup { remote, order }| {
+                            let (_, uuids) = by_san
+                                .entry(remote.san.clone())
+                                .or_insert((remote, Vec::new()));
+                            uuids.push(order.uuid);
+                        },
+                    ),
+                };
+            if !result
+                .as_ref()
+                .is_err_and(|problem| problem.code == Code::Busy)
+                || retries.next().is_none()
+            {
+                break result;
+            }
+            running.step(&format!("waiting to try VM {vm} again"));
+            if timeout(limits::BUSY_PAUSE, running.cancelled())
+                .await
+                .is_ok()
+            {
+                break result;
             }
         };
         if running.is_cancelled() {

@@ -257,3 +257,22 @@ pub(crate) async fn create_of_disk(
         .await
         .map(drop)
 }
+
+/// Refuses to delete disks with a locked snapshot. If the SAN does not respond now, it enforces the lock later.
+pub(crate) async fn check_no_locks(node: &Node, disks: &[String]) -> Result<(), Problem> {
+    let disks = disks.iter().cloned().collect();
+    let listed = tokio::time::timeout(pool_ops::limits::STATUS_TIME, parts(node, &disks)).await;
+    for Part { disk, info, .. } in listed.into_iter().flatten().flatten() {
+        if let Some(until) = info
+            .locked_until
+            .filter(|until| *until > jiff::Timestamp::now())
+        {
+            let what = format!(
+                "cannot delete disk {disk}: its snapshot {} is locked on the SAN until {until:.0}",
+                info.name
+            );
+            return Err(Problem::new(Code::InUse, what).next("try again afterwards"));
+        }
+    }
+    Ok(())
+}

@@ -27,6 +27,19 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = &context.client;
+        san_config::snapshot::check_name(&self.name)
+            .map_err(|why| Problem::new(Code::InvalidRequest, why))?;
+        // Only the snapshots in pools can be listed. The SAN checks the name in any case.
+        let existing = client.vm_snapshots(&self.vm).await.unwrap_or_default();
+        if existing
+            .iter()
+            .any(|one| one.name == self.name && one.problem.is_none())
+        {
+            let what = format!("VM {} already has a snapshot {}", self.vm, self.name);
+            return Err(Problem::new(Code::AlreadyExists, what)
+                .next("choose another name")
+                .into());
+        }
         let estimates = client.vm_snapshot_estimate(&self.vm).await?;
         let costs: Vec<_> = estimates.iter().filter_map(copy_cost).collect();
         if !confirm(context, self.consent, &costs)? {
