@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import tempfile
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -15,6 +16,7 @@ from cluster.site import Site
 from harness.model import MIB
 from harness.runner import Context
 from harness.server import NoServer
+from perf.programs import ROOT
 from perf.report import OURS, Measure, Promise, Section, in_turn, stable
 from vms import images
 from vms.site import disk_file, pooled
@@ -25,9 +27,12 @@ _TIME = Measure("time", "s", 2, more=False, swings=True)
 
 
 @contextlib.contextmanager
-def _site(directory: Path, xfs: bool) -> Iterator[Site]:
+def _site(xfs: bool) -> Iterator[Site]:
     """A cluster whose first node has the raw disk /srv/source."""
-    with contextlib.ExitStack() as cleanup, pooled(Context(NoServer(directory, "", 0), directory, cleanup), xfs=xfs) as site:
+    with contextlib.ExitStack() as cleanup:
+        # The hosts have their own /var, which hides the benchmark's usual directory.
+        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir=ROOT / "target")))
+        site = cleanup.enter_context(pooled(Context(NoServer(directory, "", 0), directory, cleanup), xfs=xfs))
         with (site.nodes[0].srv / "source").open("wb") as file:
             file.truncate(_SIZE)
             # Half of each page compresses.
@@ -57,7 +62,7 @@ def _convert(site: Site, section: Section, case: str, name: str) -> None:
     site.san.cli.remove_device("plain")
 
 
-def measure_import(directory: Path, _charts: Path, rounds: int) -> Section:
+def measure_import(_directory: Path, _charts: Path, rounds: int) -> Section:
     """The whole command for each format."""
     text = (
         "An 8 GiB disk with 2 GiB of data. `sanctum vm import` also checks the image and creates the LUN and the VM. "
@@ -65,7 +70,7 @@ def measure_import(directory: Path, _charts: Path, rounds: int) -> Section:
         "on the same SAN and file system. For the OVA, it reads the unpacked VMDK and verifies no checksum."
     )
     section = Section("VM import", text, {"time": _TIME, "space": Measure("allocated", "MiB", more=False)}, _PLAIN)
-    with _site(directory, xfs=False) as site:
+    with _site(xfs=False) as site:
         srv = site.nodes[0].srv
         for case, name, mode in (
             ("VHDX", "dynamic.vhdx", 0o644),
@@ -89,11 +94,11 @@ def measure_import(directory: Path, _charts: Path, rounds: int) -> Section:
     return section
 
 
-def measure_clones(directory: Path, _charts: Path, rounds: int) -> Section:
+def measure_clones(_directory: Path, _charts: Path, rounds: int) -> Section:
     """Ten clones in one command."""
     text = "`sanctum vm clone --cloud-init` of a template with 2 GiB of data, in a pool on XFS."
     section, times = Section("VM clones", text, {"time": _TIME}, ""), []
-    with _site(directory, xfs=True) as site:
+    with _site(xfs=True) as site:
         node = site.nodes[0]
         sanctum(node, "vm", "import", "base", "/srv/source", seconds=600)
         sanctum(node, "vm", "template", "base")

@@ -78,7 +78,7 @@ impl Export {
         }
         context
             .output
-            .done(&result?, &format!("VM {vm} exported to {shown}"))
+            .done(&result?, &format!("VM {vm} exported to directory {shown}"))
     }
 
     async fn write(

@@ -176,6 +176,12 @@ impl Import {
             ));
         }
         let mut role = Definition::load(&definition)?.role(None)?;
+        if self.start && super::super::machine_of(&role).is_some_and(|machine| machine.template) {
+            return Err(Failure::usage(
+                "the export is a template, which cannot be started",
+                "import it without `--start`, then run `sanctum vm clone`",
+            ));
+        }
         self.place.put(&mut role);
         let ((disks, names), present) = (disk_files(&role), regular_files(directory));
         let files = names.iter().map(|name| match present.contains(name) {
