@@ -136,7 +136,7 @@ def _linux_sees_the_changes(context: Context, *options: str) -> None:
         hardware = [f"--disk={DISK}", "--cpus=1", f"--memory={debian.MEMORY}", f"--iso={iso(place, 'first')}"]
         vm(place, "create", VM, *hardware, *options)
         boot = debian.wait_for_boot(place, VM)
-        disks = 2 + ("--uefi" in options)
+        disks = len(pool_disks(place.nodes[0]))
 
         vm(place, "disk", "add", VM, "data", "--size=16M")
         sees("disk=$(grep -l disk2 /sys/block/vd*/serial) && ln -s /dev/$(basename ${disk%/*}) /dev/data")

@@ -41,13 +41,15 @@ for vlan in 1 10 20; do
     bridge vlan del dev port$vlan vid 1
     bridge vlan add dev port$vlan vid $vlan pvid untagged
 done
+set -o pipefail
+# Progress bars on the serial console are slow.
+sanctum() {{ /usr/bin/sanctum "$@" 2>&1 | cat; }}
 retry() {{ for try in $(seq 60); do "$@" && return; sleep 1; done; false; }}
 sanctumd init --data-dir /var/lib/sanctum --role node --listen 10.0.1.1:7260
 sanctumd run --data-dir /var/lib/sanctum --run-dir /run/node >/log 2>&1 &
 retry test -S /var/lib/sanctum/api.sock
 sanctum cluster create --name site --sensitivity wide --yes
-retry sh -c 'sanctum cluster status --output json | grep -q machines'
-sanctum cluster role add guest --file /guest.toml
+sanctum cluster role add guest --file /guest.toml --wait 240
 
 # Frames for the VM: the tap interface drops them if the guest has no driver.
 frames() {{ cat /sys/class/net/vm*n$1/statistics/tx_[pd]*; }}
@@ -77,6 +79,7 @@ probe 1
 
 def _initramfs() -> bytes:
     archive = Archive()
+    archive.link("bin/sh", "busybox")
     archive.directory("proc")
     archive.node("dev/console", 5, 1)
     archive.copy(find("busybox"), "bin/busybox")
