@@ -7,6 +7,7 @@ import copy
 import http.client
 import json
 import os
+import resource
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -352,3 +353,25 @@ def test_long_a_lock_protects_an_image_that_the_settings_lack(context: Context) 
         heir.call("delete", id=disk["id"], epoch=5)
     _adopt(heir, disk)
     assert _is_whole(heir, heir.create(volume(source={"volume": {"id": disk["id"]}})))
+
+
+def test_long_limits(context: Context) -> None:
+    site = Site(context)
+    cluster = _pool(site)
+    disk = cluster.create(volume())
+    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+    with contextlib.ExitStack() as sessions:
+        for _ in range(2048):
+            sessions.enter_context(cluster.log_in(disk))
+        with pytest.raises(LoginFailed):
+            cluster.log_in(disk)
+    deleted = [volume() for _ in range(257)]
+    for one in deleted:
+        cluster.call("delete", id=one["id"], epoch=1)
+    cluster.create(deleted[0])
+    with pytest.raises(Refused, match="has deleted it"):
+        cluster.create(deleted[1])
+    for number in range(63):
+        site.run("pool", "create", f"p{number}", "--path", site.images / str(number))
+    assert "the limit is 64" in site.refused("pool", "create", "more", "--path", site.images / "more").text

@@ -1,6 +1,7 @@
 //! Validation of a whole configuration. The checks of single settings are next to their types.
 
 mod ceph;
+mod pool;
 
 use std::collections::{HashMap, HashSet};
 
@@ -69,7 +70,7 @@ pub fn check(config: &Config, secret_exists: &dyn Fn(&str) -> bool) -> Result<()
         check_routes(n, target, &config.portals)?;
     }
     ceph::check(config, secret_exists)?;
-    crate::pool::check(config)?;
+    pool::check(config)?;
     if let Some(isns) = &config.isns {
         check_isns(isns)?;
     }

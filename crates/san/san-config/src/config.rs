@@ -1,5 +1,7 @@
 //! The SAN's part of the settings document.
 
+use std::collections::{HashMap, HashSet};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +9,7 @@ use crate::chap::{Authentication, ChapAccount};
 use crate::device::Device;
 use crate::gateway::Ceph;
 use crate::limits::GATEWAY_TAG_STEP;
-use crate::pool::Pool;
+use crate::pool::{Pool, Volume};
 use crate::portal::{Isns, Portal};
 use crate::target::Target;
 
@@ -56,5 +58,63 @@ impl Config {
     /// The device of this name.
     pub fn device(&self, name: &str) -> Option<&Device> {
         self.devices.iter().find(|device| device.name == name)
+    }
+
+    /// The pool of this name.
+    pub fn pool(&self, name: &str) -> Option<&Pool> {
+        self.pools.iter().find(|pool| pool.name == name)
+    }
+
+    /// The pool that a device belongs to.
+    pub fn pool_of(&self, device: &str) -> Option<&Pool> {
+        self.pools
+            .iter()
+            .find(|pool| pool.volumes.iter().any(|volume| volume.device == device))
+    }
+
+    /// Replaces the pools, and their devices, targets and accounts, with those of `other`.
+    pub fn copy_pools_from(&mut self, other: &Self) {
+        for pool in std::mem::replace(&mut self.pools, other.pools.clone()) {
+            let devices: HashSet<_> = pool.volumes.iter().map(|volume| &volume.device).collect();
+            self.devices
+                .retain(|device| !devices.contains(&device.name));
+            self.targets.retain(|target| !pool.has_target(target));
+            self.accounts.retain(|account| !pool.has_account(account));
+        }
+        for pool in &other.pools {
+            self.devices
+                .extend(pool.devices(other).map(|(_, device)| device.clone()));
+            self.targets.extend(
+                other
+                    .targets
+                    .iter()
+                    .filter(|target| pool.has_target(target))
+                    .cloned(),
+            );
+            self.accounts.extend(
+                other
+                    .accounts
+                    .iter()
+                    .filter(|account| pool.has_account(account))
+                    .cloned(),
+            );
+        }
+    }
+}
+
+impl Pool {
+    /// The volumes with their devices.
+    pub fn devices<'a>(
+        &'a self,
+        config: &'a Config,
+    ) -> impl Iterator<Item = (&'a Volume, &'a Device)> {
+        let devices: HashMap<_, _> = config
+            .devices
+            .iter()
+            .map(|device| (&device.name, device))
+            .collect();
+        self.volumes
+            .iter()
+            .filter_map(move |volume| Some((volume, *devices.get(&volume.device)?)))
     }
 }
