@@ -90,7 +90,7 @@ class Crashes:
             os.kill(pids[host], signal.SIGSTOP)
 
         def is_exported() -> bool:
-            return "new-disk0" in (san.data / "settings/current.toml").read_text()
+            return 'label = "new-disk0"' in (san.data / "settings/current.toml").read_text()
 
         if step == "intent":
             pause(san)

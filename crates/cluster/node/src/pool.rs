@@ -168,4 +168,6 @@ pub struct VolumeStatus {
     pub allocated: Option<u64>,
     /// See [`Request::Seal`].
     pub sealed: bool,
+    /// Whether the SAN's settings have the volume. Otherwise only its image exists.
+    pub served: bool,
 }

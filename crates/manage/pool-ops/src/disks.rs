@@ -51,12 +51,13 @@ pub async fn grow(node: &Node, disk: &str, size: u64) -> Result<(), Problem> {
     ask(node, PoolCommand::Grown(volume.id, size).into()).await
 }
 
+/// A volume that only the SAN knows, or an image that the SAN does not serve.
 async fn orphan(node: &Node, pool: &str, id: &str) -> Result<VolumeStatus, Problem> {
     let status: Status = call(node, pool, ROUTE, &Request::Status).await?;
     catch_up(node).await?;
     let found = status.volumes.into_iter().find(|volume| volume.id == id);
     found
-        .filter(|_| !look(node, |state| state.knows_volume(id)))
+        .filter(|volume| !volume.served || !look(node, |state| state.knows_volume(id)))
         .ok_or_else(|| {
             Problem::new(
                 Code::NotFound,
@@ -68,7 +69,7 @@ async fn orphan(node: &Node, pool: &str, id: &str) -> Result<VolumeStatus, Probl
         })
 }
 
-/// Makes an orphan a cluster disk, and returns the disk's name.
+/// Makes an orphan a cluster disk, or has the SAN serve a missing disk again. Returns the disk's name.
 pub async fn adopt(
     node: &Node,
     pool: &str,
@@ -76,6 +77,12 @@ pub async fn adopt(
     name: Option<String>,
 ) -> Result<String, Problem> {
     let volume = orphan(node, pool, id).await?;
+    let known = look(node, |state| {
+        let mut disks = state.disks.iter();
+        disks
+            .find(|(_, disk)| disk.volume.as_ref().is_some_and(|own| own.id == id))
+            .map(|(name, disk)| (name.clone(), disk.clone()))
+    });
     let stem = if volume.label.is_empty() {
         "recovered"
     } else {
@@ -87,6 +94,12 @@ pub async fn adopt(
     // No intent is needed: after a failure the volume must remain an orphan.
     let mut pending = PendingDisk::new(node, name, pool, volume.id, granted)?;
     pending.set_iso(volume.sealed);
+    if let Some((name, disk)) = known {
+        if disk.is_iso() {
+            let () = call(node, pool, ROUTE, &Request::Seal { id: id.to_owned() }).await?;
+        }
+        (pending.name, pending.disk.volume, pending.disk.format) = (name, disk.volume, disk.format);
+    }
     ask(
         node,
         Command::Each {

@@ -84,7 +84,13 @@ fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
             .find(|disk| disk.id == id)
             .map(|disk| disk.state)
     };
-    let present = BTreeSet::from_iter(status.volumes.iter().map(|volume| &volume.id));
+    let present = BTreeSet::from_iter(
+        status
+            .volumes
+            .iter()
+            .filter(|volume| volume.served)
+            .map(|volume| &volume.id),
+    );
     for disk in &mut view.disks {
         if !present.contains(&disk.id)
             && disk.state == PoolDiskState::Ready
@@ -96,7 +102,11 @@ fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
     for volume in status.volumes {
         if let Some(disk) = view.disks.iter_mut().find(|disk| disk.id == volume.id) {
             (disk.size, disk.allocated) = (volume.size, volume.allocated);
-            if disk.state != PoolDiskState::Ready {
+            if matches!(
+                disk.state,
+                PoolDiskState::Creating | PoolDiskState::Deleting
+            ) && volume.served
+            {
                 disk.name = volume.label;
             }
         } else if earlier(&volume.id).is_none() {
@@ -189,7 +199,8 @@ impl Monitor {
                     format!("pool {name} has disks that the cluster does not use: {count}"),
                 );
                 checks.push(check.cause("disks were removed from the cluster, or the cluster was restored or replaced")
-                    .remedy(format!("list them with `sanctum cluster pool show {name}`, then adopt or delete them")));
+                    .remedy(format!("list them with `sanctum cluster pool show {name}`, then adopt or delete them. After a cluster restore, \
+                         an orphan DISK-new can be the current copy of a moved disk")));
             }
             for PoolDisk { name: disk, .. } in disks(PoolDiskState::Missing) {
                 let check = HealthCheck::new(
@@ -199,7 +210,7 @@ impl Monitor {
                     format!("disk {disk} is missing from pool {name}"),
                 );
                 checks.push(check.cause("the SAN's settings or the cluster were restored from a backup")
-                    .remedy("restore the disk's VM from a backup, or delete the disk with `sanctum cluster disk delete`"));
+                    .remedy(format!("if the SAN still has its image, run `sanctum cluster pool adopt {name} {disk}`; otherwise see docs/recovery.md")));
             }
         }
         checks

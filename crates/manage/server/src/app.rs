@@ -37,7 +37,7 @@ struct Inner {
     creation: crate::creation::Tracker,
     exports: Exports,
     pools: crate::pool_state::State,
-    uploads: crate::vm_images::Uploads,
+    uploads: crate::uploads::Uploads,
     pool_monitor: pool_ops::Monitor,
     repeats: Once,
     schedules: crate::schedule_state::State,
@@ -59,7 +59,7 @@ impl App {
             creation: crate::creation::Tracker::default(),
             exports: Exports::default(),
             pools: crate::pool_state::State::default(),
-            uploads: crate::vm_images::Uploads::default(),
+            uploads: crate::uploads::Uploads::default(),
             pool_monitor: pool_ops::Monitor::default(),
             repeats: Once::default(),
             schedules: crate::schedule_state::State::new(),
@@ -129,7 +129,7 @@ impl App {
     }
 
     /// Uploaded images.
-    pub(crate) fn uploads(&self) -> &crate::vm_images::Uploads {
+    pub(crate) fn uploads(&self) -> &crate::uploads::Uploads {
         &self.0.uploads
     }
 

@@ -154,3 +154,18 @@ pub(crate) const RBD_CLOSE_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// Time that a request waits for the deletion of an RBD image, which then continues in the background.
 pub(crate) const RBD_DELETE_TIME_MAX: Duration = Duration::from_secs(70);
+
+/// Uploads that a node holds at once.
+pub(crate) const UPLOADS_MAX: usize = 256;
+
+/// An upload is deleted after this time without a request that uses it.
+pub(crate) const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(3600);
+
+/// Time for one chunk of an upload to arrive.
+pub(crate) const UPLOAD_CHUNK_TIME_MAX: Duration = Duration::from_secs(100);
+
+/// Bytes that uploads leave free, because their file system usually holds the cluster database.
+pub(crate) const UPLOAD_FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// The file name of an upload, in bytes.
+pub(crate) const UPLOAD_FILE_NAME_BYTES_MAX: usize = 255;

@@ -18,7 +18,7 @@ use tasks::Running;
 use tokio::time::{Instant, timeout};
 
 use crate::cluster_view;
-use crate::handlers::cluster::{role, vms};
+use crate::role_definition::{role, unknown_vm};
 
 /// A VM as it was when a task began.
 pub(crate) struct Vm {
@@ -43,7 +43,7 @@ impl Vm {
                 state.changes,
             ))
         });
-        let (standing, machine, changes) = found.ok_or_else(|| vms::unknown(&name))?;
+        let (standing, machine, changes) = found.ok_or_else(|| unknown_vm(&name))?;
         Ok(Self {
             node,
             running,

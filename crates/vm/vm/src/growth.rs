@@ -118,7 +118,7 @@ mod tests {
             let mut told = Vec::new();
             while let Ok(Some(line)) = lines.next_line().await {
                 let command: Value = serde_json::from_str(&line).unwrap();
-                let node = |number: u8| json!({"node-name": node_name(number), "image": {"virtual-size": 1 << 20}});
+                let node = |number: u8| json!({"node-name": crate::setup::node_name(number), "image": {"virtual-size": 1 << 20}});
                 let answer = match command["execute"].as_str().unwrap() {
                     "query-named-block-nodes" => json!([node(0), node(1)]),
                     "block_resize" => {

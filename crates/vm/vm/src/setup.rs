@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn machine_types_offer_uso_from_8_2() {
         let kinds = ["pc-q35-7.2", "pc-q35-8.1", "pc-q35-8.2", "pc-i440fx-10.0"];
-        assert_eq!(kinds.map(offers_uso), [false, false, true, true]);
+        assert_eq!(kinds.map(devices::offers_uso), [false, false, true, true]);
     }
 
     #[test]

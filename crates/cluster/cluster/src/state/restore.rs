@@ -26,7 +26,24 @@ impl State {
     #[must_use]
     pub fn for_backup(mut self) -> Self {
         self.records.retain(|name, _| !name.ends_with("-state"));
-        for standing in self.roles.values_mut() {
+        // Repeating a rollback that was completed after the backup would destroy newer data.
+        let marked = Vec::from_iter(
+            self.roles
+                .keys()
+                .filter(|role| self.check_rollback(role, "").is_err())
+                .cloned(),
+        );
+        for volume in self
+            .disks
+            .values_mut()
+            .filter_map(|disk| disk.volume.as_mut())
+        {
+            volume.rollback = None;
+        }
+        for (name, standing) in &mut self.roles {
+            if marked.contains(name) {
+                standing.role.wish = crate::model::Wish::Offline;
+            }
             *standing = Standing {
                 role: standing.wanted().into_owned(),
                 maintenance: standing.maintenance,

@@ -136,3 +136,26 @@ fn a_vm_stays_as_it_is_until_its_last_clone_is_complete() {
     }
     assert!(applies(&mut state, wish(Wish::Online)));
 }
+
+#[test]
+fn a_restored_cluster_does_not_repeat_a_rollback() {
+    let mut state = creating();
+    let mark = PoolCommand::MarkRollback {
+        intent: "b".into(),
+        disks: vec!["data".into()],
+        snapshot: Some("old".into()),
+    };
+    for command in [commit(), begin("b", Lock::None).into(), mark.into()] {
+        assert!(applies(&mut state, command));
+    }
+    let is_marked = |state: &State| {
+        state.disks["data"]
+            .volume
+            .as_ref()
+            .unwrap()
+            .rollback
+            .is_some()
+    };
+    assert!(is_marked(&state));
+    assert!(!is_marked(&state.for_backup()));
+}

@@ -3,7 +3,7 @@
 mod dns;
 mod vm_console;
 mod vm_snapshots;
-pub(crate) mod vms;
+mod vms;
 pub(super) mod workflows;
 
 use std::net::{IpAddr, SocketAddr};
@@ -22,19 +22,19 @@ use axum::response::AppendHeaders;
 use changes::By;
 use cluster::State as Database;
 use cluster::command::{Answer as Answered, Command};
-use cluster::events::Note;
-use cluster::model::{Kind, Network, NodeId, NodeWish, Role, Wish};
+use cluster::model::{Network, NodeWish, Wish};
 use cluster_ops::members::{self, look};
-use events::Draft;
-use node::member::{AskError, Member};
+use node::member::Member;
 use node::node::Node;
 use tokio::task::JoinSet;
 
 use super::needs;
 use crate::app::App;
+use crate::cluster_audit::tell;
 use crate::cluster_view::without_parameters;
 use crate::extract::{Body, Names, Params};
 use crate::response::{Answer, Failed, cluster_problem};
+use crate::role_definition::{node_named, role};
 use crate::routes::Routes;
 use crate::{cluster_view, limits};
 
@@ -63,7 +63,7 @@ pub(super) fn routes() -> Routes {
         .merge(workflows::routes())
 }
 
-pub(crate) async fn ask(node: &Node, command: Command) -> Result<Answered, Problem> {
+async fn ask(node: &Node, command: Command) -> Result<Answered, Problem> {
     node.member()
         .ask(command)
         .await
@@ -105,32 +105,8 @@ pub(super) async fn act(
     seen(app, &node).await
 }
 
-/// Records who did what: in this host's events, and in the cluster's, which every node shows.
-pub(crate) async fn tell(app: &App, by: &By, about: &str, what: &str, difference: &str) {
-    let who = &by.caller.name;
-    let draft = Draft::info("cluster-changed", about, &format!("{who} {what}")).by(who);
-    let draft = match difference {
-        "" => draft,
-        lines => draft.difference(lines),
-    };
-    let why = by.why.as_deref();
-    app.events().record(match why {
-        Some(why) => draft.cause(why),
-        None => draft,
-    });
-    if let Some(node) = app.cluster().node() {
-        let note = Note::new(
-            cluster::events::Code::Changed,
-            about,
-            &format!("{who} {what}"),
-        );
-        // The change is made. Without quorum, only this host's event names the user.
-        let _ = tokio::time::timeout(limits::AUDIT_TIME, ask(&node, Command::Note { note })).await;
-    }
-}
-
 /// The cluster as it stands after a change.
-pub(crate) async fn seen(app: &App, node: &Node) -> Answer<ClusterView> {
+async fn seen(app: &App, node: &Node) -> Answer<ClusterView> {
     // What was changed elsewhere may not have come here yet.
     let _ = node.member().voter().read().await;
     Ok(Json(cluster_view::of_node(app, node)))
@@ -308,59 +284,6 @@ fn not_of_disk(name: &str) -> Result<(), Problem> {
         .next("choose another name")),
         false => Ok(()),
     }
-}
-
-/// A role as the database has it, with nodes by number.
-pub(crate) fn role(
-    state: &Database,
-    name: &str,
-    text: RoleText,
-    wish: Wish,
-) -> Result<Role, Problem> {
-    let ids = |names: &[String]| -> Result<Vec<NodeId>, Problem> {
-        names.iter().map(|name| node_named(state, name)).collect()
-    };
-    let mut role = Role {
-        possible: ids(&text.possible)?.into_iter().collect(),
-        preferred: ids(&text.preferred)?,
-        resources: text.resources,
-        priority: text.priority,
-        apart: text.apart.into_iter().collect(),
-        moves: text.moves,
-        failback: text.failback,
-        after: text.after.into_iter().collect(),
-        delay: text.delay,
-        wish,
-    };
-    check_addresses(state, &role)?;
-    vms::give_addresses(state, name, &mut role.resources)?;
-    let settled = state.settle(name, &mut role);
-    settled.map_err(|refusal| cluster_problem(&AskError::from(refusal).into()))?;
-    Ok(role)
-}
-
-/// Refuses addresses that a role can never take.
-fn check_addresses(state: &Database, role: &Role) -> Result<(), Problem> {
-    for resource in role.resources.values() {
-        let Kind::Address { address, prefix } = resource.kind else {
-            continue;
-        };
-        let mut nodes = state.nodes.values();
-        let owner = nodes.find(|node| node.addresses.iter().any(|own| own.ip() == address));
-        let what = match (owner, address) {
-            (Some(node), _) => format!("{address} is an address of node {}", node.name),
-            (None, IpAddr::V4(ip))
-                if prefix < 31 && ip.to_bits().trailing_ones() >= 32 - u32::from(prefix) =>
-            {
-                format!("{address} is the broadcast address of its /{prefix} network")
-            }
-            (None, _) => continue,
-        };
-        return Err(
-            Problem::new(Code::InvalidRequest, what).next("choose an unused address for the role")
-        );
-    }
-    Ok(())
 }
 
 async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> Answer<ClusterView> {
@@ -567,8 +490,4 @@ async fn log(
     }
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(LogView { nodes }))
-}
-
-fn node_named(state: &Database, name: &str) -> Result<NodeId, Problem> {
-    members::node_named(state, name).map_err(|error| cluster_problem(&error))
 }

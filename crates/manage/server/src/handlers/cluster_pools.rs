@@ -20,6 +20,7 @@ use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
 use crate::routes::Routes;
+use crate::vm_backups::snapshots::check_no_locks;
 use crate::vm_create::spawn;
 
 pub(super) fn routes() -> Routes {
@@ -176,6 +177,7 @@ async fn resize_disk(
 async fn delete_disk(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Task> {
     let (node, subject, what) = (app.node()?, name.clone(), format!("delete disk {name}"));
     Ok(Json(spawn(&app, by, &subject, what, |_| async move {
+        check_no_locks(&node, std::slice::from_ref(&name)).await?;
         pool_ops::ask(&node, Command::DeleteDisk { name: name.clone() }).await?;
         Ok(format!("deleted cluster disk {name}"))
     })?))

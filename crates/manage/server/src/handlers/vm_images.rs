@@ -20,10 +20,12 @@ use node::node::Node;
 
 use crate::app::App;
 use crate::extract::{Body, Names, Params};
+use crate::limits;
 use crate::response::Answer;
 use crate::routes::Routes;
+use crate::uploads::{Content, storage_problem};
 use crate::vm_create::spawn;
-use crate::vm_images::{Content, exports, import, isos, limits, storage_problem};
+use crate::vm_images::{exports, import, isos};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -92,14 +94,14 @@ async fn upload_chunk(
             .next("send smaller chunks; the limit is 8 MiB")
     };
     let chunk = tokio::time::timeout(
-        limits::CHUNK_TIME_MAX,
+        limits::UPLOAD_CHUNK_TIME_MAX,
         axum::body::to_bytes(body, CHUNK_BYTES_MAX),
     )
     .await;
     let chunk = chunk.map_err(|_| {
         refused(
             Code::TimedOut,
-            format!("it took over {} s", limits::CHUNK_TIME_MAX.as_secs()),
+            format!("it took over {} s", limits::UPLOAD_CHUNK_TIME_MAX.as_secs()),
         )
     })?;
     let chunk = chunk.map_err(|error| refused(Code::TooLarge, error.to_string()))?;

@@ -14,11 +14,13 @@ use cluster_ops::members::look;
 use node::node::Node;
 use pool_ops::{Lock, Operation};
 
-use super::cluster::{act, vms};
+use super::cluster::act;
 use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
+use crate::role_definition::unknown_vm;
 use crate::routes::Routes;
+use crate::vm_backups::snapshots::check_no_locks;
 use crate::vm_create::{Draft, clone_vm, spawn};
 
 pub(super) fn routes() -> Routes {
@@ -36,7 +38,7 @@ async fn definition(node: &Node, vm: &str) -> Result<Role, Problem> {
         Some(state.roles.get(vm)?.wanted().into_owned())
     });
     role.filter(|role| role.machine().is_some())
-        .ok_or_else(|| vms::unknown(vm))
+        .ok_or_else(|| unknown_vm(vm))
 }
 
 async fn create(State(app): State<App>, by: By, Body(new): Body<NewVm>) -> Answer<Task> {
@@ -121,6 +123,7 @@ async fn destroy(State(app): State<App>, Names(name): Names<String>, by: By) -> 
             let operation = Operation::begin(&node, &what, Lock::Role(name.clone())).await?;
             let role = definition(&node, &name).await?;
             let disks = look(&node, |state| own_disks(state, &name, &role));
+            check_no_locks(&node, &disks).await?;
             let mut commands = vec![Command::RemoveRole { name: name.clone() }];
             commands.extend(
                 disks

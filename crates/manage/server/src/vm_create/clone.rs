@@ -15,7 +15,7 @@ use tasks::Running;
 
 use super::draft::{Draft, SEED, machine_of};
 use crate::cluster_view;
-use crate::handlers::cluster::vms;
+use crate::role_definition::unknown_vm;
 
 pub(crate) async fn clone_vm(
     node: &Node,
@@ -36,9 +36,9 @@ fn draft(node: &Node, state: &State, source: &str, new: NewVmClone) -> Result<Dr
     let original = state
         .roles
         .get(source)
-        .ok_or_else(|| vms::unknown(source))?
+        .ok_or_else(|| unknown_vm(source))?
         .wanted();
-    let machine = original.machine().ok_or_else(|| vms::unknown(source))?;
+    let machine = original.machine().ok_or_else(|| unknown_vm(source))?;
     let (mut disks, mut omitted, mut pool) = (BTreeMap::new(), Vec::new(), None);
     for (name, resource) in &original.resources {
         let Kind::Disk { disk } = &resource.kind else {

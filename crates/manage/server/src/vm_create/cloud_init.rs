@@ -95,7 +95,7 @@ fn ssh_keys(texts: &[String]) -> Result<Vec<&str>, Problem> {
     if !keys.iter().all(is_key) || keys.is_empty() && !texts.is_empty() {
         return Err(invalid(
             "an SSH key is not an OpenSSH public key",
-            "use a .pub file, with one line such as \"ssh-ed25519 AAAA...\" for each key",
+            "use a .pub file, with one line such as \"ssh-ed25519 AAAA...\" for each key; `ssh-keygen -i -f FILE` converts a PuTTY public key",
         ));
     }
     Ok(keys)
@@ -107,6 +107,16 @@ fn network(config: &CloudInit, machine: &Machine) -> Result<Option<String>, Prob
             return Err(invalid(
                 "a gateway or DNS server needs a static address",
                 "add `--ip`",
+            ));
+        }
+        if config
+            .network_config
+            .as_ref()
+            .is_some_and(|text| !text.contains("version") && !text.contains("disabled"))
+        {
+            return Err(invalid(
+                "the network configuration has no `version`",
+                "use cloud-init's network format 1 or 2; other settings belong in `--user-data`",
             ));
         }
         return Ok(config.network_config.as_deref().map(clean));
@@ -129,6 +139,12 @@ fn network(config: &CloudInit, machine: &Machine) -> Result<Option<String>, Prob
         .ok_or_else(|| invalid("a static address needs a NIC", "add a NIC to the VM"))?;
     let mut subnet = json!({"type": if address.addr().is_ipv4() { "static" } else { "static6" }, "address": address.to_string(), "dns_nameservers": config.dns});
     if let Some(gateway) = config.gateway {
+        if gateway.is_ipv4() && !address.contains(&gateway) {
+            return Err(invalid(
+                format!("gateway {gateway} is not in the subnet of {address}"),
+                "correct `--ip` or `--gateway`",
+            ));
+        }
         subnet["gateway"] = json!(gateway);
     }
     let nic = json!({"type": "physical", "name": "eth0", "mac_address": card.address, "subnets": [subnet]});

@@ -17,7 +17,7 @@ use pool_ops::{Lock, NewDisk, Operation, new_uuid};
 use tasks::Running;
 
 use super::cloud_init;
-use crate::handlers::cluster::{role, vms};
+use crate::role_definition::{role, role_of, unknown_vm};
 
 /// The resource name of a VM's cloud-init disk.
 pub(super) const SEED: &str = "cloud-init";
@@ -98,12 +98,14 @@ impl Draft {
             node,
             &name,
             new.pool.as_deref(),
-            vms::role_of(wanted)?,
+            role_of(wanted)?,
             BTreeMap::new(),
             start,
         )?;
 
         let machine = machine_of(&mut draft.role)?;
+        // A new VM gets the latest revision.
+        machine.hardware = None;
         let mut blank = |resource: &str, size| {
             draft.disks.push((resource.to_owned(), size, Source::Blank));
             Some(resource.to_owned())
@@ -120,6 +122,17 @@ impl Draft {
         (machine.secure_boot, machine.hyperv) = (secure_boot, is_windows);
         machine.generation_id = is_windows.then(new_uuid).transpose()?;
         draft.set_cloud_init(new.cloud_init)?;
+        // A CD-ROM drive cannot be added while the VM runs.
+        let machine = machine_of(&mut draft.role)?;
+        if machine
+            .drives
+            .iter()
+            .all(|drive| drive.bus != Bus::Optical || drive.on == SEED)
+        {
+            let free = (0..SATA_PORTS)
+                .rfind(|number| machine.drives.iter().all(|drive| drive.number != *number));
+            machine.empty_cdroms.extend(free);
+        }
         Ok(draft)
     }
 
@@ -128,10 +141,12 @@ impl Draft {
         node: &Node,
         name: &str,
         pool: Option<&str>,
-        role: RoleText,
+        mut role: RoleText,
         disks: BTreeMap<String, (u64, Source)>,
         start: bool,
     ) -> Result<Self, Problem> {
+        // A VM of the first release has no revision, and must not get the latest: its devices would change their addresses.
+        machine_of(&mut role)?.hardware.get_or_insert(0);
         Ok(Self {
             name: name.to_owned(),
             pool: pool
@@ -249,7 +264,7 @@ impl Draft {
     ) -> Result<Created, Problem> {
         await_reports(node).await;
         let (role, planned) = self.plan(node)?;
-        let machine = role.machine().ok_or_else(|| vms::unknown(&self.name))?;
+        let machine = role.machine().ok_or_else(|| unknown_vm(&self.name))?;
         let seed = self
             .cloud_init
             .as_ref()
@@ -274,7 +289,7 @@ impl Draft {
             && let Some((_, disk)) = disks.iter().find(|(resource, _)| resource == SEED)
         {
             let files = Vec::from_iter(files.iter().map(|(name, text)| (*name, text.as_bytes())));
-            Box::pin(crate::vm_images::write_seed(node, &operation, disk, &files)).await?;
+            Box::pin(crate::disk_copy::write_seed(node, &operation, disk, &files)).await?;
         }
         let start = self.start && !machine.template;
         Ok(Created {

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tasks::Running;
 
 use crate::app::App;
-use crate::handlers::cluster::tell;
+use crate::cluster_audit::tell;
 use crate::snapshots::{finish, record_failure};
 
 /// Starts the task `what`, such as "import VM mail". `work` returns the sentence for the event and the last step.

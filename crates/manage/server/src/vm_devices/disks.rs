@@ -141,7 +141,7 @@ impl Vm {
         let (source, size) = self.movable(&disk, &pool).await?;
         for target in self.create(&mut operation, &pool, &to, size).await? {
             if copied {
-                Box::pin(crate::vm_images::copy_disk(
+                Box::pin(crate::disk_copy::copy_disk(
                     &self.node,
                     &operation,
                     &source,

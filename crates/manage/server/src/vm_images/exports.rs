@@ -14,18 +14,16 @@ use pool_ops::{Lock, Operation};
 use tasks::Running;
 use vm_image::{Image, Input, Source};
 
-use super::copy::{attach_read_only, cancelable, image_problem, pool_size, report, write_images};
-use crate::handlers::cluster::vms;
+use crate::disk_copy::{
+    attach_read_only, cancelable, image_problem, pool_size, report, write_images,
+};
+use crate::role_definition::unknown_vm;
 use crate::vm_create::Draft;
 
 /// The VM without what belongs to this cluster: placement rules, library images, saved memory and other resources.
 pub(crate) fn definition(state: &State, vm: &str) -> Result<RoleText, Problem> {
-    let role = state
-        .roles
-        .get(vm)
-        .ok_or_else(|| vms::unknown(vm))?
-        .wanted();
-    let mut machine = role.machine().ok_or_else(|| vms::unknown(vm))?.clone();
+    let role = state.roles.get(vm).ok_or_else(|| unknown_vm(vm))?.wanted();
+    let mut machine = role.machine().ok_or_else(|| unknown_vm(vm))?.clone();
     let is_iso = |resource: &str| {
         let kind = role.resources.get(resource).map(|resource| &resource.kind);
         matches!(kind, Some(Kind::Disk { disk }) if state.disks.get(disk).is_some_and(Disk::is_iso))

@@ -9,7 +9,7 @@ use pool_ops::Lock;
 use tasks::Running;
 use vm_image::{Hardware, Image, Input, Nic, Package, Partitions, Source};
 
-use super::copy::{cancelable, image_problem, write_images};
+use crate::disk_copy::{cancelable, image_problem, write_images};
 use crate::vm_create::{Draft, await_reports};
 
 async fn open(files: Vec<Input>) -> Result<Package, Problem> {

@@ -9,7 +9,7 @@ use pool_ops::{Lock, NewDisk, Operation};
 use tasks::Running;
 use vm_image::{Image, Input, Source};
 
-use super::copy::{attach_read_only, image_problem, pool_size, write_images};
+use crate::disk_copy::{attach_read_only, image_problem, pool_size, write_images};
 
 pub(crate) fn list(state: &State) -> Vec<Iso> {
     let isos = state.disks.iter().filter_map(|(name, disk)| {

@@ -42,7 +42,7 @@ pub(crate) enum Command {
         /// Pool name
         pool: String,
     },
-    /// Make an orphan a cluster disk
+    /// Make an orphan a cluster disk, or recover a missing disk whose image is still on the SAN
     #[command(after_help = "Examples:\n  sanctum cluster pool adopt main mail-disk0")]
     Adopt {
         /// Pool name
@@ -126,9 +126,9 @@ impl Command {
 /// The ID of the orphan with this name. Any other text is taken for an ID.
 async fn orphan_id(context: &Context, pool: &str, text: &str) -> Result<String, Failure> {
     let disks = context.client.cluster_pool(pool).await?.disks;
-    let mut named = disks
-        .into_iter()
-        .filter(|disk| disk.state == PoolDiskState::Orphan && disk.name == text);
+    let mut named = disks.into_iter().filter(|disk| {
+        matches!(disk.state, PoolDiskState::Orphan | PoolDiskState::Missing) && disk.name == text
+    });
     match (named.next(), named.next()) {
         (only, None) => Ok(only.map_or_else(|| text.to_owned(), |disk| disk.id)),
         _ => Err(Failure::usage(

@@ -1,22 +1,18 @@
 //! `/cluster/machines`: virtual machines. Each VM is a cluster role.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use api::cluster::{ClusterView, Moves, Resource, RoleText};
+use api::cluster::{ClusterView, Moves};
 use api::machine::{
     Ask, EndMachine, Ending, Guest, Journey, MachinePlace, MachineView, NewMachine, Then,
 };
 use api::operations::table as op;
 use api::{Code, Problem};
-use aws_lc_rs::rand;
 use axum::Json;
 use axum::extract::State;
 use changes::By;
 use cluster::command::{Command, Next};
-use cluster::limits::SATA_PORTS;
-use cluster::machine::{Bus, Card, Drive, Mac, Machine};
+use cluster::machine::Drive;
 use cluster::model::{Kind, Life, NodeId, Wish};
-use cluster::room::{BASELINE, Obstacle};
+use cluster::room::Obstacle;
 use cluster::{Standing, State as Database};
 use node::guests::GuestError;
 use tokio::time::timeout;
@@ -25,6 +21,7 @@ use super::{act, known_to_member, look, node_named, role, tell};
 use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
+use crate::role_definition::{role_of, unknown_vm};
 use crate::routes::Routes;
 use crate::{cluster_view, limits};
 
@@ -40,11 +37,6 @@ pub(super) fn routes() -> Routes {
         .on(op::keep_machine(), stay)
         .on(op::journeys(), journeys)
 }
-
-/// What a machine is called in its role.
-const MACHINE: &str = "machine";
-/// What addresses of network cards begin with that no maker has given out; it is QEMU's.
-const OURS: [u8; 3] = [0x52, 0x54, 0x00];
 
 fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView> {
     let machine = standing.role.machine()?;
@@ -101,7 +93,7 @@ async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<Mach
         machine.places = state.places(&name).into_iter().map(place).collect();
         Some(machine)
     };
-    let mut machine = known_to_member(&app, one)?.ok_or_else(|| unknown(&name))?;
+    let mut machine = known_to_member(&app, one)?.ok_or_else(|| unknown_vm(&name))?;
     if machine.node.is_some()
         && let Some(node) = app.cluster().node()
     {
@@ -112,11 +104,6 @@ async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<Mach
         }
     }
     Ok(Json(machine))
-}
-
-pub(crate) fn unknown(name: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("VM {name} does not exist"))
-        .next("check the name with `sanctum vm list`")
 }
 
 /// Why a machine does not do what it is asked for.
@@ -155,7 +142,7 @@ async fn ask(
         standing.is_some_and(|standing| standing.role.machine().is_some())
     });
     if !is_machine {
-        return Err(unknown(&name).into());
+        return Err(unknown_vm(&name).into());
     }
     let guest = node.guest(&name, &wanted).await;
     let guest = guest.map_err(|error| refused(&error))?;
@@ -207,7 +194,7 @@ fn ends(
 ) -> Result<Command, Problem> {
     let standing = state.roles.get(name);
     let standing = standing.filter(|standing| standing.role.machine().is_some());
-    let standing = standing.ok_or_else(|| unknown(name))?;
+    let standing = standing.ok_or_else(|| unknown_vm(name))?;
     let next = match then {
         Then::Off => Next::Off,
         Then::Again => Next::Again,
@@ -247,7 +234,7 @@ async fn stay(State(app): State<App>, Names(name): Names<String>, by: By) -> Ans
 fn calling_off(state: &Database, name: &str, why: String) -> Result<Command, Problem> {
     let standing = state.roles.get(name);
     let standing = standing.filter(|standing| standing.role.machine().is_some());
-    let standing = standing.ok_or_else(|| unknown(name))?;
+    let standing = standing.ok_or_else(|| unknown_vm(name))?;
     let role = name.to_owned();
     if let Some(moving) = &standing.moving {
         return Ok(Command::Stay {
@@ -322,133 +309,12 @@ async fn create(
     act(&app, &by, Command::AddRole { name, role }, &about, &what).await
 }
 
-/// The role of a machine with nothing but its disks: such a one moves while it runs.
-pub(crate) fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
-    let mut role = new.role;
-    let mut add = |name: &str, disk: String| {
-        let disk = Resource::new(Kind::Disk { disk });
-        role.resources.insert(name.to_owned(), disk);
-        name.to_owned()
-    };
-    let variables = new.variables.map(|disk| add("variables", disk));
-    let memory_on = new.memory_on.map(|disk| add("memory", disk));
-    let [disks, optical] = numbers(new.disks.len(), new.optical.len());
-    let disks = disks.into_iter().zip(new.disks);
-    let disks = disks.map(|(number, disk)| (number, disk, new.bus));
-    let optical = optical.into_iter().zip(new.optical);
-    let optical = optical.map(|(number, disk)| (number, disk, Bus::Optical));
-    let drives = disks.chain(optical).map(|(number, disk, bus)| Drive {
-        number,
-        on: add(&format!("disk{number}"), disk),
-        bus,
-        reservations: false,
-    });
-    let drives = drives.collect();
-    let cards = (0..=u8::MAX).zip(new.cards).map(|(number, card)| Card {
-        number,
-        bridge: card.bridge,
-        address: card.address.unwrap_or_default(),
-        model: card.model.unwrap_or_default(),
-        vlan: card.vlan,
-    });
-    let machine = Machine {
-        identity: pool_ops::new_uuid()?,
-        kind: new.kind.unwrap_or_else(|| BASELINE.to_owned()),
-        processors: new.processors,
-        model: new.model.unwrap_or_else(|| BASELINE.to_owned()),
-        features: BTreeMap::new(),
-        memory: new.memory,
-        firmware: new.firmware,
-        variables,
-        memory_on,
-        drives,
-        cards: cards.collect(),
-        screen: new.screen,
-        local_time: new.local_time,
-        hardware: None,
-        secure_boot: false,
-        tpm: None,
-        hyperv: false,
-        generation_id: None,
-        template: false,
-        empty_cdroms: BTreeSet::new(),
-    };
-    let patience = api::machine::default_timeout(&machine);
-    let machine = Kind::Machine {
-        machine: Box::new(machine),
-    };
-    let machine = Resource {
-        patience,
-        ..Resource::new(machine)
-    };
-    role.resources.insert(MACHINE.to_owned(), machine);
-    Ok(role)
-}
-
-/// Numbers for so many disks and so many optical drives. These come after the disks, but for disks that would leave them none of
-/// the few numbers that they can have.
-fn numbers(disks: usize, optical: usize) -> [Vec<u8>; 2] {
-    let mut all: Vec<u8> = (0..=u8::MAX).take(disks + optical).collect();
-    let first = disks.min(usize::from(SATA_PORTS).saturating_sub(optical));
-    let end = all.len().min(first + optical);
-    let optical = all.drain(first..end).collect();
-    [all, optical]
-}
-
-/// Gives network cards an address that have none. One that the machine has already, or from its next start on, keeps its own.
-pub(super) fn give_addresses(
-    state: &Database,
-    name: &str,
-    resources: &mut BTreeMap<String, Resource>,
-) -> Result<(), Problem> {
-    let now = |standing: &Standing| standing.role.machine().cloned();
-    let later = |standing: &Standing| standing.wanted().machine().cloned();
-    let known = state.roles.get(name).and_then(later);
-    let all = state.roles.values();
-    let all = all.flat_map(|standing| [now(standing), later(standing)]);
-    let mut taken: BTreeSet<Mac> = all
-        .flatten()
-        .flat_map(|machine| machine.cards)
-        .map(|card| card.address)
-        .collect();
-    for resource in resources.values_mut() {
-        let Kind::Machine { machine } = &mut resource.kind else {
-            continue;
-        };
-        let cards = machine.cards.iter_mut();
-        for card in cards.filter(|card| card.address == Mac::default()) {
-            let mut before = known.iter().flat_map(|known| &known.cards);
-            let before = before.find(|before| before.number == card.number);
-            card.address = match before {
-                Some(before) => before.address,
-                None => address(&mut taken)?,
-            };
-        }
-    }
-    Ok(())
-}
-
-fn chance<const N: usize>() -> Result<[u8; N], Problem> {
-    let mut bytes = [0; N];
-    rand::fill(&mut bytes).map_err(|error| tasks::internal(&error))?;
-    Ok(bytes)
-}
-
-/// An address that no card of another machine has.
-fn address(taken: &mut BTreeSet<Mac>) -> Result<Mac, Problem> {
-    let [a, b, c] = OURS;
-    loop {
-        let [d, e, f] = chance()?;
-        let address = Mac([a, b, c, d, e, f]);
-        if taken.insert(address) {
-            return Ok(address);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use api::cluster::Way;
+    use cluster::machine::Bus;
     use cluster::model::{Epoch, Moving, Placement, Wait};
 
     use super::*;
@@ -511,14 +377,6 @@ mod tests {
             cards.map(|card| card.address).collect::<BTreeSet<_>>()
         };
         assert!(addresses(&other).is_disjoint(&addresses(&before)));
-    }
-
-    #[test]
-    fn optical_drives_get_numbers_that_they_can_have() {
-        assert_eq!(numbers(2, 1), [vec![0, 1], vec![2]]);
-        assert_eq!(numbers(7, 2), [vec![0, 1, 2, 3, 6, 7, 8], vec![4, 5]]);
-        assert_eq!(numbers(0, 0), [Vec::<u8>::new(), Vec::new()]);
-        assert!(numbers(1, 400)[0].is_empty());
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(super) struct CloudInitOptions {
     #[arg(long, value_name = "ADDRESS", requires = "ip", value_parser = user_text::address::ip, help_heading = HEADING)]
     gateway: Option<IpAddr>,
     /// DNS server; repeatable
-    #[arg(long, value_name = "ADDRESS", requires = "ip", value_parser = user_text::address::ip, help_heading = HEADING)]
+    #[arg(long, value_delimiter = ',', value_name = "ADDRESS", requires = "ip", value_parser = user_text::address::ip, help_heading = HEADING)]
     dns: Vec<IpAddr>,
     /// File with user data, such as a #cloud-config document
     #[arg(long, value_name = "FILE", help_heading = HEADING)]

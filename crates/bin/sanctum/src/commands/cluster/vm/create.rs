@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use api::cluster::{ClusterView, NewRole, NodeView};
 use api::machine::{NewMachine, NewVm, Os};
+use api::{Code, Problem};
 use clap::Args;
 
 use super::super::file::Definition;
@@ -89,7 +90,7 @@ impl Create {
                 self.hardware.apply(&mut new);
                 self.place.put(&mut new.machine.role);
                 self.parts.apply(context, &mut new).await?;
-                let view = create(context, &new).await?;
+                let view = create(context, &new).await.map_err(explain_unknown_disk)?;
                 for doubt in doubts(&new.machine, &view.nodes) {
                     eprintln!("warning: {}", output::plain(&doubt));
                 }
@@ -134,6 +135,13 @@ async fn create(context: &Context, new: &NewVm) -> Result<ClusterView, Failure> 
     Ok(client.cluster().await?)
 }
 
+fn explain_unknown_disk(mut failure: Failure) -> Failure {
+    if failure.problem.code == Code::NotFound && failure.problem.what.starts_with("disk ") {
+        "give a size such as 1.5G, or a name from `sanctum cluster disk list`. For a file, use `--iso` or `sanctum vm import`".clone_into(&mut failure.problem.next_step);
+    }
+    failure
+}
+
 impl Parts {
     async fn apply(self, context: &Context, new: &mut NewVm) -> Result<(), Failure> {
         let machine = &mut new.machine;
@@ -159,6 +167,14 @@ impl Parts {
                     ));
                 }
             }
+        }
+        if cluster.roles.iter().any(|role| role.name == machine.name) {
+            return Err(Problem::new(
+                Code::AlreadyExists,
+                format!("role {} already exists", machine.name),
+            )
+            .next("choose another name")
+            .into());
         }
         for iso in &self.isos {
             machine

@@ -121,8 +121,7 @@ pub(super) fn card(text: &str) -> Result<NewCard, String> {
     let mut parts = text.split(',').map(user_text::trim);
     let first = parts.next().unwrap_or_default();
     let (bridge, address) = match first.split_once('=') {
-        // Windows prints MAC addresses with hyphens.
-        Some((bridge, address)) => (bridge, Some(address.replace('-', ":").parse()?)),
+        Some((bridge, address)) => (bridge, Some(mac(address)?)),
         None => (first, None),
     };
     let mut card = NewCard {
@@ -149,4 +148,11 @@ pub(super) fn card(text: &str) -> Result<NewCard, String> {
         }
     }
     Ok(card)
+}
+
+/// Parses a MAC address, also with hyphens or without separators, as Windows prints it.
+fn mac(text: &str) -> Result<api::machine::Mac, String> {
+    let digits = Vec::from_iter(text.chars().filter(|c| !":-".contains(*c)));
+    let pairs = Vec::from_iter(digits.chunks(2).map(String::from_iter));
+    pairs.join(":").parse().or_else(|_| text.parse())
 }

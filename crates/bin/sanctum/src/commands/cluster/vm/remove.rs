@@ -39,6 +39,15 @@ impl Delete {
         } else {
             return nothing_done(context);
         };
+        // Older nodes have no schedules.
+        for listed in client.vm_schedules().await.unwrap_or_default() {
+            if listed.schedule.vms.contains(vm) {
+                eprintln!(
+                    "warning: schedule {} still names VM {vm}; change or delete it with `sanctum vm schedule`",
+                    listed.schedule.name
+                );
+            }
+        }
         context
             .output
             .done(&view, &(done + &left(&before.role, &view.disks)))

@@ -79,6 +79,7 @@ impl CloneVm {
                 "create one clone at a time",
             ));
         }
+        client.machine(&self.source).await?;
         let mut taken = std::collections::BTreeSet::from_iter(
             client
                 .cluster()
@@ -94,7 +95,7 @@ impl CloneVm {
         {
             return Err(Problem::new(
                 Code::AlreadyExists,
-                format!("the name {name} is already in use"),
+                format!("the name {name} is already in use or listed twice"),
             )
             .next("choose another name")
             .into());

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use user_text::size::show;
 use vm_image::Input;
 
-use super::limits;
+use crate::limits;
 
 /// The uploads by ID. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -83,7 +83,7 @@ fn free_space(file: &File) -> Result<u64, Problem> {
     Ok(status
         .f_bavail
         .saturating_mul(status.f_frsize)
-        .saturating_sub(limits::FREE_BYTES_MIN))
+        .saturating_sub(limits::UPLOAD_FREE_BYTES_MIN))
 }
 
 fn no_space(upload: &Upload, free: u64) -> Problem {
@@ -107,7 +107,7 @@ impl Uploads {
         content: Content,
     ) -> Result<Upload, Problem> {
         let NewUpload { name, size, .. } = new;
-        if !(1..=limits::FILE_NAME_BYTES_MAX).contains(&name.len())
+        if !(1..=limits::UPLOAD_FILE_NAME_BYTES_MAX).contains(&name.len())
             || name.contains(|c: char| c == '/' || c.is_control())
         {
             return Err(invalid(

@@ -8,7 +8,7 @@ use pool_ops::Operation;
 use tasks::Running;
 use vm_image::{Image, Progress, Source};
 
-pub(super) fn image_problem(error: vm_image::Error) -> Problem {
+pub(crate) fn image_problem(error: vm_image::Error) -> Problem {
     Problem::new(Code::Refused, error.what).next(error.next_step)
 }
 
@@ -18,12 +18,12 @@ fn disk_problem(verb: &str, why: &dyn std::fmt::Display) -> Problem {
 }
 
 /// The size of a pool disk. The database does not have the size of other disks.
-pub(super) fn pool_size(disk: &Disk) -> Option<u64> {
+pub(crate) fn pool_size(disk: &Disk) -> Option<u64> {
     disk.volume.as_ref().map(|volume| volume.size)
 }
 
 /// Drops `work` when the task is canceled, which ends its `qemu-img` and detaches its disks.
-pub(super) async fn cancelable<T>(
+pub(crate) async fn cancelable<T>(
     running: &Running,
     work: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
@@ -34,13 +34,13 @@ pub(super) async fn cancelable<T>(
 }
 
 /// Reports percentages of `size` bytes, which follow `done` of `total` bytes.
-pub(super) fn report(running: &Running, done: u64, size: u64, total: u64) -> impl Fn(u64) + Sync {
+pub(crate) fn report(running: &Running, done: u64, size: u64, total: u64) -> impl Fn(u64) + Sync {
     move |percent| {
         running.progress(done + size.saturating_mul(percent) / 100, total);
     }
 }
 
-pub(super) async fn attach_read_only(node: &Node, disk: &Disk) -> Result<Attached, Problem> {
+pub(crate) async fn attach_read_only(node: &Node, disk: &Disk) -> Result<Attached, Problem> {
     Box::pin(node.attach_read_only(disk))
         .await
         .map_err(|failed| disk_problem("attach", &failed.why))
@@ -66,7 +66,7 @@ async fn write(
 }
 
 /// Writes each image to its blank disk.
-pub(super) async fn write_images(
+pub(crate) async fn write_images(
     node: &Node,
     operation: &Operation,
     images: Vec<(&Image, &Disk)>,
