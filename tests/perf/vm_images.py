@@ -32,7 +32,9 @@ def _site(xfs: bool) -> Iterator[Site]:
     with contextlib.ExitStack() as cleanup:
         # The hosts have their own /var, which hides the benchmark's usual directory.
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir=ROOT / "target")))
-        site = cleanup.enter_context(pooled(Context(NoServer(directory, "", 0), directory, cleanup), xfs=xfs))
+        site = cleanup.enter_context(
+            pooled(Context(NoServer(directory, "", 0), directory, cleanup), xfs=xfs, secure_boot=False)
+        )
         with (site.nodes[0].srv / "source").open("wb") as file:
             file.truncate(_SIZE)
             # Half of each page compresses.
@@ -87,7 +89,9 @@ def measure_import(_directory: Path, _charts: Path, rounds: int) -> Section:
                 ours = images.ova(srv / "vm.ova", ovf, {name: file.read_bytes()})
             ours.chmod(mode)
             stable(srv)
-            in_turn(rounds, [partial(_import, site, section, case, ours.name), partial(_convert, site, section, case, name)])
+            in_turn(
+                rounds, [partial(_import, site, section, case, ours.name), partial(_convert, site, section, case, name)]
+            )
             section.promise(case, "time", 1.3, at_least=False)
             section.promise(case, "space", 1.01, at_least=False)
             file.unlink()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
+from typing import Any
 
 from cluster.clustered import ask, sanctum
 from cluster.machine import Machine
@@ -19,7 +20,7 @@ def grant_repository(san: Machine, path: Path, *options: str) -> None:
     sanctum(san, "pool", "set", "main", "--repository=nas")
 
 
-def hardware(node: Machine, vm: str) -> dict:
+def hardware(node: Machine, vm: str) -> dict[str, Any]:
     return dict(ask(node, "vm", "show", vm)["machine"])
 
 

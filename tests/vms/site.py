@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from cluster.clustered import ask, sanctum, status, token
 from cluster.guests import form_for_machines
@@ -27,7 +28,7 @@ def add_pool(place: Site, name: str, *options: str, directory: Path | None = Non
     return directory
 
 
-def pool_disks(node: Machine, pool: str = "main") -> dict[str, dict]:
+def pool_disks(node: Machine, pool: str = "main") -> dict[str, dict[str, Any]]:
     """The disks and orphans of a pool, by name."""
     view = ask(node, "cluster", "pool", "show", pool)
     assert "error" not in view, view
@@ -53,9 +54,10 @@ def refused(host: Machine, *words: str) -> str:
 
 
 @contextlib.contextmanager
-def pooled(context: Context, nodes: int = 2, xfs: bool = False) -> Iterator[Site]:
+def pooled(context: Context, nodes: int = 2, xfs: bool = False, secure_boot: bool = True) -> Iterator[Site]:
     """A cluster with a witness, the bridge `guests` and the pool `main`."""
-    provide_template()
+    if secure_boot:
+        provide_template()
     # The hosts see only the mounts that exist when they boot.
     directory = mount(context, "xfs", 16 << 30) / "main" if xfs else None
     with site(context, nodes, bridge=BRIDGE) as place:

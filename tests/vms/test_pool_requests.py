@@ -72,6 +72,25 @@ def _race(*calls: partial) -> int:
     return errors.count(None)
 
 
+def _snapshot(cluster: PoolClient, disk: dict) -> None:
+    task = cluster.call("snapshot", route="vm-backup", volume=disk["id"], name="one")
+    while task["state"] == "running":
+        task = cluster.call("follow", route="vm-backup", task=[task["id"], task["what"]], cancel=False)
+    assert task["state"] == "done", task["problem"]["what"]
+
+
+def _race_snapshots(both: list[PoolClient]) -> None:
+    """The quota has room for only one of two snapshots that two gateways take at once."""
+    disks = [volume(20 * MIB) for _ in both]
+    for cluster in both:
+        for disk in disks:
+            cluster.create(disk)
+    assert _race(*(partial(_snapshot, *pair) for pair in zip(both, disks, strict=True))) <= 1
+    for cluster, disk in zip(both, disks, strict=True):
+        cluster.call("delete", id=disk["id"], epoch=0)
+    wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))
+
+
 def _life_cycle(cluster: PoolClient, other: PoolClient) -> None:
     """`other` is the same cluster, possibly at another gateway."""
     size, cli = 9 * MIB + 512, cluster.san.cli
@@ -127,6 +146,7 @@ def test_long_life_cycle_across_gateways(context: Context) -> None:
     wait.until("the pool is shared", lambda: [pool["cluster"] for pool in second.cli.run("pool", "list")] == ["mock"])
     both = [cluster, copy.copy(cluster).grant(second)]
     _life_cycle(*both)
+    _race_snapshots(both)
     assert not ceph.rbd("ls").split()
     same = volume()
     _race(*(partial(one.create, same) for one in both))

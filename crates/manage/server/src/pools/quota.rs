@@ -121,3 +121,48 @@ pub(crate) async fn reserve_snapshots(
     }
     Ok(reservations)
 }
+
+/// Deletes the new snapshot `name` again if it exceeds a Ceph pool's quota together with the work of other gateways.
+///
+/// Each gateway stores its snapshot before it reads all others from Ceph, so at least one of two sees the excess.
+pub(crate) async fn confirm_snapshots(
+    app: &App,
+    devices: &[String],
+    name: &str,
+) -> Result<(), Problem> {
+    let config = &app.current()?.document.iscsi;
+    for pool in config
+        .pools
+        .iter()
+        .filter(|pool| pool.ceph_pool.is_some() && pool.quota.is_some())
+    {
+        if !pool
+            .volumes
+            .iter()
+            .any(|volume| devices.contains(&volume.device))
+        {
+            continue;
+        }
+        let images = Vec::from_iter(
+            pool.devices(config)
+                .map(|(_, device)| device.backing.clone()),
+        );
+        let stored = with_storage(app, pool, move |storage| {
+            images
+                .iter()
+                .map(|image| storage.snapshot_bytes(image))
+                .collect::<Result<Vec<_>, _>>()
+        });
+        if let Err(problem) = check(pool, config, sum(stored.await?), &[]) {
+            for device in devices {
+                let (device, name) = (device.clone(), name.to_owned());
+                crate::snapshots::call(app, |san| async move {
+                    san.delete_snapshot(&device, &name).await
+                })
+                .await?;
+            }
+            return Err(problem);
+        }
+    }
+    Ok(())
+}

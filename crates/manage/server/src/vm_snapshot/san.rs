@@ -118,10 +118,14 @@ async fn cut(admin: App, what: String, new: NewSnapshot) -> Result<u64, Problem>
     tokio::spawn(async move {
         let (running, devices) = (Arc::new(running), new.devices.join(", "));
         let progress = snapshots::progress(&running);
+        let (members, name) = (new.devices.clone(), new.name.clone());
         let create = call(&admin, |san| async move {
             san.create_snapshot(new, progress, Some(cut)).await
         });
-        let result = create.await.map(drop);
+        let result = match create.await {
+            Ok(_) => pools::confirm_snapshots(&admin, &members, &name).await,
+            Err(problem) => Err(problem),
+        };
         drop(quota);
         if let Err(problem) = &result {
             snapshots::record_failure(

@@ -311,6 +311,17 @@ impl Storage {
         })
     }
 
+    /// The total size of an image's snapshots, from its stored state.
+    pub fn snapshot_bytes(&self, backing: &Backing) -> Result<u64> {
+        let Some(stored) = self.state(backing)?.and_then(|state| state.snapshots) else {
+            return Ok(0);
+        };
+        let catalogue = serde_json::from_value::<lun::snapshot::Catalogue>(stored);
+        Ok(catalogue
+            .map_err(|error| failure(format!("cannot read the snapshot catalogue: {error}")))?
+            .bytes())
+    }
+
     /// Makes the completed writes to an image durable. Those to an RBD image always are.
     pub fn sync(backing: &Backing) -> Result<()> {
         let sync = |path| {
