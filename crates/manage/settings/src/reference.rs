@@ -15,6 +15,7 @@ const SAMPLE: &str = "version = 1
 iscsi.portal = [{ name = 'a', address = '::1', drain = {} }]
 iscsi.device = [{ name = 'a', kind = 'ram', size = 512 }]
 iscsi.target = [{ name = 'a', group = [{ tag = 1 }] }]
+iscsi.pool = [{ id = 'a', name = 'a', disk = [{ id = 'a', label = 'a', device = 'a' }] }]
 branch.content = [{ path = '/' }]";
 
 /// The page `docs/reference/settings.md`.

@@ -38,6 +38,9 @@ pub(super) fn add(mut error: clap::Error, words: &[OsString]) -> clap::Error {
         (ErrorKind::UnknownArgument, _) if has("role") && has("set") => {
             Some("`set` changes the placement; change resources with `sanctum cluster role edit`")
         }
+        (ErrorKind::UnknownArgument, _) if has("disk") && has("resize") => Some(
+            "give the new size with `--size`; for a disk outside a pool, use `sanctum device resize` on the SAN",
+        ),
         // The parser's own tip, to put the option after `--`, is right only for the arguments of a program.
         (ErrorKind::UnknownArgument, _) if !has("--program") => {
             Some("--help lists the options and shows examples")

@@ -151,6 +151,14 @@ impl Parts {
                 "add --disk SIZE, or --disk DISK; `sanctum cluster disk list` shows the cluster disks",
             ));
         }
+        (machine.variables, machine.memory_on) = (self.variables_on, self.memory_on);
+        if new.os.is_none()
+            && self.isos.is_empty()
+            && self.disks.iter().all(|disk| size::parse(disk).is_err())
+        {
+            (machine.disks, machine.optical) = (self.disks, self.optical);
+            return Ok(());
+        }
         let cluster = context.client.cluster().await?;
         for disk in self.disks {
             // A cluster disk may have a name such as 40G.
@@ -182,7 +190,7 @@ impl Parts {
                 .push(Box::pin(images::ensure_iso(context, iso, new.pool.as_deref())).await?);
         }
         machine.optical.extend(self.optical);
-        (machine.variables, machine.memory_on) = (self.variables_on, self.memory_on);
+
         let rooms = cluster
             .nodes
             .iter()
