@@ -38,7 +38,7 @@ pub(crate) struct Import {
     #[arg(long, conflicts_with_all = ["uefi", "secure_boot", "tpm"])]
     bios: bool,
     #[command(flatten)]
-    patience: Patience,
+    timeout: Patience,
     #[command(flatten)]
     hardware: Hardware,
     #[command(flatten)]
@@ -89,7 +89,7 @@ impl Import {
             }
         };
         if self.start {
-            return settle::wait(context, name, Goal::Online, self.patience).await;
+            return settle::wait(context, name, Goal::Online, self.timeout).await;
         }
         context.output.done(
             &task,
