@@ -38,6 +38,8 @@ ADDRESSES = {
     "client": "10.88.1.4",
     "node1": "10.88.1.11",
     "node2": "10.88.1.12",
+    "gw1": "10.88.1.21",
+    "gw2": "10.88.1.22",
 }
 API_PORT = 7260
 #: Where an archive's top-level directories belong on a host.
@@ -183,13 +185,9 @@ class Host:
 
     def pack(self, archive: Path) -> None:
         """Archives the data directory and /srv, without sockets and input files."""
-
-        def keep(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-            return None if member.name.startswith("srv/inputs") else member
-
-        with tarfile.open(archive, "w:xz") as tar:
-            for name in _KEPT:
-                tar.add(self.machine.directory / name, name, filter=keep)
+        options = ["--sparse", "--hole-detection=raw", "--exclude=srv/inputs", "--warning=no-file-ignored"]
+        words = ["tar", "-cJf", str(archive), *options, "-C", str(self.machine.directory), *_KEPT]
+        subprocess.run(words, check=True, timeout=TIMEOUT)
 
 
 def _tls() -> socket.socket:
@@ -204,19 +202,19 @@ class Network:
 
     def __init__(self, fabric: Fabric, directory: Path, cleanup: contextlib.ExitStack) -> None:
         self._fabric = fabric
-        self._directory = directory
-        self._cleanup = cleanup
+        self.directory = directory
+        self.cleanup = cleanup
         self._switch = fabric.switch()
         self.hosts: dict[str, Host] = {}
 
     def boot(self, name: str, hostname: str | None = None) -> Host:
         """Boots one of `ADDRESSES`. The machine id derives from the host name; the boot id is random."""
-        machine = Machine(self._fabric, hostname or name, self._directory)
-        self._cleanup.callback(machine.power_off)
+        machine = Machine(self._fabric, hostname or name, self.directory)
+        self.cleanup.callback(machine.power_off)
         self._switch.plug(machine.power_on(), f"{ADDRESSES[name]}/24")
         machine.run(["mount", "-t", "tmpfs", "-o", "ro", "none", "/sys/block"])
         self.hosts[name] = Host(name, machine)
-        self._cleanup.callback(self.hosts[name].kill)
+        self.cleanup.callback(self.hosts[name].kill)
         return self.hosts[name]
 
     def restore(self, name: str, fixtures: Path) -> Host:

@@ -6,17 +6,25 @@ import json
 from pathlib import Path
 from typing import Any
 
-#: Written by `compat.generate`.
-FIXTURES = Path(__file__).with_name("fixtures") / "format-1"
+#: The fixtures of each release, by its format version. Written by `compat.generate`.
+FORMATS = {version: Path(__file__).with_name("fixtures") / f"format-{version}" for version in (1, 2)}
+FIXTURES = FORMATS[1]
 #: Settings documents and role files in the released spelling.
 INPUTS = Path(__file__).with_name("inputs")
 #: Command sequences; see `compat.transcript`.
 TRANSCRIPTS = Path(__file__).with_name("transcripts")
 
 
-def load(name: str) -> Any:
+def load(name: str, version: int = 1) -> Any:
     """Reads a JSON fixture."""
-    return json.loads((FIXTURES / f"{name}.json").read_text())
+    return json.loads((FORMATS[version] / f"{name}.json").read_text())
+
+
+def recordings(name: str) -> list[Any]:
+    """Reads a JSON fixture of every release that has it."""
+    found = [load(name, version) for version, path in FORMATS.items() if (path / f"{name}.json").exists()]
+    assert found, f"{name} is not recorded"
+    return found
 
 
 def render(value: Any, depth: int, indent: str = "") -> str:

@@ -21,9 +21,14 @@ Key = tuple[str | int, ...]
 ROLES = ("san", "branch")
 
 
-def document(role: str) -> dict[str, Any]:
-    """The input document of a role."""
-    return tomllib.loads((INPUTS / f"{role}.toml").read_text())
+def document_name(role: str, version: int) -> str:
+    """The name of the input document with the keys of a release."""
+    return role if version == 1 else f"{role}-{version}"
+
+
+def document(name: str) -> dict[str, Any]:
+    """Reads an input document."""
+    return tomllib.loads((INPUTS / f"{name}.toml").read_text())
 
 
 def _walk(value: Any, key: Key = ()) -> Iterator[tuple[Key, Any]]:
@@ -77,7 +82,7 @@ def record(host: Host, base: dict[str, Any]) -> tuple[dict[str, list[str]], set[
 
     def expected(name: str, value: Any) -> list[str]:
         details = " ".join(_diff(host, base, name, value).json().get("details", []))
-        listed = re.search(r"unknown (?:key|value).*; (?:known here:|there are) (.*)", details)
+        listed = re.search(r"unknown (?:key|value).*; (?:known here:|there are|expected one of) (.*)", details)
         return re.findall(r"[\w-]+", listed[1]) if listed else []
 
     recorded, known = {}, set()

@@ -10,14 +10,16 @@ def san(shared_network):
     return scenes.empty(shared_network, "san")
 
 
-def test_document_has_no_breaking_changes(san):
-    assert openapi.breaking_changes(release.load("openapi"), san.get("/openapi.json")) == []
+@pytest.mark.parametrize("version", release.FORMATS)
+def test_document_has_no_breaking_changes(san, version):
+    assert openapi.breaking_changes(release.load("openapi", version), san.get("/openapi.json")) == []
 
 
 def test_every_route_is_served_to_the_same_roles(shared_network, san):
     branch = scenes.empty(shared_network, "branch")
-    outcomes = routes.survey(san, branch, release.load("openapi"))
-    assert compare.differences(release.load("routes"), outcomes) == []
+    outcomes = routes.survey(san, branch, release.recordings("openapi")[-1])
+    for released in release.recordings("routes"):
+        assert compare.differences(released, outcomes) == []
 
 
 def test_missing_route_is_distinguished_from_missing_object(san):

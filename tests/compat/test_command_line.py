@@ -4,8 +4,8 @@ import pytest
 
 from compat import command_line, release, transcript
 
-COMMANDS = release.load("commands")
-NOUNS = sorted({" ".join(name.split()[:2]) for name in COMMANDS})
+COMMANDS = release.recordings("commands")
+NOUNS = sorted({" ".join(name.split()[:2]) for released in COMMANDS for name in released})
 
 
 @pytest.fixture(scope="module")
@@ -16,12 +16,13 @@ def host(shared_network):
 
 @pytest.mark.parametrize("noun", NOUNS, ids=lambda noun: noun.replace(" ", "-"))
 def test_released_spellings_are_accepted(host, noun):
-    commands = {name: command for name, command in COMMANDS.items() if name.split()[:2] == noun.split()}
-    assert command_line.refusals(host, commands) == []
-    assert command_line.changed_exit_codes(host, commands) == []
+    for released in COMMANDS:
+        commands = {name: command for name, command in released.items() if name.split()[:2] == noun.split()}
+        assert command_line.refusals(host, commands) == []
+        assert command_line.changed_exit_codes(host, commands) == []
 
 
-@pytest.mark.parametrize("name", ["san", "cluster", "branch"])
+@pytest.mark.parametrize("name", ["san", "cluster", "branch", "commands-2"])
 def test_commands_keep_their_results(network, name):
     assert transcript.replay(network, name) == []
 

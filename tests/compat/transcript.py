@@ -16,6 +16,7 @@ are first named. The command must succeed; the names and types of its JSON field
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import shlex
@@ -25,7 +26,7 @@ from typing import Any
 
 from compat import compare
 from compat.hosts import TIMEOUT, Host, Network
-from compat.release import TRANSCRIPTS, load
+from compat.release import TRANSCRIPTS, recordings
 from harness import wait
 
 Observations = dict[str, dict[str, Any]]
@@ -35,7 +36,7 @@ _CIRCUMSTANTIAL = ("details", "why", "silent", "reached", "machines", "shortage"
 _PRELUDE = 'sanctum() { command sanctum --output json "$@"; }; '
 
 
-def run(network: Network, name: str) -> Observations:
+def run(network: Network, name: str, expected: Observations | None = None) -> Observations:
     """Runs a transcript. The result has one entry for each line with something to observe."""
     observed: Observations = {}
     variables: dict[str, str] = {}
@@ -46,6 +47,8 @@ def run(network: Network, name: str) -> Observations:
         host_name, _, command = step.partition("$ ")
         if host_name not in network.hosts:
             network.boot(host_name).install_inputs()
+        if command == "metrics" and expected:
+            _wait_for_metrics(network.hosts[host_name], set(expected[step]["fields"]))
         found = _step(network.hosts[host_name], command, comment, variables)
         if found:
             repeats = sum(key == step or key.startswith(f"{step} (") for key in observed)
@@ -65,7 +68,7 @@ def _step(host: Host, command: str, comment: str, variables: dict[str, str]) -> 
     if verb == "stop":
         return {"exit": host.stop()}
     if verb == "metrics":
-        return {"fields": sorted(metrics(host.request("GET", "/api/v1/metrics").body.decode()))}
+        return {"fields": sorted(_scrape(host))}
     if verb == "api":
         return _observe(host.get(flags[0]), directive, argument.split())
     if directive == "until":
@@ -83,6 +86,16 @@ def _step(host: Host, command: str, comment: str, variables: dict[str, str]) -> 
     if directive == "fails":
         found |= {"exit": done.returncode} | ({"values": {"code": output["code"]}} if output else {})
     return found
+
+
+def _scrape(host: Host) -> set[str]:
+    return metrics(host.request("GET", "/api/v1/metrics").body.decode())
+
+
+def _wait_for_metrics(host: Host, expected: set[str]) -> None:
+    """Some series appear only after a periodic measurement. The comparison reports those that never do."""
+    with contextlib.suppress(wait.TimedOut):
+        wait.until("the recorded metrics", lambda: expected <= _scrape(host), TIMEOUT, 0.2)
 
 
 def _observe(output: Any, directive: str, ignored: list[str]) -> dict[str, Any]:
@@ -117,7 +130,8 @@ def metrics(text: str) -> set[str]:
             for label, value in labels:
                 enumerated = label in ("direction", "result", "from", "cache", "le")
                 found.add(f"{series[1]}{{{label}={value}}}" if enumerated else f"{series[1]}{{{label}}}")
-    return found
+    # These series exist only while a health check fails or usage grows, which depends on timing and on the machine.
+    return {name for name in found if not name.startswith(("sanctum_health_check", "sanctum_filesystem_until_full"))}
 
 
 def regressions(released: Observations, current: Observations) -> list[str]:
@@ -134,5 +148,7 @@ def _lost(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
 
 
 def replay(network: Network, name: str) -> list[str]:
-    """Runs a transcript and lists its regressions against the recording."""
-    return regressions(load(f"transcripts/{name}"), run(network, name))
+    """Runs a transcript and lists its regressions against the recording of each release."""
+    recorded = recordings(f"transcripts/{name}")
+    current = run(network, name, recorded[-1])
+    return [line for released in recorded for line in regressions(released, current)]
