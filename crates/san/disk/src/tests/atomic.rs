@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ring::DriverKind;
 use tempfile::TempDir;
 
-use super::{MODES, Mounted, Shape, root};
+use super::{MODES, Mounted, Shape, root, when_unlocked};
 use crate::create::remove_image;
 use crate::error::DeviceError;
 use crate::power::{Drive, Nature};
@@ -490,7 +490,7 @@ fn the_journal_keeps_nothing_that_was_to_be_forgotten_and_goes_with_its_image() 
     shard.run(&disk, write_atomic(0, &fill(4, 4096))).unwrap();
     let image = disk.maintenance().unwrap().file().unwrap();
     drop(disk);
-    remove_image(&path, image).unwrap();
+    when_unlocked(|| remove_image(&path, image)).unwrap();
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 }
 

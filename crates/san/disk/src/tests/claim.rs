@@ -67,7 +67,8 @@ fn a_request_holds_it(disk: FileDisk, backing: &Backing) {
     drop(disk);
     assert!(is_locked(backing));
     drop(held);
-    assert!(!is_locked(backing));
+    // See `when_unlocked`.
+    eventually(|| !is_locked(backing));
 }
 
 #[test]

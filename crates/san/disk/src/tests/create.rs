@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use super::{Mounted, Shape, root, space_of};
+use super::{Mounted, Shape, root, space_of, when_unlocked};
 use crate::Backing;
 use crate::Provisioning::{Preallocated, Thin};
 use crate::create::{create_image, remove_image};
@@ -73,7 +73,7 @@ fn a_new_image_never_takes_over_an_old_identity() {
     assert_eq!(names(directory.path()), ["a.img.sanctum"]);
     assert_eq!(store.load().unwrap(), Some(old));
     // The two ways out: without the document, or with the image.
-    remove_image(&path, image).unwrap();
+    when_unlocked(|| remove_image(&path, image)).unwrap();
     assert!(names(directory.path()).is_empty());
     shape.create(&path);
 }
@@ -96,14 +96,14 @@ fn an_image_is_removed_before_its_document_and_never_while_it_is_used() {
     assert!(matches!(used, DeviceError::Locked { .. }), "{used}");
     assert_eq!(names(directory.path()).len(), 4);
     drop(disk);
-    remove_image(&link, image).unwrap();
+    when_unlocked(|| remove_image(&link, image)).unwrap();
     assert!(names(directory.path()).is_empty());
-    remove_image(&path, image).unwrap();
+    when_unlocked(|| remove_image(&path, image)).unwrap();
     // The document cannot be removed: the image is gone already.
     shape.create(&path);
     fs::create_dir(&document).unwrap();
     let image = FileId::at(&path).unwrap();
-    let failed = remove_image(&path, image).unwrap_err();
+    let failed = when_unlocked(|| remove_image(&path, image)).unwrap_err();
     assert!(
         matches!(&failed, DeviceError::Remove { path, .. } if *path == document),
         "{failed}"
@@ -154,7 +154,7 @@ fn only_the_very_file_is_removed_whatever_its_path_leads_to() {
     fs::remove_file(&own).unwrap();
     fs::rename(&moved, &own).unwrap();
     fs::rename(&kept, &path).unwrap();
-    remove_image(&path, image).unwrap();
+    when_unlocked(|| remove_image(&path, image)).unwrap();
     assert!(names(&own).is_empty());
 }
 
@@ -171,7 +171,7 @@ fn a_file_made_anew_is_another_one_though_it_gets_the_same_number() {
     });
     let second = second.expect("two files are told apart");
     remove_image(&path, first).unwrap_err();
-    remove_image(&path, second).unwrap();
+    when_unlocked(|| remove_image(&path, second)).unwrap();
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ring::{Doing, DriverKind, Files, Io, Op, Outcome};
 use rustix::io::Errno;
 
 use super::space::Liar;
-use super::{Mounted, Shape, root, space_of};
+use super::{Mounted, Shape, root, space_of, when_unlocked};
 use crate::file::FileDisk;
 use crate::limits::RESERVE_GRANULE;
 use crate::power::{Drive, Nature};
@@ -267,7 +267,7 @@ fn a_failing_disk_holds_every_write_that_any_shard_acknowledged() {
     }
     for (mode, fua) in DURABLE {
         let liar = Liar::new();
-        let disk = &block::open(liar.device.node(), None, false, mode).unwrap();
+        let disk = &when_unlocked(|| block::open(liar.device.node(), None, false, mode)).unwrap();
         let good = thread::scope(|scope| {
             let writer = |number: usize| {
                 scope.spawn(move || {
@@ -303,7 +303,9 @@ fn an_error_consumed_on_the_writing_descriptor_still_fails_the_sync() {
     }
     for mut shard in shards() {
         let liar = Liar::new();
-        let disk = block::open(liar.device.node(), None, false, CacheMode::WriteThrough).unwrap();
+        let disk =
+            when_unlocked(|| block::open(liar.device.node(), None, false, CacheMode::WriteThrough))
+                .unwrap();
         let running = disk.core().hold_syncs();
         shard.start(0, &disk, write(0, &fill(1, 2 << 20), false));
         shard.until(|_| disk.core().syncs_waiting() == 1);

@@ -195,17 +195,27 @@ impl Shape {
         path: &Path,
         mode: CacheMode,
     ) -> Result<FileDisk, crate::DeviceError> {
-        open_image(&Spec {
-            path,
-            size: self.size,
-            provisioning: self.provisioning,
-            block_size: self.block_size,
-            read_only: false,
-            mode,
-            direct_alignment: self.alignment,
-            drive: None,
+        when_unlocked(|| {
+            open_image(&Spec {
+                path,
+                size: self.size,
+                provisioning: self.provisioning,
+                block_size: self.block_size,
+                read_only: false,
+                mode,
+                direct_alignment: self.alignment,
+                drive: None,
+            })
         })
     }
+}
+
+/// Waits for a lock to be released, as `open` does. When a test on another thread starts a program, the child process
+/// has copies of all descriptors, and so holds their locks, until its `exec`.
+pub(crate) fn when_unlocked<T>(
+    attempt: impl FnMut() -> Result<T, crate::DeviceError>,
+) -> Result<T, crate::DeviceError> {
+    crate::open::patiently(crate::limits::CLAIM_TIME_MAX, attempt)
 }
 
 /// Bytes of disk space a file takes.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use super::{Loop, MODES, Mounted, Shape, root, space_of};
+use super::{Loop, MODES, Mounted, Shape, root, space_of, when_unlocked};
 use crate::Backing;
 use crate::DeviceError;
 use crate::block;
@@ -204,7 +204,9 @@ impl Liar {
     /// Opens it and has it lose what it acknowledges.
     fn overfilled(&self, shard: &mut Shard) -> Arc<dyn Disk> {
         // Not by `open`: what that has written out might hear of the loss before the test asks.
-        let disk = block::open(self.device.node(), None, false, CacheMode::WriteBack).unwrap();
+        let disk =
+            when_unlocked(|| block::open(self.device.node(), None, false, CacheMode::WriteBack))
+                .unwrap();
         overfill(shard, &disk);
         Arc::new(disk)
     }
@@ -296,7 +298,9 @@ fn a_dropped_flush_that_ends_late_takes_no_news_away() {
     }
     for mut shard in shards() {
         let liar = Liar::new();
-        let disk = block::open(liar.device.node(), None, false, CacheMode::WriteBack).unwrap();
+        let disk =
+            when_unlocked(|| block::open(liar.device.node(), None, false, CacheMode::WriteBack))
+                .unwrap();
         drop_a_flush(&mut shard, &disk);
         shard.run(&disk, Request::Flush).unwrap();
         overfill(&mut shard, &disk);
