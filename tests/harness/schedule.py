@@ -6,7 +6,7 @@ from fnmatch import fnmatchcase
 
 import pytest
 
-#: Fault matrices, scale, packaging and the slower browser and guest cases: only `cargo xtask test --all` runs them.
+#: Fault matrices, scale, packaging and the slower browser and guest cases: for `cargo xtask test --long` and `--all`.
 LONG = (
     "attach/test_network.py::test_twenty_seconds_cut*",
     "branch/test_abuse.py::test_t14_*",
@@ -26,9 +26,7 @@ LONG = (
     "cluster/test_gateways.py::test_long_*",
     "hostile/test_gateways.py::test_long_*",
     "cluster/test_guest_disks.py::*",
-    "cluster/test_machines.py::test_a_machine_goes_on_from_its_memory",
     "cluster/test_machines.py::test_a_paused_machine_moves",
-    "cluster/test_machines.py::test_people_have_its_serial_line",
     "cluster/test_moving.py::*",
     "cluster/test_outages.py::test_a_power_cut_*",
     "cluster/test_outages.py::test_a_role_fails_after_*",
@@ -42,7 +40,6 @@ LONG = (
     "console/test_branch.py::test_every_page_is_whole",
     "console/test_branch.py::test_key_certificate_and_hosted_cache",
     "console/test_disks.py::*",
-    "console/test_elsewhere.py::*",
     "console/test_host.py::*",
     "console/test_machines.py::*",
     "console/test_manual.py::*",
@@ -56,14 +53,13 @@ LONG = (
     "console/test_san.py::*",
     "console/test_schema.py::*",
     "console/test_tools.py::test_a_generated_*",
-    "console/test_wizards.py::*",
     "doctor/test_firewalls.py::*",
     "doctor/test_mending.py::a_firewall_lets_our_port_in",
     "guest/test_copy.py::*",
     "guest/test_encryption.py::*",
     "guest/test_filesystem.py::test_iso_mounts_from_sr0",
     "guest/test_filesystem.py::test_wrong_secret_is_refused",
-    "guest/test_host_*.py::*",
+    "guest/test_host_nbd.py::*",
     "guest/test_kill.py::*",
     "guest/test_outages.py::*",
     "guest/test_programs.py::*",
@@ -74,7 +70,6 @@ LONG = (
     "limits/test_garbage.py::*",
     "machines/test_demo.py::*",
     "machines/test_devices.py::*",
-    "machines/test_evacuation.py::*",
     "machines/test_hops.py::test_six_hops_heard_from_outside",
     "machines/test_moves.py::test_a_key_at_one_end",
     "machines/test_moves.py::test_a_network_that_dies",
@@ -86,7 +81,6 @@ LONG = (
     "machines/test_moves.py::test_several_connections",
     "machines/test_moves.py::test_taken_back",
     "machines/test_post_copy.py::*",
-    "machines/test_reservations.py::*",
     "manual/test_storage.py::test_install",
     "packages/test_packages.py::*",
     "soak/test_kills.py::test_kill_9_amid_atomic",

@@ -39,7 +39,7 @@ def signed_in(realm, directory, user, *options):
     return reader
 
 
-def test_long_only_members_read_with_their_tickets(realm, server, tmp_path):
+def test_only_members_read_with_their_tickets(realm, server, tmp_path):
     member = signed_in(realm, tmp_path, MEMBER)
     assert member.get(url(server), DATA)["from_server"] == len(DATA)
     assert signed_in(realm, tmp_path, NESTED).get(url(server, "safe/data"), DATA)["from_cache"] == len(DATA)

@@ -79,7 +79,7 @@ def test_long_a_vm_without_an_agent_is_snapshotted_and_rolled_back(place):
 
 
 @pytest.mark.timeout(600)
-def test_long_the_guest_is_frozen_and_always_thawed(context, place, record_property):
+def test_the_guest_is_frozen_and_always_thawed(context, place, record_property):
     guest = AgentGuest(context.directory, image_of(place, "system"), image_of(place, "files"))
     here, other = create_vm(place)
 

@@ -209,7 +209,7 @@ def test_long_a_schedule_survives_the_failure_of_the_leader(place):
 
 
 @pytest.mark.timeout(500)
-def test_long_a_snapshot_schedule_expires_its_own_and_reports_failures(place, monkeypatch):
+def test_a_snapshot_schedule_expires_its_own_and_reports_failures(place, monkeypatch):
     one, two = place.nodes
     for vm in ("gone", "mail"):
         sanctum(one, "vm", "create", vm, "--disk=8M", "--disk=8M", *SMALL)

@@ -131,7 +131,7 @@ def test_long_a_pool_disk_serves_another_role(context: Context) -> None:
 
 
 @case(seconds=900)
-def test_long_clones_on_xfs_share_data_and_get_host_names(context: Context) -> None:
+def test_clones_on_xfs_share_data_and_get_host_names(context: Context) -> None:
     image = debian.image()
     with pooled(context, xfs=True) as place:
         node, names = place.nodes[0], [f"web{number}" for number in range(10)]

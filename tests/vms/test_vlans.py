@@ -102,7 +102,7 @@ def _initramfs() -> bytes:
 
 
 @case(seconds=600)
-def test_long_a_tagged_nic_is_in_its_vlan_and_no_other(context: Context) -> None:
+def test_a_tagged_nic_is_in_its_vlan_and_no_other(context: Context) -> None:
     """At the start, after a change of the tag, after its removal, and on a hot-plugged NIC."""
     initramfs, console = context.directory / "node.cpio", context.directory / "console"
     initramfs.write_bytes(_initramfs())
