@@ -1,3 +1,3 @@
 """Loads the plugins of the Python suites."""
 
-pytest_plugins = ["harness.adapter", "harness.schedule"]
+pytest_plugins = ["harness.adapter", "harness.schedule", "harness.shards"]

@@ -9,6 +9,19 @@ import { PASSWORD_CHARS, wrongPassword } from "./parts/password";
 import { CodeField } from "./parts/totp";
 import { Answered, Trouble } from "./parts/trouble";
 
+/** Takes the setup secret from a link that ends in `#setup=SECRET`, and removes it from the address bar. */
+function takeLinkedSecret(): string {
+  const secret = window.location.hash.match(/^#setup=(.*)$/)?.[1];
+  if (secret !== undefined) window.history.replaceState(null, "", "#/");
+  return secret ?? "";
+}
+
+const linkedSecret = takeLinkedSecret();
+// A browser does not load the page again when the link is pasted into a tab that shows the console.
+window.addEventListener("hashchange", () => {
+  if (window.location.hash.startsWith("#setup=")) window.location.reload();
+});
+
 export function SignIn({ onDone }: { onDone: () => void }) {
   const setup = api.useQuery("get", "/api/v1/setup", {}, untilAnswered);
   return (
@@ -30,7 +43,7 @@ export function SignIn({ onDone }: { onDone: () => void }) {
 }
 
 function Entry({ first, onDone }: { first: boolean; onDone: () => void }) {
-  const [secret, setSecret] = useState("");
+  const [secret, setSecret] = useState(linkedSecret);
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
   /** Defined once the service has asked for a code. */
@@ -62,7 +75,11 @@ function Entry({ first, onDone }: { first: boolean; onDone: () => void }) {
           label="Setup secret"
           value={secret}
           onChange={setSecret}
-          help="On the host, read the file people/setup-secret in the service's data directory as root."
+          help={
+            secret && secret === linkedSecret
+              ? "Filled in from your link."
+              : "On the host, read the file people/setup-secret in the service's data directory as root."
+          }
           autoComplete="off"
           required
         />

@@ -33,6 +33,7 @@ from perf import (  # noqa: E402
     file_shares,
     hashing,
     hosted_cache,
+    previous,
     snapshots,
     vm_disks,
     vm_images,
@@ -112,6 +113,13 @@ def vms(options: argparse.Namespace) -> dict[str, Measuring]:
     return _select(options, [], {"import": vm_images.measure_import, "clones": vm_images.measure_clones})
 
 
+def earlier_build(options: argparse.Namespace) -> dict[str, Measuring]:
+    """This build beside an earlier one."""
+    if not os.environ.get("SANCTUM_PREVIOUS"):
+        raise ValueError("set SANCTUM_PREVIOUS to a directory with the optimized programs of an earlier release")
+    return _select(options, [], previous.PARTS)
+
+
 def _packaged(name: str) -> tuple[str, ...]:
     return ("dpkg-query", "--show", "--showformat", "${Version}", name)
 
@@ -126,6 +134,7 @@ REPORTS = {
     ),
     "san": Plan("The SAN, measured", whole_san, _SAN_PEERS),
     "snapshots": Plan("Snapshots and backups, measured", data_protection, {"restic": ("restic", "version")}),
+    "previous": Plan("This build beside an earlier one", earlier_build, {}),
     "vms": Plan("VM import and clones, measured", vms, {"qemu-img": _packaged("qemu-utils")}),
     "ceph": Plan("LUNs on Ceph, measured", gateways, {name: _packaged(name) for name in ("ceph-osd", "fio", "tgt-rbd")}),
 }

@@ -35,7 +35,7 @@ NGINX = "nginx"
 
 #: wrk asks for what a file holds: a request a line, in hexadecimal digits. All connections ask for the same at about the same
 #: time, as the machines of a branch do that get an update.
-_SCRIPT = """
+SCRIPT = """
 local requests, asked, together = {}, 0, 1
 function init(words)
   together = tonumber(words[2])
@@ -122,7 +122,12 @@ def _written(path: Path, requests: Sequence[bytes]) -> Path:
     return path
 
 
-def load(served: Served, script: Path, connections: int) -> tuple[dict[str, float], float]:
+def write_posts(path: Path, at: str, bodies: Sequence[bytes]) -> Path:
+    """Writes the file of requests that `SCRIPT` sends to the hosted cache at `at`."""
+    return _written(path, [_asked(at, f"POST {messages.PATH}", body) for body in bodies])
+
+
+def load(served: Served, script: Path, connections: int, seconds: int = SECONDS) -> tuple[dict[str, float], float]:
     """Asks for as much as comes for some seconds: what wrk says, and which share of its core it was busy."""
     words = [
         "wrk",
@@ -131,7 +136,7 @@ def load(served: Served, script: Path, connections: int) -> tuple[dict[str, floa
         "--connections",
         str(connections),
         "--duration",
-        f"{SECONDS}s",
+        f"{seconds}s",
         "--script",
         str(script),
     ]
@@ -168,15 +173,14 @@ def measure(directory: Path, charts: Path, rounds: int) -> Section:
         NGINX,
     )
     script = directory / "blocks.lua"
-    script.write_text(_SCRIPT)
+    script.write_text(SCRIPT)
     cache, own, questions = _filled(directory)
     nginx = None
     try:
         files = directory / "files"
         _copied(own, questions, files)
-        posts = [_asked(own, f"POST {messages.PATH}", question) for question in questions]
         stable(directory)
-        ours = Served(OURS, own, cache.process.pid, _written(directory / "posts", posts))
+        ours = Served(OURS, own, cache.process.pid, write_posts(directory / "posts", own, questions))
         at = f"127.0.0.1:{free_port()}"
         words = start_words(directory, _NGINX.format(at=at, files=files))
         with on_cores(1):

@@ -36,7 +36,7 @@ def _site(directory: Path, kind: str) -> Iterator[Site]:
         yield Site(Context(NoServer(directory, "", 0), directory, cleanup), kind, 16 << 30)
 
 
-def _filled(server: SanctumServer, device: Device) -> Place:
+def filled(server: SanctumServer, device: Device) -> Place:
     target = Target(ports.iqn(device.name), (Lun(1, device),))
     server.add_target(target)
     place = Place(server.host, server.port, target.name, 1, server.pid())
@@ -45,7 +45,7 @@ def _filled(server: SanctumServer, device: Device) -> Place:
 
 
 def _pause(section: Section, site: Site, kind: str, rounds: int) -> None:
-    place = _filled(site.server, Device("busy", _SIZE, path=site.images / "busy.img"))
+    place = filled(site.server, Device("busy", _SIZE, path=site.images / "busy.img"))
     with ThreadPoolExecutor() as pool:
         for _ in range(rounds):
             load = pool.submit(run, _WRITES, place, 2, False)
@@ -113,7 +113,7 @@ def _tracking(section: Section, server: SanctumServer, old: SanctumServer | None
 
     def image(on: SanctumServer, name: str) -> Place:
         more: More = {} if cache == "none" else {"cache_limit": CACHE_LIMIT}
-        return _filled(on, Device(name, _SIZE, cache=cache, more=more))
+        return filled(on, Device(name, _SIZE, cache=cache, more=more))
 
     case, names = f"cache mode {cache}", (f"{cache}-a", f"{cache}-b")
     places = {name: image(server, name) for name in names}

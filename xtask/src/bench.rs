@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use crate::workspace::target_dir;
 use crate::{console, package, packages, process};
 
 /// Options of `bench`. Without a subcommand, it runs `summary`.
@@ -36,6 +35,8 @@ enum Subject {
     Ceph(Options),
     /// VMs: an import beside `qemu-img convert`, and ten clones of a template (root)
     Vms(Options),
+    /// `iops`, `smb`, `hosted` and API `lists` beside the optimized programs in the directory SANCTUM_PREVIOUS (root)
+    Previous(Options),
 }
 
 /// How.
@@ -187,6 +188,22 @@ const VMS: Needs = Needs {
     ..SAN
 };
 
+const PREVIOUS: Needs = Needs {
+    name: "previous",
+    packages: &[
+        "curl",
+        "iproute2",
+        "libssl-dev",
+        "pkgconf",
+        "python3-venv",
+        "qemu-block-extra",
+        "qemu-utils",
+        "smbclient",
+        "wrk",
+    ],
+    ..SAN
+};
+
 impl Bench {
     /// Installs, builds, measures; `false` when a promise does not hold.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
@@ -197,6 +214,7 @@ impl Bench {
             Some(Subject::Snapshots(options)) => measure(root, &SNAPSHOTS, options, &[])?,
             Some(Subject::Ceph(options)) => measure(root, &CEPH, options, &[])?,
             Some(Subject::Vms(options)) => measure(root, &VMS, options, &[])?,
+            Some(Subject::Previous(options)) => measure(root, &PREVIOUS, options, &[])?,
             Some(Subject::San(san)) => measure(root, &SAN, &san.options, &san.words())?,
         };
         Ok(held)
@@ -224,8 +242,7 @@ fn measure(
 ) -> Result<(bool, Vec<String>)> {
     packages::install_only(needs.packages)?;
     let python = console::python_with(root, "plots", "tests/perf/requirements.txt")?;
-    console::build(root)?;
-    let programs = package::build(root, &target_dir(root), needs.build)?;
+    let programs = package::build(root, needs.build)?;
     let mut command = Command::new(python);
     command
         .arg("-u")

@@ -1,14 +1,12 @@
 //! The web console: built into `console/dist` before the service is, which takes it along; and what its tests run on.
 
-#[path = "../../crates/manage/console-assets/build/inputs.rs"]
-mod inputs;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use embed::inputs;
 
 use crate::process;
 use crate::workspace::target_dir;
@@ -33,20 +31,24 @@ pub(crate) fn build(root: &Path) -> Result<()> {
 /// As [`build`].
 pub(crate) fn install(root: &Path) -> Result<()> {
     if let Some(problem) = inputs::node_problem() {
-        bail!("{problem}: install it from nodejs.org, because Debian 12's own is too old");
+        bail!("{problem}. {}", inputs::NODE_ADVICE);
     }
     let console = root.join("console");
     let installed = inputs::modified(&console.join("node_modules/.package-lock.json"));
     if installed.is_some() && installed >= inputs::modified(&console.join("package-lock.json")) {
         return Ok(());
     }
-    npm(&console, &["ci", "--no-audit", "--no-fund"])
+    npm(
+        &console,
+        &["ci", "--include=dev", "--no-audit", "--no-fund"],
+    )
 }
 
+/// There is no limit on the total time: npm itself gives up on a download that stalls (`fetch-timeout`).
 fn npm(console: &Path, words: &[&str]) -> Result<()> {
     let mut command = Command::new("npm");
     command.args(words).current_dir(console);
-    if !process::run(&mut command, BOUND, |line| println!("{line}"))?.success() {
+    if !command.status().context("cannot run npm")?.success() {
         bail!("`npm {}` failed in console/", words.join(" "));
     }
     Ok(())
@@ -92,16 +94,4 @@ pub(crate) fn python_with(root: &Path, name: &str, list: &str) -> Result<PathBuf
     }
     fs::write(&note, wanted).with_context(|| format!("cannot write {}", note.display()))?;
     Ok(program)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::inputs::{NODE, version};
-
-    #[test]
-    fn reads_versions_of_node() {
-        assert_eq!(version("v20.19.1\n"), Some((20, 19)));
-        assert!(version("v18.20.4").is_some_and(|found| found < NODE));
-        assert_eq!(version("command not found"), None);
-    }
 }

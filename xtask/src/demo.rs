@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Subcommand;
 
-use crate::{packages, service};
+use crate::{build, packages};
 
 /// What the hosts of a demonstration are made of, and run.
 const PACKAGES: [&str; 6] = [
@@ -72,7 +72,7 @@ impl Demo {
             Self::Ceph { keep } => ("tests/ceph/demo.py", keep),
         };
         packages::install_only(&needed)?;
-        let programs = service::build(root, service::Profile::Dev)?;
+        let programs = build::development(root)?;
         let mut show = Command::new("python3");
         show.arg("-u")
             .arg(root.join(script))

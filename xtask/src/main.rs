@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod bench;
+mod build;
 mod clock;
 mod console;
 mod demo;
@@ -55,7 +56,7 @@ enum Task {
     Prove(prove::Prove),
     /// Benchmarks Sanctum against other programs and writes a report to target/reports
     Bench(bench::Bench),
-    /// Builds the Debian packages
+    /// Builds the Debian packages; fails if the packaged sanctumd exceeds 60 MB
     Package(package::Package),
     /// Creates the Secure Boot template for a service that was built from source
     SecureBoot {

@@ -5,26 +5,25 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-use crate::workspace::{cargo, target_dir};
+use crate::build::{self, PROGRAMS};
+use crate::workspace::target_dir;
 use crate::{console, packages, process, secure_boot};
 
 /// What packs, and what the packed programs are built with.
 const TOOLS: [&str; 5] = ["debhelper", "dpkg-dev", "help2man", "libssl-dev", "pkgconf"];
 
-/// The programs that are packed.
-const PROGRAMS: [&str; 3] = ["sanctum", "sanctumd", "sanctum-backup"];
+/// The largest `sanctumd` that is packaged. A larger one usually contains code twice; see HACKING.md.
+const SERVICE_BYTES_MAX: u64 = 60_000_000;
 
-/// A clean build takes over 50 minutes on two slow cores.
-const BUILD_BOUND: Duration = Duration::from_hours(2);
 const PACK_BOUND: Duration = Duration::from_secs(600);
 
 /// Options of `package`.
 #[derive(Args, Debug)]
 pub(crate) struct Package {
-    /// Packs the programs in this directory; without it, optimized ones are built
+    /// For tests: packs the programs in this directory, of any size. Without it, optimized ones are built
     #[arg(long, value_name = "DIRECTORY")]
     bin_dir: Option<PathBuf>,
     /// The packages' version
@@ -47,7 +46,7 @@ impl Package {
         };
         let (programs, optimized) = match &self.bin_dir {
             Some(programs) => (std::path::absolute(programs)?, false),
-            None => (build(root, &target, &[])?, true),
+            None => (build(root, &[])?, true),
         };
         let place = to.join(format!(".build-{}", std::process::id()));
         let packed = self.pack(root, &place, &programs, optimized);
@@ -80,6 +79,9 @@ impl Package {
         if !ended.success() {
             bail!("dpkg-buildpackage failed:\n{}", lines.join("\n"));
         }
+        if optimized {
+            check_size(&tree.join("debian/sanctumd/usr/bin/sanctumd"))?;
+        }
         Ok(())
     }
 
@@ -101,19 +103,27 @@ impl Package {
 }
 
 /// Builds optimized programs, with the console in them; gives their directory. `more` are further arguments for Cargo.
-pub(crate) fn build(root: &Path, target: &Path, more: &[&str]) -> Result<PathBuf> {
-    let mut build = cargo();
-    build.args(["build", "--release", "--locked", "--bins"]);
-    build.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));
+pub(crate) fn build(root: &Path, more: &[&str]) -> Result<PathBuf> {
     // Debian has its own OpenSSL on every host.
-    build.args(["--features", "sanctumd/openssl"]).args(more);
-    let ended = process::run(build.current_dir(root), BUILD_BOUND, |line| {
-        println!("{line}");
-    })?;
-    if !ended.success() {
-        bail!("the optimized programs cannot be built");
-    }
-    Ok(target.join("release"))
+    let mut arguments = vec!["--features", "sanctumd/openssl"];
+    let optimize = build::optimize_management(root)?;
+    arguments.extend(optimize.iter().map(String::as_str));
+    arguments.extend(more);
+    build::release(root, &arguments)
+}
+
+fn check_size(service: &Path) -> Result<()> {
+    let bytes = service
+        .metadata()
+        .with_context(|| format!("cannot read {}", service.display()))?
+        .len();
+    let size = format!("the packaged sanctumd has {bytes} bytes; the limit is {SERVICE_BYTES_MAX}");
+    ensure!(
+        bytes <= SERVICE_BYTES_MAX,
+        "{size}. See \"Build time\" in HACKING.md"
+    );
+    println!("{size}");
+    Ok(())
 }
 
 /// What `packaging/debian` takes: programs, units, pages, and what shells and `man` know of the command line.
@@ -197,4 +207,20 @@ fn copy_all(from: &Path, to: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_is_too_large_or_missing_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(SERVICE_BYTES_MAX).unwrap();
+        check_size(file.path()).unwrap();
+        file.as_file().set_len(SERVICE_BYTES_MAX + 1).unwrap();
+        let error = check_size(file.path()).unwrap_err().to_string();
+        assert!(error.contains("60000001 bytes"), "{error}");
+        assert!(check_size(&file.path().with_extension("missing")).is_err());
+    }
 }

@@ -21,7 +21,7 @@ use crate::previous;
 use crate::process;
 use crate::suite::{Run, build_binaries, cases, counts, suite};
 use crate::test::{Test, commands};
-use crate::workspace::{cargo, target_dir};
+use crate::workspace::cargo;
 
 /// Options of `prove`.
 #[derive(Args, Debug)]
@@ -422,7 +422,10 @@ fn measured(what: &str, work: impl FnOnce() -> Result<(bool, String)>) -> Figure
 /// line sums them up.
 fn simulate(root: &Path, seeds: u64, words: &[&str]) -> Result<(bool, String)> {
     let mut command = cargo();
-    command.args(["run", "--release", "--locked", "-p", "simulator", "--"]);
+    command.args(["run", "--release", "--locked", "-p", "simulator"]);
+    command
+        .args(crate::build::optimize_management(root)?)
+        .arg("--");
     // Others than those of the ladder.
     let first = 1_000_000;
     command
@@ -440,32 +443,10 @@ fn simulate(root: &Path, seeds: u64, words: &[&str]) -> Result<(bool, String)> {
 
 /// Builds optimized binaries; gives their directory.
 fn optimized(root: &Path) -> Result<PathBuf> {
-    let mut build = cargo();
-    build.args([
-        "build",
-        "--release",
-        "--locked",
-        "--bins",
-        "--example",
-        "load",
-    ]);
-    build.args([
-        "-p",
-        "sanctumd",
-        "-p",
-        "sanctum",
-        "-p",
-        "loadgen",
-        "-p",
-        "initiator",
-    ]);
-    let built = process::run(build.current_dir(root), Duration::from_secs(3600), |line| {
-        println!("{line}");
-    })?;
-    if !built.success() {
-        bail!("the optimized binaries cannot be built");
-    }
-    Ok(target_dir(root).join("release"))
+    crate::build::release(
+        root,
+        &["-p", "loadgen", "-p", "initiator", "--example", "load"],
+    )
 }
 
 /// Measures with optimized binaries, and tells what the script says but for single rounds.

@@ -3,6 +3,7 @@
 //! What the default is lives in `sanctumd init`; this builds, starts, waits and prints.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,9 +13,9 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde::Deserialize;
 
+use crate::build;
 use crate::clock::wait_for;
-use crate::workspace::{cargo, target_dir};
-use crate::{console, process};
+use crate::workspace::target_dir;
 
 /// How long the service may take until it answers.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -81,7 +82,7 @@ impl Up {
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
         let programs = match &self.bin_dir {
             Some(directory) => std::path::absolute(directory)?,
-            None => build(root, Profile::Release)?,
+            None => build::release(root, &[])?,
         };
         let directory = data_dir(root, self.data_dir.as_ref())?;
         let report = init(&programs, &directory, &self.portal, self.size)?;
@@ -100,6 +101,7 @@ impl Up {
             option.unwrap_or_default()
         );
         check_portals(&programs, &report.socket)?;
+        print_link(&programs, &directory, &report.socket)?;
         Ok(true)
     }
 }
@@ -124,47 +126,6 @@ pub(crate) fn init(programs: &Path, directory: &Path, portal: &str, size: u64) -
         }
     }
     serde_json::from_slice(&output.stdout).context("cannot read the output of sanctumd init")
-}
-
-/// A Cargo profile.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Profile {
-    /// The binaries that the tests use.
-    Dev,
-    /// Optimized like the packages.
-    Release,
-}
-
-/// Builds the console, the service, its backup worker and its client. Returns the directory of the binaries.
-pub(crate) fn build(root: &Path, profile: Profile) -> Result<PathBuf> {
-    console::build(root)?;
-    let (selection, directory): (&[&str], _) = match profile {
-        // The example makes Cargo pick the features that tests have: nothing is compiled twice.
-        Profile::Dev => (&["--workspace", "--example", "lun"], "debug"),
-        Profile::Release => (
-            &[
-                "--release",
-                "-p",
-                "sanctumd",
-                "-p",
-                "sanctum",
-                "-p",
-                "sanctum-backup",
-            ],
-            "release",
-        ),
-    };
-    let mut build = cargo();
-    build
-        .args(["build", "--locked", "--bin", "sanctumd", "--bin", "sanctum"])
-        .args(["--bin", "sanctum-backup"])
-        .args(selection)
-        .current_dir(root);
-    let bound = Duration::from_secs(3600);
-    if !process::run(&mut build, bound, |line| println!("{line}"))?.success() {
-        bail!("the build failed");
-    }
-    Ok(root.join(target_dir(root)).join(directory))
 }
 
 /// Whether a service answers at the socket.
@@ -256,13 +217,6 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
     println!("  socket   {}", report.socket.display());
     if let Some(console) = console(programs, &report.socket) {
         println!("  console  https://{console}");
-        let secret = directory.join("people/setup-secret");
-        if secret.exists() {
-            println!(
-                "           to create the first administrator, enter the setup secret from {}",
-                secret.display()
-            );
-        }
     }
     for note in &report.notes {
         println!("  note     {note}");
@@ -272,6 +226,30 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
     println!("  export SANCTUM_SOCKET={}", quoted(&report.socket));
     println!("  {} target list", quoted(&sanctum));
     println!("  {}", list_luns(report, &portal));
+}
+
+/// Prints the link to the console. Until a user exists, the link contains the setup secret.
+fn print_link(programs: &Path, directory: &Path, socket: &Path) -> Result<()> {
+    let Some(address) = console(programs, socket) else {
+        println!(
+            "\nThe web console is not listening. See `sanctum host show` and `sanctum event list`."
+        );
+        return Ok(());
+    };
+    let file = directory.join("people/setup-secret");
+    match fs::read_to_string(&file) {
+        // Browsers do not send the part after `#`, so it reaches no server log.
+        Ok(secret) => println!(
+            "\nOpen this private link to choose a password and sign in as the first administrator.\n\
+             Your browser will warn about the self-signed certificate.\n  https://{address}/#setup={}",
+            secret.trim()
+        ),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            println!("\nSign in:\n  https://{address}/")
+        }
+        Err(error) => bail!("cannot read {}: {error}", file.display()),
+    }
+    Ok(())
 }
 
 /// Fails if an enabled portal does not listen: the service starts without it.

@@ -2,6 +2,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod junit;
+mod shard;
 mod stages;
 mod summary;
 mod tools;
@@ -12,7 +13,8 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use clap::Args;
 
-use self::stages::{Plan, Priority, SCHEDULE, SUITES, Stage};
+use self::shard::Shard;
+use self::stages::{BUILD, Plan, Priority, SCHEDULE, SUITES, Stage};
 use self::summary::Outcome;
 pub(crate) use self::summary::Summary;
 
@@ -22,6 +24,12 @@ pub(crate) struct Test {
     /// Adds the long cases: fault matrices, more simulator seeds, scale, packaging, the slower browser and guest cases, and rustdoc
     #[arg(long)]
     pub(crate) all: bool,
+    /// Runs only the long cases
+    #[arg(long, conflicts_with = "all")]
+    pub(crate) long: bool,
+    /// Divides the long cases into N parts of similar duration, and adds part K. With --long, runs only that part
+    #[arg(long, value_name = "K/N", overrides_with = "shard")]
+    pub(crate) shard: Option<Shard>,
     /// Only these stages or Python suites; naming a suite includes the long cases
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
@@ -56,7 +64,16 @@ impl Test {
             println!("\nPython suites: {}", SUITES.join(", "));
             return Ok(true);
         }
+        let print_shard = || {
+            if let Some(shard) = self.shard {
+                println!(
+                    "\nLong tests: shard {shard}. To repeat them: cargo xtask test --long --shard {shard}"
+                );
+            }
+        };
+        print_shard();
         let summary = self.summary(root)?;
+        print_shard();
         println!("{summary}");
         Ok(summary.passed())
     }
@@ -66,8 +83,16 @@ impl Test {
         let plan = self.plan(root)?;
         let selected = all_stages().filter(|stage| plan.includes(stage));
         let needs: Vec<_> = selected.flat_map(|stage| stage.needs).copied().collect();
-        tools::install(root, &needs, !self.no_packages)?;
-        let mut outcomes = Vec::new();
+        // Installing mostly waits for the network, and the build needs none of the tools.
+        let mut outcomes = std::thread::scope(|scope| {
+            let build = scope.spawn(|| in_turn(&[BUILD], &plan, Priority::Normal));
+            let installed = tools::install(root, &needs, !self.no_packages);
+            installed.inspect_err(|error| eprintln!("{error:#}; stopping after the build"))?;
+            anyhow::Ok(build.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        })?;
+        if outcomes.iter().any(|build| !build.success) {
+            return Summary::new(root, outcomes, self.strict);
+        }
         for phase in SCHEDULE {
             outcomes.extend(std::thread::scope(|scope| {
                 let background = scope.spawn(|| in_turn(phase.background, &plan, Priority::Idle));
@@ -76,31 +101,35 @@ impl Test {
                 outcomes.extend(background.unwrap_or_else(|panic| resume_unwind(panic)));
                 outcomes
             }));
-            if outcomes.iter().any(|it| it.stage == "build" && !it.success) {
-                break;
-            }
         }
         Summary::new(root, outcomes, self.strict)
     }
 
     fn plan<'a>(&'a self, root: &'a Path) -> Result<Plan<'a>> {
         for name in &self.only {
+            if self.shard.is_some() && SUITES.contains(&name.as_str()) {
+                bail!(
+                    "a shard spans all suites; for the long cases of {name}, use `--long --only {name}`"
+                );
+            }
             if !SUITES.contains(&name.as_str()) && !all_stages().any(|stage| stage.name == name) {
                 bail!("no stage or suite is named {name}; see `cargo xtask test --list`");
             }
         }
         Ok(Plan {
             root,
-            all: self.all,
+            default: !self.long,
+            long: self.all || self.long || self.shard.is_some(),
+            shard: self.shard,
             only: &self.only,
         })
     }
 }
 
 fn all_stages() -> impl Iterator<Item = &'static Stage> {
-    SCHEDULE
-        .iter()
-        .flat_map(|phase| phase.foreground.iter().chain(phase.background))
+    let phases = SCHEDULE.iter();
+    std::iter::once(&BUILD)
+        .chain(phases.flat_map(|phase| phase.foreground.iter().chain(phase.background)))
 }
 
 fn in_turn(stages: &[Stage], plan: &Plan<'_>, priority: Priority) -> Vec<Outcome> {
@@ -113,15 +142,26 @@ mod tests {
     use super::*;
     use crate::workspace::root;
 
-    fn selected(only: &str) -> Result<Vec<&'static str>> {
-        let test = Test {
-            only: vec![only.to_owned()],
-            ..Test::default()
-        };
-        let root = root();
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        test: Test,
+    }
+
+    fn parse(options: &str) -> Test {
+        let words = std::iter::once("test").chain(options.split_whitespace());
+        <Line as clap::Parser>::parse_from(words).test
+    }
+
+    fn stages(options: &str) -> Result<Vec<&'static str>> {
+        let (test, root) = (parse(options), root());
         let plan = test.plan(&root)?;
         let stages = all_stages().filter(|stage| plan.includes(stage));
         Ok(stages.map(|stage| stage.name).collect())
+    }
+
+    fn selected(only: &str) -> Result<Vec<&'static str>> {
+        stages(&format!("--only {only}"))
     }
 
     #[test]
@@ -142,29 +182,46 @@ mod tests {
     }
 
     #[test]
-    fn all_runs_every_stage_and_the_default_omits_only_rustdoc() {
-        let root = root();
-        let omitted = |all| -> Vec<_> {
-            let (root, only) = (root.as_path(), &[]);
-            let plan = Plan { root, all, only };
-            let stages = all_stages().filter(|stage| !plan.includes(stage));
-            stages.map(|stage| stage.name).collect()
+    fn all_runs_every_stage_and_the_default_omits_only_the_long_ones() {
+        let omitted = |options| -> Vec<_> {
+            let included = stages(options).unwrap();
+            let names = all_stages().map(|stage| stage.name);
+            names.filter(|name| !included.contains(name)).collect()
         };
-        assert!(omitted(true).is_empty());
-        assert_eq!(omitted(false), ["pages"]);
+        assert!(omitted("--all").is_empty());
+        assert!(omitted("--shard 1/3").is_empty());
+        assert_eq!(omitted("--shard 2/3"), ["long-unit", "pages"]);
+        assert_eq!(omitted(""), ["long-unit", "pages"]);
         assert_eq!(selected("pages").unwrap(), ["pages"]);
     }
 
     #[test]
+    fn the_first_shard_has_the_long_stages() {
+        let all = [
+            "build",
+            "python",
+            "build-tests",
+            "long-unit",
+            "simulation",
+            "pages",
+            "alone",
+        ];
+        assert_eq!(stages("--long").unwrap(), all);
+        assert_eq!(stages("--long --shard 1/3").unwrap(), all);
+        assert_eq!(
+            stages("--long --shard 2/3").unwrap(),
+            ["build", "python", "alone"]
+        );
+    }
+
+    #[test]
     fn naming_a_suite_includes_its_long_cases() {
-        let root = root();
-        let long = |only: &[String]| {
-            let (root, all) = (root.as_path(), false);
-            Plan { root, all, only }.runs_long_cases()
-        };
-        assert!(long(&["packages".to_owned()]));
-        assert!(!long(&["python".to_owned()]));
-        assert!(!long(&[]));
+        let long = |options| parse(options).plan(&root()).unwrap().runs_long_cases();
+        assert!(long("--only packages"));
+        assert!(long("--shard 2/3"));
+        assert!(stages("--shard 2/3 --only vms").is_err());
+        assert!(!long("--only python"));
+        assert!(!long(""));
     }
 
     #[test]
@@ -183,7 +240,11 @@ mod tests {
 
     #[test]
     fn all_bounds_together_allow_no_endless_run() {
-        let minutes: u64 = all_stages().map(|stage| stage.minutes).sum();
+        let default = stages("").unwrap();
+        let minutes: u64 = all_stages()
+            .filter(|stage| default.contains(&stage.name))
+            .map(|stage| stage.minutes)
+            .sum();
         assert!(minutes < 6 * 60, "the limits add up to {minutes} min");
     }
 }

@@ -8,6 +8,7 @@ use anyhow::Result;
 
 use super::commands::{self, cargo_with, python_module};
 use super::junit::{Case, Report};
+use super::shard::Shard;
 use super::summary::Outcome;
 use super::tools::Need;
 use crate::clock::now;
@@ -49,10 +50,13 @@ pub(super) const SUITES: [&str; 26] = [
 const WORKERS_PER_PROCESSOR: usize = 2;
 const WORKERS_MAX: usize = 8;
 
-/// Rust tests that only `--all` runs, as a nextest filter: the simulator's runs with planted faults, and its seed
+/// The long Rust tests, as a nextest filter: the simulator's runs with planted faults, and its seed
 /// ranges after the first of each kind.
 const LONG_RUST: &str =
     "package(=simulator) & (binary(=mutations) | test(/^(real|plain|seeds)_[1-9]$/))";
+
+/// A run with all long cases multiplies the time limits of its stages by this.
+const LONG_FACTOR: u64 = 4;
 
 /// Stages that run at the same time, in two sequences.
 pub(super) struct Phase {
@@ -84,7 +88,11 @@ enum Work {
 /// What was asked for.
 pub(super) struct Plan<'a> {
     pub(super) root: &'a Path,
-    pub(super) all: bool,
+    /// Whether the default cases run.
+    pub(super) default: bool,
+    /// Whether the long cases run: those of `shard`, or all.
+    pub(super) long: bool,
+    pub(super) shard: Option<Shard>,
     pub(super) only: &'a [String],
 }
 
@@ -94,12 +102,8 @@ pub(super) enum Priority {
     Idle,
 }
 
-/// The whole run. Tests often wait, so compiling and static checks run beside them.
-pub(super) const SCHEDULE: [Phase; 4] = [
-    Phase {
-        foreground: &[BUILD],
-        background: &[],
-    },
+/// The run after [`BUILD`]. Tests often wait, so compiling and static checks run beside them.
+pub(super) const SCHEDULE: [Phase; 3] = [
     Phase {
         foreground: &[PYTHON],
         background: &[BUILD_TESTS, DOC],
@@ -107,7 +111,7 @@ pub(super) const SCHEDULE: [Phase; 4] = [
     // Nextest needs Cargo's build lock to start, and clippy holds it for minutes. So unit starts before clippy
     // and runs beside it, and fallback comes last.
     Phase {
-        foreground: &[UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
+        foreground: &[UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
         background: &[FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, PAGES],
     },
     Phase {
@@ -116,7 +120,7 @@ pub(super) const SCHEDULE: [Phase; 4] = [
     },
 ];
 
-const BUILD: Stage = Stage {
+pub(super) const BUILD: Stage = Stage {
     name: "build",
     about: "binaries and examples",
     minutes: 30,
@@ -217,7 +221,7 @@ const CLIPPY: Stage = Stage {
 
 const PAGES: Stage = Stage {
     name: "pages",
-    about: "the Rust documentation builds; warnings are errors (only with --all or --only)",
+    about: "the Rust documentation builds; warnings are errors (long)",
     minutes: 20,
     needs: &[Need::Console],
     work: Work::Check(|_| {
@@ -242,10 +246,15 @@ const UNIT: Stage = Stage {
     about: "unit, property and model tests; fuzz corpora replayed",
     minutes: 40,
     needs: &[Need::Debian, Need::Nextest],
-    work: Work::Tests(|plan| {
-        let quick = format!("not ({LONG_RUST})");
-        commands::nextest(plan.root, if plan.all { "all()" } else { &quick })
-    }),
+    work: Work::Tests(|plan| commands::nextest(plan.root, &format!("not ({LONG_RUST})"))),
+};
+
+const LONG_UNIT: Stage = Stage {
+    name: "long-unit",
+    about: "the simulator with planted faults and more seeds (long)",
+    minutes: 20,
+    needs: &[Need::Nextest],
+    work: Work::Tests(|plan| commands::nextest(plan.root, LONG_RUST)),
 };
 
 const FALLBACK: Stage = Stage {
@@ -286,7 +295,7 @@ fn simulation(plan: &Plan<'_>) -> Command {
     let mut command = Command::new(target_dir(plan.root).join("debug/simulator"));
     command.arg("--clusters");
     let asked = |name| std::env::var(name).ok();
-    let seconds = if plan.all { "90" } else { "20" };
+    let seconds = if plan.runs_long_stages() { "90" } else { "20" };
     match (asked("SANCTUM_SEED"), asked("SANCTUM_SEEDS")) {
         (Some(seed), _) => command.args(["--trace", "--seed", &seed]),
         (None, Some(seeds)) => command.args(["--seeds", &format!("0..{seeds}")]),
@@ -301,37 +310,45 @@ impl Plan<'_> {
     }
 
     pub(super) fn includes(&self, stage: &Stage) -> bool {
-        let suites = SUITES.iter().any(|suite| self.names(suite));
-        let runs_programs = [PYTHON, ALONE, UNIT, SIMULATION, WIRE_FALLBACK];
-        let needed = match stage.work {
-            Work::Suites(..) => suites,
-            _ if stage.name == BUILD.name => {
-                suites || runs_programs.iter().any(|it| self.names(it.name))
-            }
-            _ if stage.name == BUILD_TESTS.name => {
-                self.names(UNIT.name) || self.names(FALLBACK.name)
-            }
-            _ if stage.name == PAGES.name && self.only.is_empty() => return self.all,
-            _ => false,
-        };
-        needed || self.names(stage.name)
+        let is = |other: &Stage| other.name == stage.name;
+        let any = |stages: &[Stage]| stages.iter().any(|stage| self.includes(stage));
+        if self.only.iter().any(|name| name == stage.name) {
+            return self.default || !is(&UNIT);
+        }
+        match stage.work {
+            Work::Suites(..) => SUITES.iter().any(|suite| self.names(suite)),
+            _ if is(&BUILD) => any(&[PYTHON, ALONE, UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK]),
+            _ if is(&BUILD_TESTS) => any(&[UNIT, LONG_UNIT, FALLBACK]),
+            _ if is(&LONG_UNIT) => self.names(UNIT.name) && self.runs_long_stages(),
+            _ if !self.only.is_empty() => false,
+            _ if is(&PAGES) => self.runs_long_stages(),
+            _ => self.default || is(&SIMULATION) && self.runs_long_stages(),
+        }
+    }
+
+    /// The long work outside the Python suites belongs to the first shard.
+    fn runs_long_stages(&self) -> bool {
+        self.long && self.shard.is_none_or(|shard| shard.number == 1)
     }
 
     /// A suite that is named runs whole: some have only long cases.
     pub(super) fn runs_long_cases(&self) -> bool {
-        self.all || self.only.iter().any(|name| SUITES.contains(&name.as_str()))
+        self.long || self.only.iter().any(|name| SUITES.contains(&name.as_str()))
     }
 
     fn pytest(&self, stage: &str, markers: &str, parallel: bool) -> (Command, Report) {
         let mut suites = SUITES.to_vec();
         suites.retain(|suite| self.names(stage) || self.names(suite));
         let (mut command, report) = commands::pytest(self.root, &suites);
-        let long = if self.runs_long_cases() {
+        let long = if !self.default {
+            " and long"
+        } else if self.runs_long_cases() {
             ""
         } else {
             " and not long"
         };
         command.args(["-m", &format!("{markers}{long}")]);
+        command.args(self.shard.map(|shard| format!("--shard={shard}")));
         if parallel {
             let processors = std::thread::available_parallelism().map_or(1, usize::from);
             let workers = WORKERS_MAX.min(processors * WORKERS_PER_PROCESSOR);
@@ -379,13 +396,19 @@ impl Stage {
                 with_report(plan.pytest(self.name, markers, parallel))
             }
         };
-        let bound = Duration::from_mins(self.minutes);
+        // Stages at idle priority wait for the suites, so their limits grow too.
+        let factor = if plan.runs_long_cases() && plan.shard.is_none() {
+            LONG_FACTOR
+        } else {
+            1
+        };
+        let (name, minutes) = (self.name, self.minutes * factor);
+        let bound = Duration::from_mins(minutes);
         if priority == Priority::Idle {
             command = commands::idle(&command, bound);
         }
         let ended = process::run(command.current_dir(plan.root), bound, &mut *print)?;
         if ended == Ended::OverTime {
-            let (name, minutes) = (self.name, self.minutes);
             print(&format!("{name} was killed at its limit of {minutes} min"));
         }
         Ok((ended.success(), report.map(Report::read).transpose()?))

@@ -35,6 +35,8 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
     (
         "mechanism",
         &[
+            &["boxed-macro"],
+            &["boxed"],
             &["atomic-file", "process"],
             &["ring", "trust"],
             &["ceph", "net"],
@@ -74,7 +76,10 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["server"],
         ],
     ),
-    ("binaries", &[&["sanctum", "sanctumd", "sanctum-backup"]]),
+    (
+        "binaries",
+        &[&["embed"], &["sanctum", "sanctumd", "sanctum-backup"]],
+    ),
 ];
 
 /// Crates, and what they must not link, directly or through other crates of ours.
@@ -85,7 +90,13 @@ const NOT_LINKED: [(&str, &[&str]); 3] = [
 ];
 
 /// Tools beside the floors: they may import anything, nothing imports them.
-const BESIDE: [&str; 4] = ["simulator", "testbed", "xtask", "sanctum-fuzz"];
+const BESIDE: [&str; 5] = [
+    "simulator",
+    "testbed",
+    "xtask",
+    "xtask-start",
+    "sanctum-fuzz",
+];
 
 /// Words that say nothing about what a crate provides.
 const BANNED_NAMES: [&str; 6] = ["util", "utils", "common", "base", "helpers", "misc"];
@@ -124,8 +135,8 @@ struct Dependency {
 /// Layers that a binary reaches only through a service.
 const BEHIND_SERVICES: [&str; 2] = ["protocol", "mechanism"];
 
-/// Binaries write files of their own.
-const OPEN_TO_BINARIES: &str = "atomic-file";
+/// Binaries write files and start tasks of their own.
+const OPEN_TO_BINARIES: [&str; 2] = ["atomic-file", "boxed"];
 
 /// Floor and place on it.
 type Position = (usize, usize);
@@ -235,7 +246,7 @@ fn judge_import(
     let there = FLOORS[to.0].0;
     let fault = if to >= from {
         "which is not below it"
-    } else if is_face && BEHIND_SERVICES.contains(&there) && needed != OPEN_TO_BINARIES {
+    } else if is_face && BEHIND_SERVICES.contains(&there) && !OPEN_TO_BINARIES.contains(&needed) {
         "past the services"
     } else {
         return None;

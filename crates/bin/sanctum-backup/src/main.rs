@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         .nth(1)
         .is_some_and(|word| word == "--version")
     {
-        println!("{PROGRAM} {}", env!("CARGO_PKG_VERSION"));
+        println!("{PROGRAM} {}", env!("SANCTUM_VERSION"));
         return ExitCode::SUCCESS;
     }
     let Some(mut service) = Service::from_stdin() else {

@@ -40,7 +40,7 @@ pub(crate) const EXIT_CODES: [(u8, &str); 5] = [
 
 /// Manage Sanctum: iSCSI storage, failover clusters, virtual machines and branch caches
 #[derive(Debug, Parser)]
-#[command(name = "sanctum", version, max_term_width = 100, after_help = overview())]
+#[command(name = "sanctum", version = env!("SANCTUM_VERSION"), max_term_width = 100, after_help = overview())]
 pub(crate) struct Cli {
     /// Output format
     #[arg(

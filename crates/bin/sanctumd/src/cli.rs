@@ -21,7 +21,7 @@ pub(crate) const LOG: &str = "info,openraft=warn,netlink_proto=error";
 ///
 /// Exit codes: 0 success, 1 failure, 2 invalid command line.
 #[derive(Debug, Parser)]
-#[command(name = "sanctumd", version, max_term_width = 100)]
+#[command(name = "sanctumd", version = env!("SANCTUM_VERSION"), max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,

@@ -22,6 +22,7 @@ use std::time::Duration;
 use api::{Code, Problem};
 use auth::socket::Socket;
 use auth::socket_access::SocketAccess;
+use boxed::JoinSet;
 use changes::data_dir::DataDir;
 use changes::{Admin, Keys, Parts, StopBounds, errors};
 use cluster_ops::{ClusterHost, HostOptions};
@@ -37,11 +38,12 @@ use settings::{Document, Loaded, Secrets, Store};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::cli::{Ring, Run};
 use crate::{limits, watchdog};
+
+const ASSETS: console_assets::Assets = include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
 /// Serves until a signal ends it.
 ///
@@ -169,8 +171,8 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     let mut signals = Signals::catch()?;
     let (events, api) = (opened.events.clone(), opened.api.clone());
     let (sender, receiver) = mpsc::channel(limits::NOTICES_WAITING);
-    let recorder = tokio::spawn(notices::record(receiver, events.clone()));
-    let ticker = api.spawn(tick(events.clone()));
+    let recorder = boxed::spawn(notices::record(receiver, events.clone()));
+    let ticker = boxed::spawn_on(&api, tick(events.clone()));
     let opening = Box::pin(open(flags, opened, loaded, sender));
     let (app, listener) = match unless_stopped(&mut signals, opening).await {
         Ok(opened) => opened?,
@@ -183,10 +185,10 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     };
     let (stop, stopping) = watch::channel(false);
     let people = api.clone();
-    let serving = api.spawn(server::serve(app.clone(), listener, stopping));
+    let serving = boxed::spawn_on(&api, server::serve(app.clone(), listener, stopping));
     let watchdog = watchdog::start(&app, &people, serving.abort_handle());
     let monitors = start_monitoring(&app, &people);
-    let listeners = Listeners::start(app.clone(), people);
+    let listeners = Listeners::start(app.clone(), people, ASSETS);
     started(&app, loaded);
 
     let cause = signals.wait().await;
@@ -208,10 +210,10 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     }
     drop((listeners, monitors));
     let clustered = app.cluster().clone();
-    let left = clustered
-        .runtime()
-        .clone()
-        .spawn(async move { clustered.stop().await });
+    let left = boxed::spawn_on(
+        app.cluster().runtime(),
+        async move { clustered.stop().await },
+    );
     if timeout(limits::LEAVE_TIME_MAX, left).await.is_err() {
         tracing::warn!("timed out waiting for the cluster database to close");
     }
@@ -222,7 +224,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         monitoring::history::close(app.usage()).await;
     });
     // The last of it removes the socket, which lies on a disk, too.
-    let gone = tokio::task::spawn_blocking(move || drop(app));
+    let gone = boxed::spawn_blocking(move || drop(app));
     if timeout(limits::LEAVE_TIME_MAX, gone).await.is_err() {
         tracing::warn!("timed out removing the management socket; the next start replaces it");
     }
@@ -249,10 +251,11 @@ async fn drain_for_shutdown(host: &ClusterHost) {
         NotifyState::Status("Moving roles to other nodes"),
         NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX)),
     ]);
-    let _ = host
-        .runtime()
-        .spawn(async move { node.drain_for_shutdown().await })
-        .await;
+    let _ = boxed::spawn_on(
+        host.runtime(),
+        async move { node.drain_for_shutdown().await },
+    )
+    .await;
 }
 
 /// Does `work` unless a signal ends the service before; gives the signal then.
@@ -311,8 +314,9 @@ async fn open(
     options.renewal = keys.renewal();
     let handed = changes::handed_over(secrets.iter());
     let document = loaded.document.clone();
-    let service =
-        control.spawn(async move { San::open(options, &document, handed, notices).await });
+    let service = boxed::spawn_on(&control, async move {
+        San::open(options, &document, handed, notices).await
+    });
     let service = service.await.map_err(|error| tasks::internal(&error))?;
     let service = service.map_err(|error| errors::service(&error))?;
     let document = loaded.document.clone();
@@ -322,7 +326,7 @@ async fn open(
     let (door, listener) = match door.await.and_then(|opened| opened) {
         Ok(opened) => opened,
         Err(problem) => {
-            let stopped = control.spawn(async move { service.shutdown().await });
+            let stopped = boxed::spawn_on(&control, async move { service.shutdown().await });
             if let Ok(Err(left)) = stopped.await {
                 tracing::error!(%left, "the iSCSI service did not stop cleanly");
             }
@@ -369,7 +373,7 @@ async fn open_cluster(
         name: document.service.name.clone(),
         listen: document.service.listen.clone(),
     };
-    let opened = runtime.spawn(ClusterHost::open(options, runtime.clone()));
+    let opened = boxed::spawn_on(&runtime, ClusterHost::open(options, runtime.clone()));
     let opened = opened.await.map_err(|error| tasks::internal(&error))?;
     opened.map_err(|error| server::cluster_problem(&error))
 }
@@ -627,6 +631,19 @@ mod tests {
             service.shutdown().await.unwrap();
             std::fs::remove_file(&path).unwrap();
         }
+    }
+
+    #[test]
+    fn the_console_has_no_files_outside_its_directory() {
+        for path in [
+            "/../Cargo.toml",
+            "/assets/../../package.json",
+            "//etc/passwd",
+            "/none",
+        ] {
+            assert!(ASSETS.file(path).is_none(), "{path}");
+        }
+        assert_eq!(ASSETS.file("/").is_some(), ASSETS.is_built());
     }
 
     #[test]

@@ -8,10 +8,11 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
+use boxed::JoinHandle;
 use sd_notify::NotifyState;
 use server::App;
 use tokio::runtime::Handle;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::limits;
@@ -35,14 +36,14 @@ pub(crate) fn start(app: &App, api: &Handle, socket: AbortHandle) -> Option<Join
         }),
         part("the data path", move || {
             let service = service.clone();
-            let turn = control.spawn(async move { service.turn().await });
+            let turn = boxed::spawn_on(&control, async move { service.turn().await });
             async move { turn.await.is_ok() }
         }),
     ];
     if let Ok(branched) = app.branch_cache() {
         parts.push(runtime("the branch cache", branched.runtime().clone()));
     }
-    Some(tokio::spawn(watch(parts, bound, || {
+    Some(boxed::spawn(watch(parts, bound, || {
         crate::run::notify(&[NotifyState::Watchdog]);
     })))
 }
@@ -57,7 +58,7 @@ where
 /// A runtime whose workers take work.
 fn runtime(name: &'static str, runtime: Handle) -> Part {
     part(name, move || {
-        let work = runtime.spawn(async {});
+        let work = boxed::spawn_on(&runtime, async {});
         async move { work.await.is_ok() }
     })
 }

@@ -12,7 +12,7 @@ fn sanctumd(words: &[&str]) -> Output {
 fn it_says_which_one_it_is_and_does_nothing_that_it_does_not_know() {
     let version = sanctumd(&["--version"]);
     let said = String::from_utf8(version.stdout).unwrap();
-    assert_eq!(said.trim(), concat!("sanctumd ", env!("CARGO_PKG_VERSION")));
+    assert_eq!(said.trim(), concat!("sanctumd ", env!("SANCTUM_VERSION")));
     let unknown = sanctumd(&["nonsense"]);
     assert_eq!(unknown.status.code(), Some(2));
     assert!(unknown.stdout.is_empty());

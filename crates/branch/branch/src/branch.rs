@@ -150,7 +150,7 @@ impl Branch {
             && !segments.is_empty()
         {
             let segments = segments.to_vec();
-            tokio::spawn(async move { caches.offer(&segments).await });
+            boxed::spawn(async move { caches.offer(&segments).await });
         }
     }
 }

@@ -205,7 +205,7 @@ impl Server {
     /// Looks after the hashes: to be called every minute or so.
     pub(crate) async fn tidy(&self) {
         let hashes = self.0.workshop.hashes();
-        let _ = tokio::task::spawn_blocking(move || hashes.tidy()).await;
+        let _ = boxed::spawn_blocking(move || hashes.tidy()).await;
         guard(&self.0.sites()).await;
     }
 
@@ -214,7 +214,7 @@ impl Server {
         let is_server = |site: &Site| matches!(site.source, Source::Server(_));
         if self.0.sites().iter().any(is_server) {
             let hashes = self.0.workshop.hashes();
-            let _ = tokio::task::spawn_blocking(move || hashes.clear()).await;
+            let _ = boxed::spawn_blocking(move || hashes.clear()).await;
         }
     }
 

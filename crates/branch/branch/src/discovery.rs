@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use boxed::JoinSet;
 use ipnet::IpNet;
 use parking_lot::{Mutex, RwLock};
 use peerdist::SegmentId;
@@ -27,7 +28,6 @@ use socket2::Domain;
 use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use self::ways::{Ears, Way, ear, tend};
@@ -189,10 +189,10 @@ impl Discovery {
             v6: v6.ok().map(Arc::new),
         };
         let inner = Arc::new(Inner::new(parts));
-        tokio::spawn(tend(Arc::clone(&inner), ears.clone()));
+        boxed::spawn(tend(Arc::clone(&inner), ears.clone()));
         for ear in std::iter::once(ears.v4).chain(ears.v6) {
             let inner = Arc::clone(&inner);
-            tokio::spawn(async move { inner.listen(&ear).await });
+            boxed::spawn(async move { inner.listen(&ear).await });
         }
         drop(inside);
         Ok(Self {

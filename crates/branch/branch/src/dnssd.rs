@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use boxed::JoinHandle;
 use mdns_sd::{ServiceDaemon, ServiceEvent, ServiceInfo};
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
 
 use crate::config::Server;
 
@@ -29,7 +29,7 @@ impl Browser {
         let events = daemon.as_ref().and_then(|daemon| daemon.browse(KIND).ok());
         let into = Arc::clone(&found);
         let task = events.map(|events| {
-            tokio::spawn(async move {
+            boxed::spawn(async move {
                 while let Ok(event) = events.recv_async().await {
                     match event {
                         ServiceEvent::ServiceResolved(info) => {

@@ -22,6 +22,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
+use boxed::{JoinHandle, JoinSet};
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _, stream};
 use hyper::body::Bytes;
@@ -29,7 +30,6 @@ use parking_lot::{Mutex, RwLock};
 use peerdist::cipher::Cipher;
 use peerdist::{ContentInformation, Segment, SegmentId};
 use tokio::sync::Semaphore;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::slots::Slots;
@@ -474,7 +474,7 @@ impl Transfer {
         let sealed = peer.block(&id, slot.index).await?;
         let (transfer, place) = (Arc::clone(self), slot.place());
         let proven =
-            tokio::task::spawn_blocking(move || Some((transfer.proven(place, &sealed)?, sealed)));
+            boxed::spawn_blocking(move || Some((transfer.proven(place, &sealed)?, sealed)));
         let Some((data, sealed)) = proven.await.ok().flatten() else {
             tracing::warn!(at = %peer.at, segment = %id, "a block from a peer failed verification");
             peer.distrust();
@@ -504,7 +504,7 @@ impl Transfer {
         // on its way into the store, and none for a run until it is offered.
         claim.landed(data.clone());
         let (transfer, at) = (Arc::clone(self), slot.place());
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let own = Arc::clone(&transfer);
             let put = own.engine.store.ask(move |_| transfer.put(at, &data, came));
             let kept = put.await.unwrap_or(false);
@@ -714,7 +714,7 @@ impl Transfer {
                 .await?;
             self.figures.add_above(Of::Server, data.len() as u64);
             let (transfer, (number, index)) = (Arc::clone(self), slot.place());
-            let proven = tokio::task::spawn_blocking(move || {
+            let proven = boxed::spawn_blocking(move || {
                 let segment = transfer.segment(number)?;
                 let algorithm = transfer.information.algorithm();
                 segment.proves(algorithm, index, &data).then_some(data)

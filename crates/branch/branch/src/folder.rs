@@ -191,6 +191,7 @@ impl Folder {
     ///
     /// # Errors
     /// The address has no listing, or the kernel does not mount.
+    #[boxed::future]
     pub async fn mount(
         mut visitor: Visitor,
         address: &str,
@@ -247,7 +248,7 @@ impl Folder {
             config.acl = SessionACL::All;
         }
         let on = on.to_owned();
-        let mounted = tokio::task::spawn_blocking(move || {
+        let mounted = boxed::spawn_blocking(move || {
             // What a folder leaves behind whose program was killed.
             if rustix::fs::stat(&on).err() == Some(rustix::io::Errno::NOTCONN) {
                 return Err(FolderError::Left);
@@ -403,7 +404,7 @@ impl Remote {
             nodes.files.insert(handle, reads);
             handle
         };
-        self.runtime.spawn(open.serve(waiting));
+        boxed::spawn_on(&self.runtime, open.serve(waiting));
         Ok((FileHandle(handle), flags))
     }
 
@@ -449,7 +450,7 @@ fn errno(error: &VisitError) -> Errno {
 impl Filesystem for Remote {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (remote, name) = (self.clone(), name.to_string_lossy().into_owned());
-        self.runtime.spawn(async move {
+        boxed::spawn_on(&self.runtime, async move {
             let Some(parent) = remote.node(parent) else {
                 return reply.error(Errno::ENOENT);
             };
@@ -519,7 +520,7 @@ impl Filesystem for Remote {
         mut reply: ReplyDirectory,
     ) {
         let remote = self.clone();
-        self.runtime.spawn(async move {
+        boxed::spawn_on(&self.runtime, async move {
             let entries = match remote.snapshot(number, handle.into(), offset).await {
                 Ok(entries) => entries,
                 Err(error) => return reply.error(error),
@@ -542,7 +543,7 @@ impl Filesystem for Remote {
 
     fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let remote = self.clone();
-        self.runtime.spawn(async move {
+        boxed::spawn_on(&self.runtime, async move {
             match remote.opened(number).await {
                 Ok((handle, flags)) => reply.opened(handle, flags),
                 Err(error) => reply.error(error),
@@ -572,7 +573,7 @@ impl Filesystem for Remote {
         };
         // Past the bound the others wait in no order, as many as there are threads that read.
         if let Err(TrySendError::Full(read)) = reads.try_send(read) {
-            self.runtime.spawn(async move {
+            boxed::spawn_on(&self.runtime, async move {
                 let _ = reads.send(read).await;
             });
         }

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
@@ -21,7 +22,6 @@ use peerdist::cipher::Cipher;
 use peerdist::hosted::{self, Message, OfferedSegment};
 use peerdist::{Algorithm, ContentInformation, Segment, SegmentId, limits as wire};
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::answer::{Retrieval, is_at};

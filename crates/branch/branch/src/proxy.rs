@@ -452,9 +452,8 @@ impl Proxy {
         };
         let (bytes, memory, content) =
             taken.map_err(|error| format!("cannot download the content information: {error}"))?;
-        let read = tokio::task::spawn_blocking(move || {
-            (ContentInformation::parse(&bytes), bytes.len() as u64)
-        });
+        let read =
+            boxed::spawn_blocking(move || (ContentInformation::parse(&bytes), bytes.len() as u64));
         let (information, hashes) = read.await.map_err(|error| error.to_string())?;
         let information = information.map_err(|error| error.to_string())?;
         let length = length_of(&head, &information)?;
@@ -548,7 +547,7 @@ impl Proxy {
         // One whose other end has vanished, or reads nothing, ends, too.
         let _ = SockRef::from(&server).set_keepalive(true);
         let _ = SockRef::from(&server).set_tcp_user_timeout(Some(limits::STALL_TIME_MAX));
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let _place = place;
             if let Ok(client) = hyper::upgrade::on(request).await {
                 let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut server).await;

@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use boxed::JoinSet;
 use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
 use peerdist::content::Version;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::answer::Retrieval;
@@ -167,6 +167,7 @@ impl Service {
     ///
     /// # Errors
     /// The directory cannot be used.
+    #[boxed::future]
     pub async fn start(
         options: Options,
         config: &Config,
@@ -174,7 +175,7 @@ impl Service {
         notices: mpsc::Sender<Notice>,
     ) -> Result<Self, Refused> {
         let (own, wanted) = (options.clone(), config.clone());
-        let opened = tokio::task::spawn_blocking(move || Parts::open(&own, &wanted));
+        let opened = boxed::spawn_blocking(move || Parts::open(&own, &wanted));
         let parts = opened.await.map_err(|error| {
             Refused::new("cannot start the branch cache", "check the service log").because(error)
         })??;
@@ -186,7 +187,7 @@ impl Service {
             shown: Mutex::default(),
             notices,
         });
-        tokio::spawn(settle::tend(Arc::downgrade(&inner)));
+        boxed::spawn(settle::tend(Arc::downgrade(&inner)));
         let service = Self(inner);
         service.apply(config, secret_of).await;
         Ok(service)
@@ -194,6 +195,7 @@ impl Service {
 
     /// Follows changed settings. What does not change goes on undisturbed; another directory of a cache counts from
     /// the next start on.
+    #[boxed::future]
     pub async fn apply(&self, config: &Config, secret_of: SecretOf<'_>) {
         let parts = &self.0.parts;
         self.0.config.write().clone_from(config);
@@ -207,7 +209,7 @@ impl Service {
         parts.named.apply(config);
         parts.rate.set(config.peer.bytes_per_second);
         let (store, quota) = (parts.engine.store.clone(), quota(config));
-        let resized = tokio::task::spawn_blocking(move || store.set_quota(quota));
+        let resized = boxed::spawn_blocking(move || store.set_quota(quota));
         // It goes on by itself where it takes longer.
         if let Ok(Ok(Err(error))) = timeout(limits::STORE_TIME_MAX, resized).await {
             tracing::warn!(%error, "cannot resize the cache; the previous size still applies");
@@ -255,10 +257,11 @@ impl Service {
     }
 
     /// What programs of this host have asked for, the latest first.
+    #[boxed::future]
     pub async fn fetched(&self) -> Vec<Fetched> {
         let parts = &self.0.parts;
         let (ledger, store) = (parts.ledger.clone(), parts.engine.store.clone());
-        let all = tokio::task::spawn_blocking(move || ledger.all(&store));
+        let all = boxed::spawn_blocking(move || ledger.all(&store));
         all.await.unwrap_or_default()
     }
 
@@ -266,12 +269,12 @@ impl Service {
     ///
     /// # Errors
     /// The disk's.
+    #[boxed::future]
     pub async fn flush(&self) -> Result<(), Refused> {
         self.0.parts.ledger.forgive();
         self.0.parts.content.flush().await;
         let store = self.0.parts.engine.store.clone();
-        let flushed =
-            tokio::task::spawn_blocking(move || store.flush().and_then(|()| store.sync()));
+        let flushed = boxed::spawn_blocking(move || store.flush().and_then(|()| store.sync()));
         let failed = || {
             Refused::new(
                 "cannot flush the cache",
@@ -289,6 +292,7 @@ impl Service {
     ///
     /// # Errors
     /// Nothing is published there, or a file cannot be read.
+    #[boxed::future]
     pub async fn publish(
         &self,
         path: Option<&str>,
@@ -301,6 +305,7 @@ impl Service {
     ///
     /// # Errors
     /// Those of [`Self::publish`]; and some were of what their files were before: they are true by then.
+    #[boxed::future]
     pub async fn verify(
         &self,
         path: Option<&str>,
@@ -313,6 +318,7 @@ impl Service {
     ///
     /// # Errors
     /// Nothing is published there, or a file cannot be read or written.
+    #[boxed::future]
     pub async fn export_package(
         &self,
         path: Option<&str>,
@@ -331,6 +337,7 @@ impl Service {
     ///
     /// # Errors
     /// The file is none, or is damaged; what was read before stays.
+    #[boxed::future]
     pub async fn import_package(
         &self,
         from: PathBuf,
@@ -344,10 +351,11 @@ impl Service {
     ///
     /// # Errors
     /// The key cannot be one, or cannot be kept.
+    #[boxed::future]
     pub async fn set_key(&self, key: NewKey) -> Result<(), Refused> {
         let key = key.make()?;
         let (directory, new) = (self.0.options.directory.clone(), key.clone());
-        let kept = tokio::task::spawn_blocking(move || key::keep(&directory, &new));
+        let kept = boxed::spawn_blocking(move || key::keep(&directory, &new));
         kept.await.map_err(|error| unkept().because(error))??;
         self.0.parts.content.set_key(&key);
         Ok(())
@@ -357,9 +365,10 @@ impl Service {
     ///
     /// # Errors
     /// The passphrase is too short.
+    #[boxed::future]
     pub async fn export_key(&self, passphrase: &str) -> Result<Vec<u8>, Refused> {
         let directory = self.0.options.directory.clone();
-        let key = tokio::task::spawn_blocking(move || key::of(&directory)).await;
+        let key = boxed::spawn_blocking(move || key::of(&directory)).await;
         let key = key.map_err(|error| unkept().because(error))??;
         key.export(passphrase).map_err(|error| {
             Refused::new(
@@ -375,6 +384,7 @@ impl Service {
     ///
     /// # Errors
     /// It cannot be read or made.
+    #[boxed::future]
     pub async fn certificate(&self) -> Result<(String, String), Refused> {
         let certificate = self.0.certificate().await?;
         let thumbprint = certificate
@@ -387,6 +397,7 @@ impl Service {
     ///
     /// # Errors
     /// It cannot be read or made.
+    #[boxed::future]
     pub async fn export_certificate(&self) -> Result<String, Refused> {
         let certificate = self.0.certificate().await?;
         Ok(format!("{}{}", certificate.pem, *certificate.key))
@@ -396,13 +407,14 @@ impl Service {
     ///
     /// # Errors
     /// They cannot be read, or do not belong together.
+    #[boxed::future]
     pub async fn import_certificate(&self, pem: &str) -> Result<(), Refused> {
         let certificate = Certificate::parse(pem).map_err(|error| {
             let next = "use one PEM file that contains the certificate and its private key";
             Refused::new("cannot import the certificate", next).because(error)
         })?;
         let directory = self.0.options.directory.clone();
-        let saved = tokio::task::spawn_blocking(move || certificate.save(&directory)).await;
+        let saved = boxed::spawn_blocking(move || certificate.save(&directory)).await;
         saved
             .map_err(|error| unkept().because(error))?
             .map_err(|error| unkept().because(error))?;
@@ -415,6 +427,7 @@ impl Service {
     }
 
     /// Ends everything; what is cached is stable then.
+    #[boxed::future]
     pub async fn stop(&self) {
         // Nothing is wanted any more, or it would be started again.
         *self.0.config.write() = Config::default();
@@ -422,7 +435,7 @@ impl Service {
         *self.0.shown.lock() = Shown::default();
         self.0.parts.engine.branch.set(Way::Alone);
         let store = self.0.parts.engine.store.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.sync()).await {
+        if let Ok(Err(error)) = boxed::spawn_blocking(move || store.sync()).await {
             tracing::warn!(%error, "cannot sync the cache at shutdown; recently cached blocks may be lost");
         }
     }

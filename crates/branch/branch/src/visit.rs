@@ -179,7 +179,7 @@ impl Visitor {
         }
         let shaken = hyper::client::conn::http1::handshake(stream).await;
         let (mut sender, connection) = shaken.map_err(|error| absent(error.into()))?;
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "connection to the proxy closed early");
             }
@@ -341,6 +341,7 @@ impl Visitor {
     ///
     /// # Errors
     /// See [`VisitError`].
+    #[boxed::future]
     pub async fn get(
         &self,
         address: &str,
@@ -427,6 +428,7 @@ impl Visitor {
     }
 
     /// Where the bytes of a visit came from, also while it lasts.
+    #[boxed::future]
     pub async fn figures(&self, name: &str) -> Option<Figures> {
         let url = url_of(&format!("http://{TRANSFERS}/{name}")).ok()?;
         let request = self.request(&url).ok()?;
@@ -440,6 +442,7 @@ impl Visitor {
     ///
     /// # Errors
     /// It is none: see [`VisitError`].
+    #[boxed::future]
     pub async fn find(&self) -> Result<(), VisitError> {
         let request = self.request(&url_of(&format!("http://{TRANSFERS}/"))?)?;
         let asked = timeout(limits::LOOK_AT_PROXY_TIME_MAX, self.ask(request)).await;
@@ -480,6 +483,7 @@ impl Visit {
     ///
     /// # Errors
     /// [`VisitError::BrokenOff`].
+    #[boxed::future]
     pub async fn next(&mut self) -> Result<Option<Bytes>, VisitError> {
         loop {
             // The proxy applies the configured timeout.
@@ -502,6 +506,7 @@ impl Visit {
     ///
     /// # Errors
     /// [`VisitError::BrokenOff`], also for what is longer.
+    #[boxed::future]
     pub async fn rest(mut self, most: usize) -> Result<Vec<u8>, VisitError> {
         let mut all = Vec::new();
         while let Some(data) = self.next().await? {

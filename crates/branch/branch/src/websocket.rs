@@ -45,7 +45,7 @@ impl WebSocket {
             );
         };
         let server = hyper::upgrade::on(&mut response);
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let _place = place;
             if let Ok((client, server)) = tokio::try_join!(self.0, server) {
                 let _ =

@@ -49,6 +49,7 @@ impl NewDisk<'_> {
 }
 
 /// Adds a LUN of the Sanctum SAN that created the disk token. The SAN admits all nodes and enforces the disk's epoch.
+#[boxed::future]
 pub async fn add(
     host: &ClusterHost,
     new: NewDisk<'_>,
@@ -144,6 +145,7 @@ fn seal(
 }
 
 /// Removes a disk from the cluster. The data on the LUN stays.
+#[boxed::future]
 pub async fn remove(host: &ClusterHost, name: &str, progress: &mut Progress) -> Result<(), Error> {
     let node = host.needed()?;
     let (san, mut commands) = look(&node, |state| {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use boxed::JoinHandle;
 use cluster::events::{Code as Event, Note};
 use node::consensus::Failure;
 use node::home::Home;
@@ -16,7 +17,6 @@ use node::witness::Witness;
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::error::Error;
@@ -63,6 +63,7 @@ pub struct HostOptions {
 impl ClusterHost {
     /// Goes on with what this host was. A membership that cannot be used keeps no LUN from being served: it
     /// is told.
+    #[boxed::future]
     pub async fn open(place: HostOptions, runtime: Handle) -> Result<Self, Error> {
         let (mut listen, mut lost) = (place.listen, None);
         let (trust, witness) = match identify_itself(&place.data_dir).await {
@@ -163,6 +164,7 @@ impl ClusterHost {
     }
 
     /// Waits briefly while the node restarts to apply a setting. Meanwhile the host would appear to be in no cluster.
+    #[boxed::future]
     pub async fn restarted(&self) {
         if self.node().is_none() && self.0.trouble.read().is_none() {
             drop(tokio::time::timeout(node::limits::TRY_AGAIN, self.0.changing.lock()).await);
@@ -227,6 +229,7 @@ impl ClusterHost {
     }
 
     /// Makes this host the first node of a cluster.
+    #[boxed::future]
     pub async fn found(&self, new: &node::node::NewCluster) -> Result<Node, NodeError> {
         let _changing = self.0.changing.lock().await;
         let node = Node::found(self.options(), new).await?;
@@ -243,6 +246,7 @@ impl ClusterHost {
     }
 
     /// Takes an invitation to a cluster.
+    #[boxed::future]
     pub async fn join(&self, invitation: Join) -> Result<Joined, NodeError> {
         let _changing = self.0.changing.lock().await;
         let before = self.node();
@@ -257,6 +261,7 @@ impl ClusterHost {
     }
 
     /// Ends this host's membership. What it ran for the cluster has ended, or is cut off.
+    #[boxed::future]
     pub async fn leave(&self) -> Result<(), NodeError> {
         let _changing = self.0.changing.lock().await;
         match self.node() {
@@ -274,6 +279,7 @@ impl ClusterHost {
     }
 
     /// Makes this node decide alone, for the others are lost.
+    #[boxed::future]
     pub async fn force(&self) -> Result<(), NodeError> {
         let _changing = self.0.changing.lock().await;
         if let Some(keeper) = self.0.keeper.lock().take() {
@@ -316,7 +322,7 @@ impl ClusterHost {
     /// Opens the node anew whenever it asks for that, or could not be opened.
     fn look_after(&self, mut node: Option<Node>) {
         let clustered = Arc::downgrade(&self.0);
-        let keeper = self.0.runtime.spawn(async move {
+        let keeper = boxed::spawn_on(&self.0.runtime, async move {
             loop {
                 let failure = match &node {
                     Some(node) => node.stale().await,
@@ -373,12 +379,14 @@ impl ClusterHost {
     }
 
     /// The node that has to be drained before the service stops: only if the whole host shuts down.
+    #[boxed::future]
     pub async fn node_to_drain(&self) -> Option<Node> {
         let node = self.node()?;
         node::is_host_stopping().await.then_some(node)
     }
 
     /// Ends this service's part; roles go on, for the next start to find.
+    #[boxed::future]
     pub async fn stop(&self) {
         if let Some(keeper) = self.0.keeper.lock().take() {
             keeper.abort();

@@ -39,6 +39,7 @@ pub fn parse_addresses(list: &[String]) -> Result<Vec<IpNet>, Error> {
 }
 
 /// Creates a cluster with this host as its first node. All hosts are contacted before anything is changed.
+#[boxed::future]
 pub async fn create(
     host: &ClusterHost,
     new: NewCluster<'_>,
@@ -86,6 +87,7 @@ pub async fn create(
 }
 
 /// Ends the cluster on all hosts and returns its name. Running roles are stopped only with `force`.
+#[boxed::future]
 pub async fn destroy(
     host: &ClusterHost,
     force: bool,
@@ -153,6 +155,7 @@ async fn stop_roles(node: &Node) -> Result<String, StepError> {
 }
 
 /// Makes this node the only voter after the others are lost. `confirm` must be the cluster's name.
+#[boxed::future]
 pub async fn force_quorum(
     host: &ClusterHost,
     confirm: &str,

@@ -13,6 +13,7 @@ use crate::members::{contact, dismiss, leave, look, node_named, place_of, wait_u
 use crate::progress::Progress;
 
 /// Adds the host that created the join token. Returns the host's name.
+#[boxed::future]
 pub async fn add(
     host: &ClusterHost,
     token: &str,
@@ -38,6 +39,7 @@ pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) {
 }
 
 /// Evicts a node, and tells it to leave if it is reachable. A node that is down is evicted only with `force`.
+#[boxed::future]
 pub async fn evict(
     host: &ClusterHost,
     name: &str,

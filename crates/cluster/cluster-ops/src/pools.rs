@@ -9,6 +9,7 @@ use crate::members::contact;
 use crate::{ClusterHost, Error, Progress};
 
 /// Adds the pool `remote` of the SAN that created the token.
+#[boxed::future]
 pub async fn add(
     host: &ClusterHost,
     name: &str,

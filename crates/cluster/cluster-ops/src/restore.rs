@@ -30,6 +30,7 @@ pub struct Restore<'a> {
 }
 
 /// Restores a cluster with this host as its first node. All hosts are contacted before anything is changed.
+#[boxed::future]
 pub async fn restore(
     host: &ClusterHost,
     wanted: Restore<'_>,

@@ -11,6 +11,7 @@ use crate::members::{contact, dismiss, look, place_of, wait_until_not_voter};
 use crate::progress::Progress;
 
 /// Makes the host that created the token the witness, in place of any earlier one. Returns the host's name.
+#[boxed::future]
 pub async fn set(
     host: &ClusterHost,
     token: &str,
@@ -28,6 +29,7 @@ pub async fn set(
 }
 
 /// Removes the witness. Returns its name.
+#[boxed::future]
 pub async fn remove(host: &ClusterHost, progress: &mut Progress) -> Result<String, Error> {
     let node = host.needed()?;
     let witness = look(&node, |state| {

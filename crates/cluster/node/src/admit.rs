@@ -106,6 +106,7 @@ impl Guest {
     ///
     /// # Errors
     /// [`AdmitError::Call`]
+    #[boxed::future]
     pub async fn meet(trust: &Trust, token: &Token) -> Result<Self, AdmitError> {
         let links = Links::by_token(trust.clone(), token);
         let place = Place {
@@ -177,6 +178,7 @@ async fn call<A: DeserializeOwned>(
 ///
 /// # Errors
 /// [`AdmitError`]
+#[boxed::future]
 pub async fn node(node: &Node, guest: &Guest) -> Result<NodeId, AdmitError> {
     guest.is_for(Purpose::Join)?;
     if guest
@@ -222,6 +224,7 @@ pub async fn node(node: &Node, guest: &Guest) -> Result<NodeId, AdmitError> {
 ///
 /// # Errors
 /// [`AdmitError`]
+#[boxed::future]
 pub async fn witness(node: &Node, guest: &Guest) -> Result<String, AdmitError> {
     guest.is_for(Purpose::Witness)?;
     let name = guest.introduction.name.clone();
@@ -294,6 +297,7 @@ fn account(
 ///
 /// # Errors
 /// [`AdmitError`]
+#[boxed::future]
 pub async fn disk(
     node: &Node,
     guest: &Guest,
@@ -357,6 +361,7 @@ pub async fn disk(
 }
 
 /// Adds the pool `remote` of one of our SANs under `name`.
+#[boxed::future]
 pub async fn pool(node: &Node, guest: &Guest, name: &str, remote: &str) -> Result<(), AdmitError> {
     guest.is_for(Purpose::Pool)?;
     let san = &guest.introduction.name;

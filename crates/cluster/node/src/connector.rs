@@ -55,6 +55,7 @@ impl Node {
     ///
     /// # Errors
     /// [`GuestError`]
+    #[boxed::future]
     pub async fn connect(&self, role: &str, to: Connector) -> Result<Box<dyn Duplex>, GuestError> {
         let found = self.inner.look(|state| {
             let at = state.roles.get(role)?.at.as_ref()?;
@@ -81,6 +82,7 @@ impl Node {
     ///
     /// # Errors
     /// [`GuestError`]
+    #[boxed::future]
     pub async fn connect_here(
         &self,
         epoch: Epoch,

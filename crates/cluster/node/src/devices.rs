@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use cluster::agent::Failed;
 use cluster::devices::{DeviceChange, Edit, Phase, Step};
 use cluster::model::{Kind, Order, Placement, Reached};
 use cluster::{Command, Place};
 use resource::{Host, Orders};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::jobs::{self, failed};

@@ -45,6 +45,7 @@ impl Node {
     ///
     /// # Errors
     /// [`GuestError`]
+    #[boxed::future]
     pub async fn guest(&self, role: &str, ask: &Ask) -> Result<Guest, GuestError> {
         let nowhere = || GuestError::Nowhere(role.to_owned());
         let inner = &self.inner;
@@ -66,6 +67,7 @@ impl Node {
 
     /// Answers a node that asks for somebody: the result of [`guest`](Self::guest) as JSON. Copies of a question get the same
     /// answer.
+    #[boxed::future]
     pub async fn answer_for_guest(&self, asked: AskGuest) -> Arc<[u8]> {
         let node = self.clone();
         let (role, number) = (asked.role.clone(), asked.number);
@@ -78,6 +80,7 @@ impl Node {
     }
 
     /// Measures the VMs on this node. A VM whose QEMU does not respond within `limit` is left out.
+    #[boxed::future]
     pub async fn vm_usage(&self, limit: Duration) -> Vec<VmUsage> {
         self.host.vm_usage(limit).await
     }

@@ -39,6 +39,7 @@ impl Node {
     ///
     /// # Errors
     /// The node is unreachable, or its release does not have this request.
+    #[boxed::future]
     pub async fn inspect(&self, node: NodeId, request: &Inspect) -> Result<Inspected, CallError> {
         if self.id() == Some(node) {
             return Ok(self.inspect_local(request).await);
@@ -58,6 +59,7 @@ impl Node {
     }
 
     /// Answers a request from this host's logs and records.
+    #[boxed::future]
     pub async fn inspect_local(&self, request: &Inspect) -> Inspected {
         let standing = self
             .inner

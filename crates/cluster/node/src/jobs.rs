@@ -63,7 +63,7 @@ pub(crate) async fn carry_out(
             stay_paused(&inner, &host, &place)?;
             host.start(orders).await?;
             if is_machine {
-                tokio::spawn(async move {
+                boxed::spawn(async move {
                     tokio::join!(set_clock(&inner, &host, &place), host.gather(&place));
                 });
             }

@@ -107,7 +107,7 @@ async fn lead(inner: &Arc<Inner>, term: u64, since: Since) {
     let mut timer = interval(inner.timing.beat);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut pending = false;
-    let mut members = tokio::task::JoinSet::new();
+    let mut members = boxed::JoinSet::new();
     let (mut witness, mut room) = (None, None);
     loop {
         let now = watch.borrow_and_update().clone();

@@ -272,6 +272,7 @@ impl Links {
     /// # Errors
     /// [`CallError`]; only [`CallError::NotSent`] and [`CallError::Refused`] say that it was not
     /// done.
+    #[boxed::future]
     pub async fn post(
         &self,
         place: &Place,
@@ -345,6 +346,7 @@ impl Links {
     ///
     /// # Errors
     /// [`CallError`]
+    #[boxed::future]
     pub async fn open(
         &self,
         place: &Place,
@@ -450,7 +452,7 @@ struct Copy {
 impl Copy {
     /// It goes on when another copy has answered: an exchange that is broken off costs its connection.
     fn start(self, index: usize, end: Instant, sender: mpsc::Sender<Outcome>) {
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let outcome = self.send(end).await;
             let _ = sender.try_send((index, outcome));
         });

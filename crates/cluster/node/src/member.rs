@@ -69,6 +69,7 @@ impl Member {
     ///
     /// # Errors
     /// [`StartError`]
+    #[boxed::future]
     pub async fn start(
         cluster: &str,
         store: Store,
@@ -110,6 +111,7 @@ impl Member {
     }
 
     /// Returns when its voter takes part no more, and why.
+    #[boxed::future]
     pub async fn failed(&self) -> Option<Failure> {
         let mut state = self.inner.voter.watch();
         let failed = state.wait_for(|state| state.failure.is_some()).await;
@@ -126,6 +128,7 @@ impl Member {
     ///
     /// # Errors
     /// [`AskError`]; after one of [`AskError::Failed`] that is not certain the state tells.
+    #[boxed::future]
     pub async fn ask(&self, command: Command) -> Result<Answer, AskError> {
         read(&self.inner.voter.propose(bytes(command)).await?)
     }
@@ -135,6 +138,7 @@ impl Member {
     ///
     /// # Errors
     /// As [`ask`](Self::ask).
+    #[boxed::future]
     pub async fn decide(&self, term: u64, command: Command) -> Result<Answer, AskError> {
         read(&self.inner.voter.decide(term, bytes(command)).await?)
     }
@@ -147,6 +151,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MessageRefused`]
+    #[boxed::future]
     pub async fn message(
         &self,
         caller: &Caller,
@@ -208,7 +213,7 @@ impl Member {
         }
         notes.push_back(note);
         if notes.len() == 1 {
-            tokio::spawn(tell_all(Arc::downgrade(&self.inner)));
+            boxed::spawn(tell_all(Arc::downgrade(&self.inner)));
         }
     }
 
@@ -237,6 +242,7 @@ impl Member {
     }
 
     /// Ends the voter.
+    #[boxed::future]
     pub async fn stop(self) {
         self.inner.voter.clone().stop().await;
     }

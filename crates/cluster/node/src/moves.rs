@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::rand;
+use boxed::JoinHandle;
 use cluster::agent::Failed;
 use cluster::command::{Answer, Command};
 use cluster::guest::{Phase, Progress, Way};
@@ -16,7 +17,6 @@ use cluster::mover::{Deed, Figures, Key, Move, Work};
 use cluster::{Mover, State};
 use resource::{Host, Secret, qmp};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep_until, timeout};
 
 use crate::jobs::orders;
@@ -92,7 +92,7 @@ fn begin(
     (key, before): (Key, Option<Task>),
 ) -> JoinHandle<()> {
     let (inner, host) = (Arc::clone(inner), host.clone());
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         if let Some(mut before) = before {
             before.0.abort();
             // What it had begun is noted once it has ended.
@@ -112,7 +112,7 @@ fn begin(
 
 fn say(inner: &Arc<Inner>, command: Command, news: mpsc::Sender<News>, key: Key) {
     let inner = Arc::clone(inner);
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         // A leader that has just died is not waited for: a guest may stand still.
         let asked = timeout(inner.timing.silence, inner.member.ask(command)).await;
         let taken = matches!(asked, Ok(Ok(Answer::Done)));

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use boxed::JoinSet;
 use cluster::command::{Command, Founding, Hello};
 use cluster::guest::Progress;
 use cluster::model::{Network, NodeId, Sensitivity, Settings};
@@ -18,7 +19,6 @@ use net::{Interface, Net};
 use parking_lot::Mutex;
 use resource::{Confirm, Host};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use trust::{Keyring, Membership, Office, Trust};
 use zeroize::Zeroizing;
@@ -158,6 +158,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]
+    #[boxed::future]
     pub async fn open(options: Options) -> Result<Option<Self>, NodeError> {
         let Some(home) = Home::all(&options.directory)?.into_iter().next() else {
             return Ok(None);
@@ -174,6 +175,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; the host is as it was before.
+    #[boxed::future]
     pub async fn found(options: Options, new: &NewCluster) -> Result<Self, NodeError> {
         refuse_second(&options)?;
         let id = ClusterId::random();
@@ -246,6 +248,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]
+    #[boxed::future]
     pub async fn join(options: Options, invitation: Join) -> Result<Self, NodeError> {
         refuse_second(&options)?;
         let keyring = invitation.keyring.ok_or(NodeError::Invitation(
@@ -284,6 +287,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]
+    #[boxed::future]
     pub async fn reform(options: Options) -> Result<Self, NodeError> {
         let home = Home::all(&options.directory)?.into_iter().next();
         let home = home.ok_or(NodeError::Invitation("this host is not a cluster node"))?;
@@ -406,6 +410,7 @@ impl Node {
     /// Returns when it has to be stopped and opened anew, for a new setting to hold or because its voter has
     /// failed: such a node can promise nothing, and as long as its heart beats nobody takes its place. What it
     /// runs goes on.
+    #[boxed::future]
     pub async fn stale(&self) -> Option<Failure> {
         let mut stale = self.inner.stale.subscribe();
         tokio::select! {
@@ -420,6 +425,7 @@ impl Node {
     }
 
     /// Ends its part; what it runs goes on, for the next start to find.
+    #[boxed::future]
     pub async fn stop(self) {
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock());
         tasks.shutdown().await;
@@ -431,6 +437,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Runs`]
+    #[boxed::future]
     pub async fn end_all(options: &Options) -> Result<(), NodeError> {
         let host = Host::open(resource::Options {
             directory: options.run.clone(),
@@ -459,6 +466,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]
+    #[boxed::future]
     pub async fn forget(options: &Options) -> Result<(), NodeError> {
         Self::end_all(options).await?;
         let mut homes = Home::all(&options.directory)?.into_iter();
@@ -469,6 +477,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`]; it is a member then as before, and has to be opened anew.
+    #[boxed::future]
     pub async fn leave(self) -> Result<(), NodeError> {
         let (home, options) = (self.inner.home.clone(), self.inner.options.clone());
         self.stop().await;
@@ -518,7 +527,7 @@ fn refuse_second(options: &Options) -> Result<(), NodeError> {
 
 /// What may wait for a disk runs where it keeps nobody else waiting.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    match boxed::spawn_blocking(work).await {
         Ok(done) => done,
         Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
     }

@@ -45,7 +45,7 @@ impl Once {
                 let (done, answer) = watch::channel(None);
                 known.insert(place, (now, answer.clone()));
                 let work = work();
-                tokio::spawn(async move {
+                boxed::spawn(async move {
                     let bytes: Arc<[u8]> = work.await.into();
                     done.send_replace(Some(bytes));
                 });

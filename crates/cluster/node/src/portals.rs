@@ -38,6 +38,7 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
 
 impl Node {
     /// Adds the other gateways of a new disk and their portals. Returns a message for each gateway that stays unused.
+    #[boxed::future]
     pub async fn find_gateways(&self, disk: &str) -> Vec<String> {
         let deadline = Instant::now() + limits::GATEWAYS_WAIT;
         loop {
@@ -57,6 +58,7 @@ impl Node {
     }
 
     /// The first of several gateways that answers and reaches Ceph.
+    #[boxed::future]
     pub async fn working_gateway(&self, names: &[String]) -> Option<String> {
         let mut calls = Vec::new();
         for helper in self.inner.look(|state| helpers(state, names)) {

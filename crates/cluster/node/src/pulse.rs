@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use boxed::JoinHandle;
 use cluster::model::NodeId;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{Duration, MissedTickBehavior};
 
 use crate::beat::{Beat, Ends, Key, PathSeen, Pulse};
@@ -55,7 +55,7 @@ impl Heart {
     pub fn start(node: NodeId, boot: String, key: Key, beat: Duration) -> Self {
         let pulse = Arc::new(Mutex::new(Pulse::new(node, boot)));
         let (own, addresses) = watch::channel(Vec::new());
-        let task = tokio::spawn(run(Arc::clone(&pulse), Arc::new(key), addresses, beat));
+        let task = boxed::spawn(run(Arc::clone(&pulse), Arc::new(key), addresses, beat));
         Self { pulse, own, task }
     }
 
@@ -138,7 +138,7 @@ async fn listen(
 ) -> std::io::Result<Ear> {
     let socket = Arc::new(UdpSocket::bind(address).await?);
     let (heard, pulse, key) = (Arc::clone(&socket), Arc::clone(pulse), Arc::clone(key));
-    let task = tokio::spawn(async move {
+    let task = boxed::spawn(async move {
         let mut datagram = [0; limits::BEAT_BYTES_MAX + 1];
         loop {
             let length = match heard.recv_from(&mut datagram).await {

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use boxed::JoinSet;
 use cluster::Place;
 use cluster::agent::Failed;
 use cluster::events::{Code, Note};
 use cluster::model::{Kind, Life};
 use resource::Host;
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::jobs::{failed, opened, sealed};
@@ -145,11 +145,13 @@ async fn disk_size(inner: &Inner, name: &str) -> Option<u64> {
 
 impl crate::node::Node {
     /// The size that a cluster disk's SAN reports. The disk's owner is not disturbed.
+    #[boxed::future]
     pub async fn disk_size(&self, disk: &str) -> Option<u64> {
         disk_size(&self.inner, disk).await
     }
 
     /// Whether this node can log in to a cluster disk.
+    #[boxed::future]
     pub async fn logs_in(&self, disk: &str) -> bool {
         logs_in(&self.inner, disk).await
     }
@@ -232,11 +234,13 @@ async fn silent(portals: &[SocketAddr]) -> Vec<SocketAddr> {
 }
 
 /// Whether any of these portals takes a connection from here.
+#[boxed::future]
 pub async fn reaches(portals: &[SocketAddr]) -> bool {
     first_reached(portals).await.is_some()
 }
 
 /// The portal that first takes a connection from here.
+#[boxed::future]
 pub async fn first_reached(portals: &[SocketAddr]) -> Option<SocketAddr> {
     let mut tries = tries(portals);
     while let Some(tried) = tries.join_next().await {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use boxed::JoinHandle;
 use cluster::agent::Failed;
 use cluster::command::Command;
 use cluster::events::{Code, Note};
@@ -15,7 +16,6 @@ use cluster::{Action, Agent, Job, Place};
 use net::Lease;
 use resource::Host;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, sleep_until, timeout};
 
 use crate::limits;
@@ -52,19 +52,19 @@ pub(crate) async fn run(inner: Arc<Inner>, host: Host) {
     let (says, said) = mpsc::channel(limits::PROPOSALS_WAITING);
     let node = take_part(&inner).await;
     let beside = [
-        tokio::spawn(lease(Arc::clone(&inner), news.clone())),
-        tokio::spawn(say(Arc::clone(&inner), said)),
-        tokio::spawn(deaths(host.clone(), news.clone())),
-        tokio::spawn(introduce(Arc::clone(&inner), node)),
-        tokio::spawn(crate::uplinks::report(Arc::clone(&inner), node)),
-        tokio::spawn(crate::leftovers::report(
+        boxed::spawn(lease(Arc::clone(&inner), news.clone())),
+        boxed::spawn(say(Arc::clone(&inner), said)),
+        boxed::spawn(deaths(host.clone(), news.clone())),
+        boxed::spawn(introduce(Arc::clone(&inner), node)),
+        boxed::spawn(crate::uplinks::report(Arc::clone(&inner), node)),
+        boxed::spawn(crate::leftovers::report(
             Arc::clone(&inner),
             host.clone(),
             node,
         )),
-        tokio::spawn(crate::portals::follow(Arc::clone(&inner))),
-        tokio::spawn(crate::shutdown::resume(Arc::clone(&inner), node)),
-        tokio::spawn(find_out(Arc::clone(&inner), host.clone())),
+        boxed::spawn(crate::portals::follow(Arc::clone(&inner))),
+        boxed::spawn(crate::shutdown::resume(Arc::clone(&inner), node)),
+        boxed::spawn(find_out(Arc::clone(&inner), host.clone())),
     ];
     let _beside = beside.map(Ending);
     let now = crate::now();
@@ -156,7 +156,7 @@ impl Runner {
         );
         let before = self.jobs.remove(&place);
         let at = place.clone();
-        let task = tokio::spawn(async move {
+        let task = boxed::spawn(async move {
             if let Some(before) = before {
                 before.abort();
                 // What it had begun is noted once it has ended.

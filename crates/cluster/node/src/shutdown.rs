@@ -15,6 +15,7 @@ use crate::node::{Inner, Node};
 impl Node {
     /// Moves this node's roles to other nodes, and stops in order those that cannot move.
     /// Returns within [`limits::SHUTDOWN_TIME_MAX`].
+    #[boxed::future]
     pub async fn drain_for_shutdown(&self) {
         let inner = &self.inner;
         let Some(node) = inner.id() else { return };

@@ -39,6 +39,7 @@ impl Witness {
     ///
     /// # Errors
     /// The directory cannot be read.
+    #[boxed::future]
     pub async fn open(directory: &Path, trust: Trust) -> Result<Self, HomeError> {
         let witness = Self {
             directory: directory.to_owned(),
@@ -70,7 +71,7 @@ impl Witness {
         let id = member.voter().id();
         let voters = &mut *self.voters.lock();
         voters.insert(home.cluster.clone(), member.clone());
-        tokio::spawn(self.clone().look_after(home.clone(), member));
+        boxed::spawn(self.clone().look_after(home.clone(), member));
         Ok(id)
     }
 
@@ -142,6 +143,7 @@ impl Witness {
     ///
     /// # Errors
     /// [`NodeError`]
+    #[boxed::future]
     pub async fn join(&self, invitation: Join) -> Result<Joined, NodeError> {
         let cluster = invitation.membership.cluster.clone();
         let engine = u128::from_str_radix(&invitation.engine, 16);
@@ -188,6 +190,7 @@ impl Witness {
     ///
     /// # Errors
     /// [`MessageRefused`]
+    #[boxed::future]
     pub async fn message(
         &self,
         cluster: &str,
@@ -203,6 +206,7 @@ impl Witness {
     ///
     /// # Errors
     /// [`NodeError`]
+    #[boxed::future]
     pub async fn leave(&self, cluster: &str) -> Result<(), NodeError> {
         let _changing = self.changing.lock().await;
         let member = self.voters.lock().remove(cluster);
@@ -217,6 +221,7 @@ impl Witness {
     }
 
     /// Ends all votes; they go on at the next start.
+    #[boxed::future]
     pub async fn stop(&self) {
         let voters = std::mem::take(&mut *self.voters.lock());
         for member in voters.into_values() {

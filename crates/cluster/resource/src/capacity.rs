@@ -40,6 +40,7 @@ impl Host {
     ///
     /// # Errors
     /// QEMU is there, and does not say what it can do.
+    #[boxed::future]
     pub async fn capacity(&self) -> Result<Capacity, Trouble> {
         let installed = (capacity::installed().await, trial::kvm_groups());
         let found = &mut *self.0.capacity.lock().await;

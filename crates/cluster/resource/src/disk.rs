@@ -51,6 +51,7 @@ pub(crate) enum Wait {
 }
 
 /// The size of a cluster disk, if this host can log in to its target and finds the disk there.
+#[boxed::future]
 pub async fn disk_size(initiator: &str, disk: &Disk, secret: Option<&Secret>) -> Option<u64> {
     static FINDER: LazyLock<Finder> = LazyLock::new(Finder::default);
     let proven = Proven {
@@ -110,7 +111,7 @@ impl Disks {
             }
             ended.tell(&watched);
         };
-        watchers.insert(place.clone(), tokio::spawn(watches).abort_handle());
+        watchers.insert(place.clone(), boxed::spawn(watches).abort_handle());
     }
 
     /// Whether a disk of the same role waits for its SAN, or did until a moment ago.
@@ -156,6 +157,7 @@ impl Attached {
     ///
     /// # Errors
     /// Writes may have been lost since the disk was attached.
+    #[boxed::future]
     pub async fn finish(self) -> Result<(), Trouble> {
         Ok(self.disk.finish().await?)
     }
@@ -166,6 +168,7 @@ impl Host {
     ///
     /// # Errors
     /// The SAN is unreachable, or another host has the disk.
+    #[boxed::future]
     pub async fn attach(&self, orders: &Orders, read_only: bool) -> Result<Attached, Trouble> {
         let (mut claim, secrets) = claim(orders)?;
         (claim.machine, claim.temporary) = (true, true);
@@ -187,6 +190,7 @@ impl Host {
     }
 
     /// The roles that have left this host while something still uses their disk, each with that user.
+    #[boxed::future]
     pub async fn leftovers(&self) -> BTreeMap<String, String> {
         let disks = &self.0.disks;
         let names = |directory: &Path| {

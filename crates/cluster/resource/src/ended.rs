@@ -41,7 +41,7 @@ impl Ended {
             return;
         }
         let (all, place) = (self.clone(), place.clone());
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             if let Some(how) = process.ended().await {
                 log::add(&log, &how);
             }

@@ -193,7 +193,7 @@ impl Family {
         Self::spawn(command, log, &self.companion_note())?;
         if let Some(companion) = self.companion() {
             // Reaps the process.
-            tokio::spawn(companion.ended());
+            boxed::spawn(companion.ended());
         }
         Ok(())
     }

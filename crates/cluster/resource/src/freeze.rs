@@ -44,7 +44,7 @@ impl Host {
         drop(monitor);
         let freezer = Freezer::prepare(&vm.directory(host)).await?;
         // The task gets the agent when this function ends or is cancelled.
-        tokio::spawn(self.clone().thaw(place.clone(), vm.directory(host)));
+        boxed::spawn(self.clone().thaw(place.clone(), vm.directory(host)));
         // A save or migration that begins from now on waits for the thaw.
         drop(turn);
         if !stays() {
@@ -57,7 +57,7 @@ impl Host {
     pub(crate) fn resume_thaws(&self) {
         for record in self.0.records.all() {
             if let Ok(vm) = guest(&record.orders) {
-                tokio::spawn(self.clone().thaw(vm.place.clone(), vm.directory(&self.0)));
+                boxed::spawn(self.clone().thaw(vm.place.clone(), vm.directory(&self.0)));
             }
         }
     }

@@ -42,7 +42,7 @@ impl Growth {
         }
         let (role, notes) = (place.role.clone(), Arc::clone(notes));
         // It may take longer than a check of the resource may.
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let at = mounted.at.display();
             let unused = sysfs(&mounted.device, "start")
                 .map_or(0, |start| sizes.0.saturating_sub(start + sizes.1));
@@ -101,7 +101,7 @@ impl Mounted {
             let system = rustix::fs::statvfs(&at).ok().filter(|_| is_mounted)?;
             Some(system.f_blocks.saturating_mul(system.f_frsize))
         };
-        tokio::task::spawn_blocking(size).await.ok()?
+        boxed::spawn_blocking(size).await.ok()?
     }
 }
 

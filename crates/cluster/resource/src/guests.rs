@@ -58,6 +58,7 @@ impl Host {
     /// # Errors
     /// It has no such connector, its QEMU does not answer, or somebody else has what only one can have
     /// ([`Trouble::InUse`]).
+    #[boxed::future]
     pub async fn connect(&self, place: &Place, to: Connector) -> Result<UnixStream, Trouble> {
         let record = self.machine(place)?;
         let guest = guest(&record.orders)?;
@@ -89,6 +90,7 @@ impl Host {
     }
 
     /// Whether a virtual machine is being copied to another node, or stands still for that, and can be [kept](Self::keep).
+    #[boxed::future]
     pub async fn leaves(&self, place: &Place) -> bool {
         let host = &self.0;
         let record = host.records.get(place).filter(|record| record.runs);
@@ -110,6 +112,7 @@ impl Host {
     ///
     /// # Errors
     /// Its memory is not kept. It runs on, and can be shut down.
+    #[boxed::future]
     pub async fn rest(&self, place: &Place, kind: &Kind, moves: bool) -> Result<(), Trouble> {
         let record = self.0.records.get(place);
         match record.filter(|record| record.runs && record.orders.kind == *kind) {
@@ -132,6 +135,7 @@ impl Host {
     ///
     /// # Errors
     /// Its agent does not do that.
+    #[boxed::future]
     pub async fn after_move(
         &self,
         place: &Place,

@@ -222,6 +222,7 @@ impl Host {
     ///
     /// # Errors
     /// It did not start, or not in time. Parts of it may be there, until it is stopped.
+    #[boxed::future]
     pub async fn start(&self, orders: Orders) -> Result<(), Trouble> {
         self.0.records.begin(&orders)?;
         let bound = orders.patience;
@@ -251,6 +252,7 @@ impl Host {
     ///
     /// # Errors
     /// It did not end, or not in time, and runs or has ended in part.
+    #[boxed::future]
     pub async fn stop(&self, place: &Place) -> Result<(), Trouble> {
         let Some(record) = self.0.records.get(place) else {
             return Ok(());
@@ -266,6 +268,7 @@ impl Host {
     ///
     /// # Errors
     /// Something of it cannot be ended, and may still run.
+    #[boxed::future]
     pub async fn kill(&self, place: &Place) -> Result<(), Trouble> {
         let Some(record) = self.0.records.get(place) else {
             return Ok(());
@@ -279,6 +282,7 @@ impl Host {
     ///
     /// # Errors
     /// It does not.
+    #[boxed::future]
     pub async fn look(&self, place: &Place, thorough: bool) -> Result<(), Trouble> {
         let record = self.0.records.get(place);
         let record = record.ok_or_else(|| Trouble::Gone {
@@ -306,6 +310,7 @@ impl Host {
 
     /// The next place whose process has ended without being stopped. It is to be looked at. One caller at a
     /// time; may be dropped.
+    #[boxed::future]
     pub async fn next_ended(&self) -> Place {
         self.0.ended.next().await
     }

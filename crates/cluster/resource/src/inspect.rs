@@ -10,6 +10,7 @@ use crate::{Host, Trouble, limits, log};
 
 impl Host {
     /// The last lines that a resource wrote on this host in this boot, also after it has stopped.
+    #[boxed::future]
     pub async fn output(&self, role: &str, resource: &str, kind: &Kind) -> Vec<String> {
         let text = match kind {
             Kind::Unit { unit } => {

@@ -189,7 +189,7 @@ async fn find(disk: &Path, format: Option<&str>) -> Result<(PathBuf, String), Tr
             false => Ok(seen),
         }
     };
-    let seen = tokio::task::spawn_blocking(look).await;
+    let seen = boxed::spawn_blocking(look).await;
     let seen = seen.map_err(|error| Trouble::Senseless(error.to_string()))?;
     let seen = seen.map_err(|error| Trouble::Tool {
         tool: "reading the disk".to_owned(),

@@ -60,6 +60,7 @@ impl Host {
     ///
     /// # Errors
     /// Why it cannot come here.
+    #[boxed::future]
     pub async fn expect(
         &self,
         disks: Vec<Orders>,
@@ -152,6 +153,7 @@ impl Host {
     ///
     /// # Errors
     /// Its QEMU does not do that.
+    #[boxed::future]
     pub async fn keep(&self, place: &Place) -> Result<(), Trouble> {
         let record = self.machine(place)?;
         if !record.runs {
@@ -191,6 +193,7 @@ impl Host {
     ///
     /// # Errors
     /// It does not come.
+    #[boxed::future]
     pub async fn await_arrival(&self, place: &Place, comes: bool) -> Result<(), Trouble> {
         let mut arrived = false;
         for record in self.0.records.of_role(place) {
@@ -236,6 +239,7 @@ impl Host {
     ///
     /// # Errors
     /// It does not follow any more.
+    #[boxed::future]
     pub async fn followed(&self, place: &Place) -> Result<(), Trouble> {
         let host = &self.0;
         let Some(record) = host.records.get(place).filter(|record| record.runs) else {
@@ -252,6 +256,7 @@ impl Host {
 
     /// Sees that the rest of its memory comes to a guest that runs here already, until all is there. One whose memory does not
     /// come any more can never go on: it is ended, and told as any other that [has](Self::next_ended).
+    #[boxed::future]
     pub async fn gather(&self, place: &Place) {
         let host = &self.0;
         let Some(qemu) = host.family(place).first() else {

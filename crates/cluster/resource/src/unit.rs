@@ -96,6 +96,7 @@ impl Unit<'_> {
 }
 
 /// Whether systemd is shutting the host down or restarting it.
+#[boxed::future]
 pub async fn is_host_stopping() -> bool {
     let Ok(systemctl) = Tool::new("systemctl", "systemd") else {
         return false;

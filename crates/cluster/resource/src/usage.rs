@@ -40,6 +40,7 @@ pub struct VmUsage {
 
 impl Host {
     /// Measures all running VMs. A VM whose QEMU does not respond within `limit` is left out.
+    #[boxed::future]
     pub async fn vm_usage(&self, limit: Duration) -> Vec<VmUsage> {
         let records = self.0.records.all();
         let interfaces = procfs::net::dev_status().unwrap_or_default();

@@ -111,6 +111,7 @@ impl Performer {
     ///
     /// # Errors
     /// [`Trouble`]: what was asked for is not done, or not wholly.
+    #[boxed::future]
     pub async fn perform(&self, request: Request) -> Result<Answer, Trouble> {
         self.stay();
         let bound = limits::REQUEST_TIME;
@@ -177,7 +178,7 @@ impl Performer {
         let until = Instant::now() + limits::LEASE;
         let before = self.0.begun.lock().until.replace(until);
         if before.is_none() {
-            tokio::spawn(self.clone().watch());
+            boxed::spawn(self.clone().watch());
         }
     }
 
@@ -263,9 +264,7 @@ fn within(what: &'static str, count: usize, max: usize) -> Result<(), Trouble> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Trouble> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(Trouble::failed)
+    boxed::spawn_blocking(work).await.map_err(Trouble::failed)
 }
 
 /// Microseconds since 1970.

@@ -70,6 +70,7 @@ impl Finder {
     ///
     /// # Errors
     /// [`FindError`].
+    #[boxed::future]
     pub async fn targets(
         &self,
         name: &str,
@@ -90,6 +91,7 @@ impl Finder {
     ///
     /// # Errors
     /// [`FindError`].
+    #[boxed::future]
     pub async fn luns(
         &self,
         name: &str,

@@ -138,6 +138,7 @@ impl Claimed {
     ///
     /// # Errors
     /// Why there is none; nothing of it is left then.
+    #[boxed::future]
     pub async fn raise(&self) -> Result<PathBuf, Refusal> {
         let raises = async {
             self.process.say(&Word::Go).await?;
@@ -178,6 +179,7 @@ impl Seen {
     ///
     /// # Errors
     /// Who or what is in the way; nothing of it is left then.
+    #[boxed::future]
     pub async fn claim(self, within: Duration) -> Result<PathBuf, Refusal> {
         let claims = async {
             self.process.say(&Word::Go).await?;
@@ -213,6 +215,7 @@ impl Temporary {
     ///
     /// # Errors
     /// Writes may have been lost since the disk was attached.
+    #[boxed::future]
     pub async fn finish(self) -> Result<(), Refusal> {
         let finishes = async {
             self.process.say(&Word::Finish).await?;
@@ -261,6 +264,7 @@ impl Owned {
     ///
     /// # Errors
     /// Who or what is in the way.
+    #[boxed::future]
     pub async fn claim(
         &self,
         claim: &Claim,
@@ -287,6 +291,7 @@ impl Owned {
     ///
     /// # Errors
     /// Who or what is in the way.
+    #[boxed::future]
     pub async fn see(
         &self,
         claim: &Claim,
@@ -313,6 +318,7 @@ impl Owned {
     ///
     /// # Errors
     /// The SAN is unreachable, or another host has the disk.
+    #[boxed::future]
     pub async fn attach_temporary(
         &self,
         claim: &Claim,
@@ -361,17 +367,19 @@ impl Owned {
     }
 
     /// What uses the disk's block device, if anything does. May wait for a device that nobody serves.
+    #[boxed::future]
     pub async fn user(&self) -> Option<String> {
         let directory = self.directory.clone();
-        tokio::task::spawn_blocking(move || remains::used(&directory))
+        boxed::spawn_blocking(move || remains::used(&directory))
             .await
             .ok()?
     }
 
     /// Whether the disk has no working path at the moment, so that its I/O waits.
+    #[boxed::future]
     pub async fn is_waiting(&self) -> bool {
         let directory = self.directory.clone();
-        let status = tokio::task::spawn_blocking(move || control::ask(&directory, Verb::Status));
+        let status = boxed::spawn_blocking(move || control::ask(&directory, Verb::Status));
         matches!(status.await, Ok(Ok(status)) if status.state == State::WaitingForPaths)
     }
 
@@ -379,6 +387,7 @@ impl Owned {
     ///
     /// # Errors
     /// Why it cannot.
+    #[boxed::future]
     pub async fn look(&self, epoch: u64) -> Result<PathBuf, Refusal> {
         let disk = self.clone();
         blocking(move || {
@@ -409,6 +418,7 @@ impl Owned {
     ///
     /// # Errors
     /// It is in use, or does not end: it is as it was.
+    #[boxed::future]
     pub async fn give_back(&self, epoch: u64) -> Result<(), Refusal> {
         self.of(epoch, |disk| {
             if disk.is_served() {
@@ -432,6 +442,7 @@ impl Owned {
     ///
     /// # Errors
     /// Its process cannot be ended.
+    #[boxed::future]
     pub async fn drop_now(&self, epoch: u64) -> Result<(), Refusal> {
         let drops = |disk: &Self| disk.end(limits::GONE_TIME_MAX).map(drop);
         self.of(epoch, drops).await
@@ -558,7 +569,7 @@ impl Owned {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
 ) -> Result<T, Refusal> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = boxed::spawn_blocking(work).await;
     done.unwrap_or_else(|error| {
         Err(failed(
             format!("internal error: a background task failed: {error}"),

@@ -207,6 +207,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// [`OrderError`].
+    #[boxed::future]
     pub async fn online(&self, id: &str) -> Result<Status, OrderError> {
         self.order(id, Order::Online).await
     }
@@ -215,6 +216,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// [`OrderError`]: somebody uses it.
+    #[boxed::future]
     pub async fn offline(&self, id: &str) -> Result<Status, OrderError> {
         self.order(id, Order::Offline).await
     }
@@ -223,6 +225,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// [`OrderError`].
+    #[boxed::future]
     pub async fn rescan(&self, id: &str) -> Result<Status, OrderError> {
         self.order(id, Order::Rescan).await
     }
@@ -231,6 +234,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// [`OrderError`].
+    #[boxed::future]
     pub async fn reservations(&self, id: &str) -> Result<Status, OrderError> {
         self.order(id, Order::Reservations).await
     }

@@ -41,6 +41,7 @@ pub fn system() -> impl Iterator<Item = (&'static str, impl Future<Output = Coll
 }
 
 /// The last lines of a file.
+#[boxed::future]
 pub async fn tail(path: PathBuf, lines: u32) -> Collected {
     let mut command = tool(&format!("tail -n {lines} --"));
     command.arg(path);
@@ -48,6 +49,7 @@ pub async fn tail(path: PathBuf, lines: u32) -> Collected {
 }
 
 /// The report of `sanctum doctor`, without the write test. The calling program must be `sanctum`.
+#[boxed::future]
 pub async fn report(role: String, data_dir: PathBuf) -> Collected {
     let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
     command.args(["doctor", "--all", "--disk-test=off", "--role", &role]);

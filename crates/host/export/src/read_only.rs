@@ -8,7 +8,7 @@ use ring::{Buffer, SharedBuffer};
 use tokio::sync::Semaphore;
 
 use crate::nbd::contexts::runs;
-use crate::{Extent, Shape, Volume, VolumeError, limits};
+use crate::{Extent, Shape, Volume, VolumeError, limits, nbd};
 
 /// Data that never changes. Offsets and lengths are multiples of 512 bytes.
 pub trait Image: Send + Sync + 'static {
@@ -35,15 +35,28 @@ pub trait Image: Send + Sync + 'static {
 }
 
 /// Presents an [`Image`] as a volume. Reads run on Tokio's blocking threads.
-#[derive(Debug)]
-pub struct ReadOnly<I> {
-    image: Arc<I>,
+pub struct ReadOnly {
+    image: Arc<dyn Image>,
     threads: Arc<Semaphore>,
 }
 
-impl<I: Image> ReadOnly<I> {
+impl std::fmt::Debug for ReadOnly {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReadOnly").finish_non_exhaustive()
+    }
+}
+
+impl nbd::Server<ReadOnly> {
+    /// The same as [`Self::serve`], but compiled and optimized in this crate instead of the caller's.
+    #[boxed::future]
+    pub async fn serve_image(self) -> Result<(), nbd::ServeError> {
+        self.serve().await
+    }
+}
+
+impl ReadOnly {
     /// Wraps an image.
-    pub fn new(image: I) -> Self {
+    pub fn new(image: impl Image) -> Self {
         Self {
             image: Arc::new(image),
             threads: Arc::new(Semaphore::new(limits::IMAGE_READS_MAX)),
@@ -52,13 +65,13 @@ impl<I: Image> ReadOnly<I> {
 
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&I) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&dyn Image) -> io::Result<T> + Send + 'static,
     ) -> Result<T, VolumeError> {
         let permit = Arc::clone(&self.threads).acquire_owned().await;
         let image = Arc::clone(&self.image);
-        let done = tokio::task::spawn_blocking(move || {
+        let done = boxed::spawn_blocking(move || {
             let _permit = permit;
-            work(&image)
+            work(&*image)
         });
         done.await
             .map_err(|_| VolumeError::Failed)?
@@ -69,7 +82,7 @@ impl<I: Image> ReadOnly<I> {
     }
 }
 
-impl<I: Image> Volume for ReadOnly<I> {
+impl Volume for ReadOnly {
     fn shape(&self) -> Shape {
         Shape {
             size: self.image.size(),
@@ -84,7 +97,7 @@ impl<I: Image> Volume for ReadOnly<I> {
     }
 
     async fn read(&self, offset: u64, len: u32) -> Result<Buffer, VolumeError> {
-        let read = move |image: &I| {
+        let read = move |image: &dyn Image| {
             let mut buffer = Buffer::zeroed(len as usize);
             image.read_at(offset, &mut buffer).map(|()| buffer)
         };

@@ -234,6 +234,7 @@ fn listed(users: &[User]) -> impl fmt::Display {
 ///
 /// # Errors
 /// Why not.
+#[boxed::future]
 pub async fn probe() -> Result<Features, Missing> {
     control::Control::open()?.features().await
 }

@@ -276,6 +276,7 @@ impl Initiator {
     ///
     /// # Errors
     /// [`DiscoverError`].
+    #[boxed::future]
     pub async fn discover(&self, what: &Discovery) -> Result<Vec<Found>, DiscoverError> {
         match targets_of(what, what.chap.as_ref()).await {
             // A portal that tells everybody does not prove itself to anybody.
@@ -292,6 +293,7 @@ impl Initiator {
     ///
     /// # Errors
     /// [`AttachError`].
+    #[boxed::future]
     pub async fn report_luns(&self, login: &Login) -> Result<Vec<LunFound>, AttachError> {
         let (portal, mut session) = reach(login).await?;
         let found = within(portal, luns(&mut session)).await?;
@@ -350,6 +352,7 @@ async fn targets_of(what: &Discovery, chap: Option<&Chap>) -> Result<Vec<Found>,
 ///
 /// # Errors
 /// [`AttachError`].
+#[boxed::future]
 pub async fn registrants(login: &Login, lun: u16) -> Result<Vec<Registrant>, AttachError> {
     let (portal, mut session) = reach(login).await?;
     let told = within(portal, reserved(&mut session, scsi::sam_lun(lun))).await?;

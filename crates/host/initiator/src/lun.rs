@@ -348,6 +348,7 @@ impl Lun {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn rescan(&self) -> Result<Arc<Facts>, OpError> {
         match self.submit(Operation::Rescan, 0).await? {
             Answer::Facts(facts) => Ok(facts),
@@ -394,6 +395,7 @@ impl Lun {
     /// Ends it at once, for all clones: what waits or is in flight fails, and connections are cut without
     /// sending what is left. What the target has got already may still be carried out, until another host
     /// preempts us. For a host that has lost the right to write and does not wait for anything.
+    #[boxed::future]
     pub async fn give_up(&self) {
         let mut events = self.events();
         self.fence(Fence::GivenUp);
@@ -406,6 +408,7 @@ impl Lun {
     ///
     /// # Errors
     /// [`OpError::Unreachable`] where no path could do so within [`limits::ABORT_TIMEOUT`].
+    #[boxed::future]
     pub async fn reset(&self) -> Result<(), OpError> {
         let mut events = self.events();
         let id = self.0.shared.id;
@@ -442,6 +445,7 @@ impl Lun {
     /// lost on the way can happen any more, and logs out: then another host may have the unit. Dropping
     /// the future, or a bound that the caller puts around it, cuts the sessions once the last clone is
     /// dropped, and says nothing of what was lost.
+    #[boxed::future]
     pub async fn detach(self) {
         let mut events = self.events();
         let id = self.0.shared.id;

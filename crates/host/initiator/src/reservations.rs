@@ -66,6 +66,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn read_keys(&self) -> Result<client::Keys, OpError> {
         client::keys(&self.report(ReadAction::Keys).await?).map_err(bad)
     }
@@ -74,6 +75,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn read_reservation(&self) -> Result<client::Holder, OpError> {
         client::reservation(&self.report(ReadAction::Reservation).await?).map_err(bad)
     }
@@ -82,6 +84,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`]; [`OpError::Refused`] where the unit does not tell.
+    #[boxed::future]
     pub async fn read_full_status(&self) -> Result<Status, OpError> {
         let answer = self.report(ReadAction::FullStatus).await?;
         let (generation, registrants) = client::full_status(&answer).map_err(bad)?;
@@ -95,6 +98,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`]; [`OpError::Refused`] where the unit does no persistent reservations.
+    #[boxed::future]
     pub async fn registrants(&self) -> Result<Vec<Registrant>, OpError> {
         match self.read_full_status().await {
             Err(OpError::Refused { .. }) => {
@@ -110,6 +114,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn capabilities(&self) -> Result<client::Capabilities, OpError> {
         client::report_capabilities(&self.report(ReadAction::Capabilities).await?).map_err(bad)
     }
@@ -122,6 +127,7 @@ impl<'a> Reservations<'a> {
     /// # Errors
     /// [`OpError::Conflict`] where a path is registered under another key. Paths that were done
     /// before stay done.
+    #[boxed::future]
     pub async fn register(&self, old: Key, new: Key, aptpl: bool) -> Result<(), OpError> {
         self.register_all(OutAction::Register, old, new, aptpl)
             .await
@@ -132,6 +138,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn register_and_ignore(&self, new: Key, aptpl: bool) -> Result<(), OpError> {
         self.register_all(OutAction::RegisterAndIgnore, Key::ZERO, new, aptpl)
             .await
@@ -209,6 +216,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`]: the first one; the other paths were tried.
+    #[boxed::future]
     pub async fn withdraw(&self, key: Key) -> Result<(), OpError> {
         let paths = self.logged_in().await?;
         let gives_back = async {
@@ -360,6 +368,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError::Conflict`] where another holds a reservation.
+    #[boxed::future]
     pub async fn reserve(&self, key: Key, kind: Type) -> Result<(), OpError> {
         let out = self.plain(OutAction::Reserve, Some(kind), key, Key::ZERO);
         let result = self.out(out).await;
@@ -399,6 +408,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn release(&self, key: Key, kind: Type) -> Result<(), OpError> {
         let mut out = self.plain(OutAction::Release, Some(kind), key, Key::ZERO);
         for _ in 0..limits::TRIES_MAX {
@@ -430,6 +440,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError`].
+    #[boxed::future]
     pub async fn clear(&self, key: Key) -> Result<(), OpError> {
         let out = self.plain(OutAction::Clear, None, key, Key::ZERO);
         let clears = async {
@@ -452,6 +463,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError::Conflict`] where nobody is registered with that key, or we are not.
+    #[boxed::future]
     pub async fn preempt(&self, key: Key, victim: Key, kind: Type) -> Result<(), OpError> {
         self.preempt_by(OutAction::Preempt, key, victim, kind).await
     }
@@ -460,6 +472,7 @@ impl<'a> Reservations<'a> {
     ///
     /// # Errors
     /// [`OpError::Conflict`] where nobody is registered with that key, or we are not.
+    #[boxed::future]
     pub async fn preempt_and_abort(
         &self,
         key: Key,

@@ -158,6 +158,7 @@ impl Initiator {
     ///
     /// # Errors
     /// [`AttachError`]; nothing stays behind then.
+    #[boxed::future]
     pub async fn attach(&self, wish: Attach) -> Result<Lun, AttachError> {
         check(&wish)?;
         let (first_wait, paths) = (wish.first_wait, wish.login.portals.len());

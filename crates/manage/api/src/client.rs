@@ -260,15 +260,18 @@ impl Client {
         &self,
         request: RequestBuilder,
     ) -> Result<A, ClientError> {
-        let response = request.send().await.map_err(|error| self.failure(error))?;
-        self.answered(response).await
+        let body = self.exchange(request).await?;
+        serde_json::from_slice(&body).map_err(|error| self.broken(error))
     }
 
-    /// What the service has answered.
-    async fn answered<A: DeserializeOwned>(
-        &self,
-        mut response: reqwest::Response,
-    ) -> Result<A, ClientError> {
+    #[boxed::future]
+    async fn exchange(&self, request: RequestBuilder) -> Result<Vec<u8>, ClientError> {
+        let response = request.send().await.map_err(|error| self.failure(error))?;
+        self.json_body(response).await
+    }
+
+    /// The JSON text of a successful response.
+    async fn json_body(&self, mut response: reqwest::Response) -> Result<Vec<u8>, ClientError> {
         let status = response.status();
         let mut answer = Vec::new();
         while let Some(chunk) = response
@@ -282,12 +285,11 @@ impl Client {
             answer.extend_from_slice(&chunk);
         }
         if status.is_success() {
-            let answer = if answer.is_empty() {
-                b"null".as_slice()
+            return Ok(if answer.is_empty() {
+                b"null".to_vec()
             } else {
-                &answer
-            };
-            return serde_json::from_slice(answer).map_err(|error| self.broken(error));
+                answer
+            });
         }
         Err(ClientError::Problem(
             serde_json::from_slice(&answer).unwrap_or_else(|_| {

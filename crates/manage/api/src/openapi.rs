@@ -389,8 +389,8 @@ mod tests {
 
     #[test]
     fn the_document_is_up_to_date() {
-        let kept = include_str!("../../../../docs/openapi.json");
-        let kept: Value = serde_json::from_str(kept).unwrap();
+        let kept = std::fs::read_to_string("../../../docs/openapi.json").unwrap();
+        let kept: Value = serde_json::from_str(&kept).unwrap();
         assert!(
             kept == document(),
             "docs/openapi.json is out of date; run `cargo xtask fix`"

@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn the_table_in_the_documents_is_this_table() {
-        let page = include_str!("../../../../docs/reference/api-errors.md");
+        let page = std::fs::read_to_string("../../../docs/reference/api-errors.md").unwrap();
         let rows: Vec<(String, u16)> = page
             .lines()
             .filter_map(|line| {

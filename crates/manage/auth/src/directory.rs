@@ -51,6 +51,7 @@ pub const UNREADABLE: &str =
 
 impl Directory {
     /// Checks the settings against a server, and looks up the groups.
+    #[boxed::future]
     pub async fn configure(
         settings: DirectorySettings,
         bind_password: Secret,
@@ -90,6 +91,7 @@ impl Directory {
     }
 
     /// Tests every server, and the access of a user.
+    #[boxed::future]
     pub async fn test(&self, user: Option<&str>) -> Result<DirectoryTested, Problem> {
         let mut tested = DirectoryTested {
             servers: self.settings.servers.clone(),
@@ -135,6 +137,7 @@ impl Directory {
     }
 
     /// The current access of users, by their identifiers.
+    #[boxed::future]
     pub async fn recheck(&self, ids: &[String]) -> Result<Vec<Verdict>, Problem> {
         let mut connection = in_time(Connection::open(self)).await?;
         // A service account that can no longer read the directory must not look like deleted users.

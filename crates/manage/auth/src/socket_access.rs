@@ -50,6 +50,7 @@ impl SocketAccess {
 
     /// Who a peer is, and whether they may come in. Asked for each request: a connection that stays
     /// open does not keep a right that was taken away.
+    #[boxed::future]
     pub async fn caller(&self, peer: Peer) -> Caller {
         let group = self.group();
         let look = move || peer.caller(group);

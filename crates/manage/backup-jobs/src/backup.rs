@@ -48,6 +48,7 @@ pub struct VmDisk {
 
 impl Job {
     /// Backs up the disks of a VM as one [set](sets). The first failure ends the job.
+    #[boxed::future]
     pub async fn back_up_vm(
         &self,
         service: &Service,
@@ -88,6 +89,7 @@ impl Job {
     }
 
     /// Backs up the devices from one point in time. If one device fails, the others are still backed up.
+    #[boxed::future]
     pub async fn back_up(
         &self,
         service: &Service,

@@ -12,6 +12,7 @@ use crate::worker::unexpected;
 
 impl Job {
     /// Verifies the repository and records the result.
+    #[boxed::future]
     pub async fn verify(&self, request: VerifyBackups) -> Result<(), Problem> {
         let result = self.check(request).await;
         let error = match &result {
@@ -77,6 +78,7 @@ impl Job {
     }
 
     /// Deletes these backups and frees unused space.
+    #[boxed::future]
     pub async fn prune(&self, backups: &[BackupInfo]) -> Result<(), Problem> {
         let forget = backups.iter().map(|backup| backup.id.clone()).collect();
         let outcome = self.worker.run(Operation::Prune { forget }).await;

@@ -85,6 +85,7 @@ impl Jobs {
     }
 
     /// Opens the repository, or initializes it if the destination is empty. Returns whether it was initialized.
+    #[boxed::future]
     pub async fn create(&self, admin: &Admin, new: &NewRepository) -> Result<bool, Problem> {
         if let Location::Directory(path) = new.settings.destination() {
             let path = path.to_owned();
@@ -107,12 +108,14 @@ impl Jobs {
     }
 
     /// Drops the key and the last results of a repository that was removed or initialized again.
+    #[boxed::future]
     pub async fn forget(&self, admin: &Admin, name: &str) {
         self.drop_unused_queues(admin);
         self.results.forget(admin, name).await;
     }
 
     /// The backups in a repository, oldest first.
+    #[boxed::future]
     pub async fn list(&self, admin: &Admin, name: &str) -> Result<Vec<BackupInfo>, Problem> {
         let worker = self.worker(admin, name)?;
         let listed = self.query(&worker, Operation::List).await;
@@ -127,6 +130,7 @@ impl Jobs {
     }
 
     /// Waits until the earlier jobs of the repository have ended, or the task is canceled.
+    #[boxed::future]
     pub async fn begin(
         &self,
         admin: &Admin,
@@ -223,6 +227,7 @@ impl Jobs {
 
 impl Job {
     /// The backups in the repository, oldest first.
+    #[boxed::future]
     pub async fn list(&self) -> Result<Vec<BackupInfo>, Problem> {
         catalog::listed(self.name(), self.worker.run(Operation::List).await?)
     }

@@ -35,6 +35,7 @@ pub struct Restore {
 
 impl Job {
     /// Finds the backup, and derives the new device from its manifest.
+    #[boxed::future]
     pub async fn plan_restore(&self, request: RestoreBackup) -> Result<Restore, Problem> {
         let backups = self.list().await?;
         let current = self.admin.current()?;
@@ -174,6 +175,7 @@ impl Job {
     }
 
     /// Puts the VM definition of a backup into the task's report.
+    #[boxed::future]
     pub async fn report_definition(&self, backup: &BackupInfo) -> Result<(), Problem> {
         let definition = self.details(backup).await?.snapshot.vm_definition;
         self.task.report(|report| report.vm_definition = definition);
@@ -195,6 +197,7 @@ impl Job {
     }
 
     /// Writes the image. It exists only if this succeeds. Returns `None` for an RBD image.
+    #[boxed::future]
     pub async fn restore(&self, restore: &Restore) -> Result<Option<FileId>, Problem> {
         let (path, size, id) = (
             restore.path.clone(),

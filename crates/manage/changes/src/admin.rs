@@ -183,6 +183,10 @@ impl<T> Changed<T> {
     }
 }
 
+/// Boxed, so that the transaction is compiled for each result type, not for each caller.
+type Edit<T> = Box<dyn FnOnce(&mut Document) -> Result<(T, NewSecrets), Problem> + Send>;
+type Changing<'a, T> = boxed::BoxFuture<'a, Result<Changed<T>, Problem>>;
+
 /// Something done that is no change of the settings, for its event.
 #[derive(Clone, Debug)]
 pub struct AuditEntry {
@@ -330,57 +334,62 @@ impl Admin {
     }
 
     /// Edits the document and makes the result be in force.
-    pub async fn edit<T: Send + 'static>(
+    pub fn edit<T: Send + 'static>(
         &self,
         by: By,
         what: String,
         edit: impl FnOnce(&mut Document) -> Result<T, Problem> + Send + 'static,
-    ) -> Result<Changed<T>, Problem> {
+    ) -> Changing<'_, T> {
         self.edit_with_secrets(by, what, |document| Ok((edit(document)?, Vec::new())))
-            .await
     }
 
     /// As [`Admin::edit`], with secrets that come with it.
-    pub async fn edit_with_secrets<T: Send + 'static>(
+    pub fn edit_with_secrets<T: Send + 'static>(
         &self,
         by: By,
         what: String,
         edit: impl FnOnce(&mut Document) -> Result<(T, NewSecrets), Problem> + Send + 'static,
+    ) -> Changing<'_, T> {
+        Box::pin(self.queue_edit(by, what, Box::new(edit)))
+    }
+
+    async fn queue_edit<T: Send + 'static>(
+        &self,
+        by: By,
+        what: String,
+        edit: Edit<T>,
     ) -> Result<Changed<T>, Problem> {
-        let changed = self.alone(move |admin| async move {
-            Box::pin(admin.edit_all_alone(&by, &what, edit)).await
-        });
+        let changed =
+            self.alone(move |admin| async move { admin.edit_all_alone(&by, &what, edit).await });
         changed.await?.settled()
     }
 
     /// As [`Admin::edit`], for work that runs within [`Admin::alone`] already, and that goes on
     /// where the change is overdue.
-    pub async fn edit_alone<T: Send + 'static>(
-        &self,
-        by: &By,
-        what: &str,
+    pub fn edit_alone<'a, T: Send + 'static>(
+        &'a self,
+        by: &'a By,
+        what: &'a str,
         edit: impl FnOnce(&mut Document) -> Result<T, Problem> + Send + 'static,
-    ) -> Result<Changed<T>, Problem> {
-        let edit = |document: &mut Document| Ok((edit(document)?, Vec::new()));
-        self.edit_all_alone(by, what, edit).await
+    ) -> Changing<'a, T> {
+        self.edit_all_alone(by, what, |document| Ok((edit(document)?, Vec::new())))
     }
 
     /// As [`Admin::edit_with_secrets`], likewise.
-    pub async fn edit_all_alone<T: Send + 'static>(
-        &self,
-        by: &By,
-        what: &str,
+    pub fn edit_all_alone<'a, T: Send + 'static>(
+        &'a self,
+        by: &'a By,
+        what: &'a str,
         edit: impl FnOnce(&mut Document) -> Result<(T, NewSecrets), Problem> + Send + 'static,
-    ) -> Result<Changed<T>, Problem> {
-        self.with_shared(Box::pin(self.edit_current(by, what, edit)))
-            .await
+    ) -> Changing<'a, T> {
+        Box::pin(self.with_shared(Box::pin(self.edit_current(by, what, Box::new(edit)))))
     }
 
     async fn edit_current<T: Send + 'static>(
         &self,
         by: &By,
         what: &str,
-        edit: impl FnOnce(&mut Document) -> Result<(T, NewSecrets), Problem> + Send + 'static,
+        edit: Edit<T>,
     ) -> Result<Changed<T>, Problem> {
         self.expected(by)?;
         // Looks at files, and at every line of the document.
@@ -397,7 +406,7 @@ impl Admin {
         for problem in &mut plan.checks {
             (problem.line, problem.column) = (0, 0);
         }
-        let changed = Box::pin(self.change(by, what, plan, secrets)).await?;
+        let changed = self.change(by, what, plan, secrets).await?;
         Ok(changed.with(value))
     }
 
@@ -412,7 +421,7 @@ impl Admin {
             let change = async {
                 admin.expected(&by)?;
                 let (plan, secrets) = admin.look(plan).await?;
-                Box::pin(admin.change(&by, &what, plan, secrets)).await
+                admin.change(&by, &what, plan, secrets).await
             };
             admin.with_shared(Box::pin(change)).await
         });

@@ -54,13 +54,14 @@ pub fn find(document: &Document) -> Vec<Draft> {
 }
 
 /// Records an event for each served image whose path no longer leads to the open file. Never returns.
+#[boxed::future]
 pub async fn watch_images(admin: Admin) {
     // A change of the settings can cause one mismatch, so the second in a row is reported.
     let mut seen: HashMap<String, u64> = HashMap::new();
     loop {
         tokio::time::sleep(limits::IMAGE_CHECK_INTERVAL).await;
         let mut open = open_files(&admin);
-        let replaced = tokio::task::spawn_blocking(move || {
+        let replaced = boxed::spawn_blocking(move || {
             open.retain(|(device, file)| provision::is_replaced(&device.backing, *file));
             open
         });

@@ -1,8 +1,7 @@
-//! The web console's files, built into the binary: who has the service has the console of the same version.
+//! Looks up the web console's files. Each binary embeds them (see `embed`) and passes them on as [`Assets`].
 //!
-//! The sources are in `console/`. `cargo xtask` builds them, and so does this crate's build script for a release build.
-//! A binary built without Node.js has no console ([`is_there`], [`NOT_BUILT`]) and works otherwise. A development build
-//! reads the files from the checkout on each request.
+//! The sources are in `console/`. A binary built without Node.js has no console ([`Assets::is_built`], [`NOT_BUILT`])
+//! and works otherwise. A development build reads the files from the checkout on each request.
 
 #![forbid(unsafe_code)]
 
@@ -10,22 +9,12 @@ use std::borrow::Cow;
 
 use rust_embed::EmbeddedFile;
 
-// Declares `Built`, the files that the build script chose.
-include!(concat!(env!("OUT_DIR"), "/built.rs"));
-
 /// Where a package of binaries of the dev profile has them. Optimized ones hold them and look nowhere.
 #[cfg(debug_assertions)]
 #[derive(rust_embed::Embed)]
 #[folder = "/usr/share/sanctum/console"]
 #[allow_missing = true]
 struct Installed;
-
-fn find(name: &str) -> Option<EmbeddedFile> {
-    let found = Built::get(name);
-    #[cfg(debug_assertions)]
-    let found = found.or_else(|| Installed::get(name));
-    found
-}
 
 /// Plain text that a build without the console shows in its place: what is missing, and how to get it.
 pub const NOT_BUILT: &str = include_str!("not-built.txt");
@@ -46,50 +35,47 @@ pub struct File {
     pub lasting: bool,
 }
 
-/// The file of a path, packed by gzip, where that was done when the console was built.
-#[must_use]
-pub fn packed(path: &str) -> Option<File> {
-    let whole = file(path)?;
-    let name = if path == "/" { "/index.html" } else { path };
-    let content = find(format!("{name}.gz").trim_start_matches('/'))?.data;
-    Some(File { content, ..whole })
-}
+/// The console of a binary: a function that finds an embedded file by its name.
+#[derive(Clone, Copy, Debug)]
+pub struct Assets(pub fn(&str) -> Option<EmbeddedFile>);
 
-/// Whether the console was built in.
-#[must_use]
-pub fn is_there() -> bool {
-    find("index.html").is_some()
-}
+impl Assets {
+    fn find(self, name: &str) -> Option<EmbeddedFile> {
+        let found = self.0(name);
+        #[cfg(debug_assertions)]
+        let found = found.or_else(|| Installed::get(name));
+        found
+    }
 
-/// The file of a path such as `/assets/main.js`; `/` is the page itself.
-#[must_use]
-pub fn file(path: &str) -> Option<File> {
-    let name = match path.trim_start_matches('/') {
-        "" => "index.html",
-        name => name,
-    };
-    let file = find(name)?;
-    Some(File {
-        kind: file.metadata.mimetype().to_owned(),
-        content: file.data,
-        lasting: name.starts_with("assets/"),
-    })
-}
+    /// The file of a path, compressed with gzip, if the console's build compressed it.
+    #[must_use]
+    pub fn packed(self, path: &str) -> Option<File> {
+        let whole = self.file(path)?;
+        let name = if path == "/" { "/index.html" } else { path };
+        let content = self
+            .find(format!("{name}.gz").trim_start_matches('/'))?
+            .data;
+        Some(File { content, ..whole })
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Whether the console was built in.
+    #[must_use]
+    pub fn is_built(self) -> bool {
+        self.find("index.html").is_some()
+    }
 
-    #[test]
-    fn nothing_else_is_found() {
-        for path in [
-            "/../Cargo.toml",
-            "/assets/../../package.json",
-            "//etc/passwd",
-            "/none",
-        ] {
-            assert!(file(path).is_none(), "{path}");
-        }
-        assert_eq!(file("/").is_some(), is_there());
+    /// The file of a path such as `/assets/main.js`; `/` is the page itself.
+    #[must_use]
+    pub fn file(self, path: &str) -> Option<File> {
+        let name = match path.trim_start_matches('/') {
+            "" => "index.html",
+            name => name,
+        };
+        let file = self.find(name)?;
+        Some(File {
+            kind: file.metadata.mimetype().to_owned(),
+            content: file.data,
+            lasting: name.starts_with("assets/"),
+        })
     }
 }

@@ -8,12 +8,12 @@ use std::time::Instant;
 
 use api::cluster::{ClusterView, Kind, Reached};
 use api::health::{CheckScope, FileSystemSpace, HealthCheck, HealthStatus, StorageCapacity};
+use boxed::JoinSet;
 use changes::Admin;
 use cluster_ops::{ClusterHost, Error};
 use jiff::Timestamp;
 use node::member::Member;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::capacity::{self, Image, Storage};
@@ -103,6 +103,7 @@ impl Sources {
 }
 
 /// Keeps `monitor` current until the future is dropped.
+#[boxed::future]
 pub async fn follow(monitor: Arc<Monitor>, sources: Sources) {
     let (admin, trends) = (sources.admin.clone(), Arc::default());
     let mut background = JoinSet::new();

@@ -60,6 +60,7 @@ impl Monitor {
     }
 
     /// The latest evaluation, repeated first if the settings have changed since.
+    #[boxed::future]
     pub async fn current(&self, admin: &Admin) -> Result<Arc<Snapshot>, Problem> {
         let revision = admin.current()?.generation.number;
         let is_current = |last: &Option<Arc<Snapshot>>| {
@@ -102,6 +103,7 @@ impl Monitor {
     }
 
     /// The file system that would hold an image at `path`, or in the default directory.
+    #[boxed::future]
     pub async fn image_space(
         &self,
         admin: &Admin,
@@ -112,6 +114,7 @@ impl Monitor {
     }
 
     /// A warning if a new or resized thin image overcommits its file system. `None` also if the disk does not answer.
+    #[boxed::future]
     pub async fn overcommit_warning(&self, admin: &Admin, device: &Device) -> Option<String> {
         let image = Image::of(device).filter(|image| image.grows)?;
         let measured = self.measure(admin, image.path.to_owned(), Some(&device.name));

@@ -62,7 +62,7 @@ impl Probes {
             let key = (name, node.cluster().to_owned(), place.to_string());
             let probe = old.hosts.remove(&key).unwrap_or_else(|| {
                 let (sender, receiver) = watch::channel(Peer::default());
-                tokio::spawn(poll_host(trust.clone(), key.1.clone(), place, sender));
+                boxed::spawn(poll_host(trust.clone(), key.1.clone(), place, sender));
                 receiver
             });
             self.hosts.insert(key, probe);
@@ -70,7 +70,7 @@ impl Probes {
         for portal in portals.into_iter().take(limits::PORTALS_MAX) {
             let probe = old.portals.remove(&portal).unwrap_or_else(|| {
                 let (sender, receiver) = watch::channel(true);
-                tokio::spawn(async move {
+                boxed::spawn(async move {
                     while sender.send(node::reach::reaches(&[portal]).await).is_ok() {
                         sleep(limits::PORTAL_INTERVAL).await;
                     }

@@ -45,6 +45,7 @@ pub use self::view::view;
 use crate::limits;
 
 /// Records changes of health and the cluster's events in the event log, and sends alerts. Runs until it is dropped.
+#[boxed::future]
 pub async fn follow(admin: Admin, cluster: ClusterHost, monitor: Arc<Monitor>) {
     let mut engine = Engine {
         local: Checkpoints::load(&admin.data_dir().events(), admin.events()).await,

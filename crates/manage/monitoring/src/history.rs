@@ -26,6 +26,7 @@ use sample::Reading;
 pub use store::Store;
 
 /// Loads the stored history, then samples and saves until the future is dropped.
+#[boxed::future]
 pub async fn follow(store: Arc<Store>, admin: Admin, cluster: ClusterHost) {
     let (loading, directory) = (Arc::clone(&store), admin.data_dir().history());
     let _ = tasks::blocking(move || loading.load(&directory)).await;
@@ -41,6 +42,7 @@ pub async fn follow(store: Arc<Store>, admin: Admin, cluster: ClusterHost) {
 }
 
 /// Saves the latest samples when the service stops. Gives up on a disk that does not respond.
+#[boxed::future]
 pub async fn close(store: &Arc<Store>) {
     if timeout(limits::CLOSE_TIME_MAX, save(store)).await.is_err() {
         tracing::warn!("timed out saving the usage history");

@@ -42,6 +42,7 @@ struct Series {
 }
 
 /// Looks at the counters, for ever.
+#[boxed::future]
 pub async fn follow(history: Arc<History>, admin: Admin) {
     let mut steps = interval(STEP);
     steps.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -26,6 +26,7 @@ pub(crate) fn is_leader(node: &Node) -> bool {
 /// Cleans up after a task that began at the epoch `since`, so that its user finds no locks or leftovers.
 ///
 /// Returns why a deletion is still pending. The leader repeats it.
+#[boxed::future]
 pub async fn clean_up(node: &Node, since: Epoch) -> Option<String> {
     let work = Box::pin(async {
         discard_abandoned(node).await;

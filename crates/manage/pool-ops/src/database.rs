@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::limits;
 
 /// Commits a command, also during a change of the leader, and waits until this node has applied it.
+#[boxed::future]
 pub async fn ask(node: &Node, command: Command) -> Result<(), Problem> {
     let deadline = Instant::now() + limits::LEADER_WAIT;
     loop {

@@ -12,6 +12,7 @@ use crate::ids::new_id;
 use crate::san::{PendingDisk, ROUTE, call};
 
 /// Enlarges a pool disk to `size` bytes.
+#[boxed::future]
 pub async fn grow(node: &Node, disk: &str, size: u64) -> Result<(), Problem> {
     catch_up(node).await?;
     let (volume, task) = look(node, |state| {
@@ -70,6 +71,7 @@ async fn orphan(node: &Node, pool: &str, id: &str) -> Result<VolumeStatus, Probl
 }
 
 /// Makes an orphan a cluster disk, or has the SAN serve a missing disk again. Returns the disk's name.
+#[boxed::future]
 pub async fn adopt(
     node: &Node,
     pool: &str,
@@ -107,11 +109,12 @@ pub async fn adopt(
         },
     )
     .await?;
-    Box::pin(node.find_gateways(&pending.name)).await;
+    node.find_gateways(&pending.name).await;
     Ok(pending.name)
 }
 
 /// Marks an orphan for deletion.
+#[boxed::future]
 pub async fn delete_orphan(node: &Node, pool: &str, id: &str) -> Result<(), Problem> {
     let (volume, intent) = (orphan(node, pool, id).await?, new_id()?);
     let changes = [

@@ -49,6 +49,7 @@ fn known(state: &State, pool: &str) -> Vec<PoolDisk> {
 }
 
 /// A pool with its disks and orphans. If the SAN does not respond, the view has only what the cluster knows.
+#[boxed::future]
 pub async fn view(node: &Node, name: &str) -> Result<ClusterPool, Problem> {
     let pool = database::pool(node, name)?;
     let before = look(node, |state| known(state, name));
@@ -132,6 +133,7 @@ pub struct Monitor {
 
 impl Monitor {
     /// Surveys the pools and finishes abandoned operations, until the future is dropped.
+    #[boxed::future]
     pub async fn follow(&self, host: &ClusterHost) {
         // Separate loops, so that an unreachable SAN does not keep a role locked.
         tokio::join!(
@@ -153,6 +155,7 @@ impl Monitor {
     }
 
     /// Asks the SANs for all pools.
+    #[boxed::future]
     pub async fn survey(&self, node: &Node) -> Vec<ClusterPool> {
         let names = look(node, |state| Vec::from_iter(state.pools.keys().cloned()));
         let pools = Vec::from_iter(

@@ -49,6 +49,7 @@ pub struct Operation {
 
 impl Operation {
     /// Opens an intent. `what` completes the sentence "cannot …".
+    #[boxed::future]
     pub async fn begin(node: &Node, what: &str, lock: Lock) -> Result<Self, Problem> {
         let mut operation = Self {
             node: node.clone(),
@@ -120,6 +121,7 @@ impl Operation {
     }
 
     /// Creates disks on the target of `group`, and waits until they are complete.
+    #[boxed::future]
     pub async fn create(
         &mut self,
         pool: &str,
@@ -201,6 +203,7 @@ impl Operation {
     }
 
     /// Makes a created disk read-only, for the ISO library.
+    #[boxed::future]
     pub async fn make_iso(&mut self, name: &str) -> Result<(), Problem> {
         for pending in self
             .created
@@ -224,6 +227,7 @@ impl Operation {
     }
 
     /// Closes the intent, adds the created disks and applies `more`, all in one commit.
+    #[boxed::future]
     pub async fn commit(self, more: Vec<Command>) -> Result<(), Problem> {
         let mut commands = vec![PoolCommand::Commit(self.id.clone()).into()];
         commands.extend(self.created.iter().flat_map(PendingDisk::commands));
@@ -240,7 +244,7 @@ impl Operation {
         self.ask(Command::Each { commands }, is_applied).await?;
         if let Some(first) = first {
             // A gateway reports only its own portals.
-            Box::pin(self.node.find_gateways(&first.name)).await;
+            self.node.find_gateways(&first.name).await;
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ pub(crate) async fn change<T: Send + 'static>(
         quorum.await.map(drop).map_err(|_| record::no_quorum())?;
     }
     let app = app.clone();
-    let work = tokio::spawn(async move {
+    let work = boxed::spawn(async move {
         let turn = app.auth().changing.lock().await;
         match shared_node(&app) {
             None => check_standalone(&app).await?,

@@ -139,6 +139,7 @@ impl App {
     }
 
     /// Watches the cluster's pools until the future is dropped.
+    #[boxed::future]
     pub async fn follow_pools(self) {
         Box::pin(self.pool_monitor().follow(self.cluster())).await;
     }

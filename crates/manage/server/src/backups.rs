@@ -31,7 +31,7 @@ pub(crate) fn start(
     app.expected(&by)?;
     backup_jobs::repository(&app, &repository)?;
     let (running, task) = app.tasks().begin(what.clone(), 0)?;
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let running = Arc::new(running);
         let mut result = match app.backups().begin(&app, &by, &repository, &running).await {
             Ok(job) => work(job).await,

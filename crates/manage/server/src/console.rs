@@ -1,17 +1,18 @@
 //! Serves the files of the web console.
 
 use axum::Router;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::routing::get;
+use console_assets::Assets;
 
 /// Files alone; they are the same for everybody.
-pub(crate) fn router() -> Router {
-    Router::new().fallback(get(answer))
+pub(crate) fn router(assets: Assets) -> Router {
+    Router::new().fallback(get(answer)).with_state(assets)
 }
 
-async fn answer(request: Request) -> Response {
+async fn answer(State(assets): State<Assets>, request: Request) -> Response {
     let path = request.uri().path();
     let headers = [
         (header::CONTENT_SECURITY_POLICY, console_assets::POLICY),
@@ -22,12 +23,12 @@ async fn answer(request: Request) -> Response {
     let takes_gzip = accepted
         .and_then(|accepted| accepted.to_str().ok())
         .is_some_and(|accepted| accepted.contains("gzip"));
-    let packed = console_assets::packed(path).filter(|_| takes_gzip);
+    let packed = assets.packed(path).filter(|_| takes_gzip);
     let encoding = packed
         .is_some()
         .then_some((header::CONTENT_ENCODING, "gzip"));
-    let Some(file) = packed.or_else(|| console_assets::file(path)) else {
-        let text = if console_assets::is_there() {
+    let Some(file) = packed.or_else(|| assets.file(path)) else {
+        let text = if assets.is_built() {
             "Page not found.\n"
         } else {
             console_assets::NOT_BUILT

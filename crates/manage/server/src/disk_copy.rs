@@ -56,7 +56,8 @@ async fn write(
 ) -> Result<(), Problem> {
     let attached = Box::pin(node.attach(to, operation.epoch())).await;
     let attached = attached.map_err(|failed| disk_problem("attach", &failed.why))?;
-    Box::pin(source.write_to(attached.socket(), progress))
+    source
+        .write_to(attached.socket(), progress)
         .await
         .map_err(image_problem)?;
     attached

@@ -12,12 +12,13 @@ use crate::app::App;
 use crate::limits;
 
 /// Keeps the host's list of gateways current. Runs until it is dropped.
+#[boxed::future]
 pub async fn follow_gateway_hosts(app: App) {
     loop {
         let mut gateways = None;
         if app.san().config().ceph.is_some() {
             let own = app.clone();
-            let mut work = tokio::task::spawn_blocking(move || exchange(&own));
+            let mut work = boxed::spawn_blocking(move || exchange(&own));
             match timeout(limits::GATEWAY_HOSTS_POLL, &mut work).await {
                 Ok(done) => gateways = done.ok().flatten(),
                 Err(_) => {

@@ -10,6 +10,7 @@ use crate::app::App;
 use crate::{backups, cluster_view, pools, schedules, vm_backups};
 
 /// Evaluates the health checks until the future is dropped.
+#[boxed::future]
 pub async fn follow_health(app: App) {
     let (monitor, own) = (Arc::clone(app.health()), app.clone());
     let sources = health::Sources {

@@ -17,8 +17,9 @@ use std::time::Duration;
 use auth::Address;
 use axum::Router;
 use axum::body::{Body, HttpBody as _, to_bytes};
-use axum::http::{Request, Response, StatusCode};
+use axum::http::{Request, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
+use boxed::JoinSet;
 use events::Draft;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -29,7 +30,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::rustls::server::Acceptor;
@@ -40,7 +41,7 @@ use crate::app::App;
 use crate::pacer::Pacer;
 use crate::peer_api::PeerState;
 use crate::router::{Routers, answer_network_request};
-use crate::{accounts, certificate, limits, peer_api};
+use crate::{accounts, certificate, limits, peer_api, unread_body};
 
 /// What somebody hears who forgot the `s` of `https`.
 const PLAIN: &[u8] =
@@ -82,7 +83,7 @@ struct Front {
 
 impl Listeners {
     /// `api` serves people.
-    pub fn start(app: App, api: Handle) -> Self {
+    pub fn start(app: App, api: Handle, assets: console_assets::Assets) -> Self {
         let runtime = app.cluster().runtime().clone();
         let mut tasks = JoinSet::new();
         let renewal = Box::pin(certificate::follow(
@@ -100,7 +101,7 @@ impl Listeners {
         );
         let front = Front {
             machines: peer_api::router(PeerState::new(&app)),
-            people: Routers::of(&app),
+            people: Routers::of(&app, assets),
             api,
             open: Arc::default(),
             app,
@@ -404,7 +405,9 @@ async fn taken(request: Request<Incoming>) -> Request<Body> {
                 |whole| Body::from(whole.unwrap_or_default()),
             )
         }
-        _ => Body::new(body),
+        // This client sends its body only when a handler reads it.
+        _ if parts.headers.contains_key(header::EXPECT) => Body::new(body),
+        _ => unread_body::discard_on_drop(Body::new(body)),
     };
     Request::from_parts(parts, body)
 }

@@ -39,6 +39,7 @@ mod shared_settings;
 mod snapshot_exports;
 mod snapshots;
 mod unix;
+mod unread_body;
 mod uploads;
 mod validator;
 mod vm_backups;

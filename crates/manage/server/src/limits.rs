@@ -25,6 +25,9 @@ pub(crate) const REPEAT_KEY_BYTES_MAX: usize = 255;
 /// Bodies of people's requests that are taken before anything is said to them, strangers included.
 pub(crate) const SMALL_BODY_BYTES: usize = 4096;
 
+/// Bytes of a refused request's body that are discarded to keep its connection. After these, the connection closes.
+pub(crate) const DISCARDED_BODY_BYTES_MAX: usize = api::limits::SETTINGS_BODY_BYTES_MAX;
+
 /// What is told of a directory at once.
 pub(crate) const FOLDER_ENTRIES_MAX: usize = 1000;
 

@@ -20,7 +20,7 @@ pub(crate) async fn run_to_completion(request: Request, next: Next) -> Result<Re
     if request.method() == Method::GET {
         return Ok(next.run(request).await);
     }
-    let work = tokio::spawn(next.run(request)).await;
+    let work = boxed::spawn(next.run(request)).await;
     work.map_err(|error| tasks::internal(&error).into())
 }
 

@@ -91,10 +91,10 @@ pub(crate) struct Routers {
 }
 
 impl Routers {
-    pub(crate) fn of(app: &App) -> Self {
+    pub(crate) fn of(app: &App, assets: console_assets::Assets) -> Self {
         Self {
             api: router(app.clone()),
-            console: console::router(),
+            console: console::router(assets),
         }
     }
 }

@@ -1,13 +1,20 @@
 //! Binds handlers to the operations of the API's table, which holds each path and method.
 
+use std::sync::Arc;
+
 use api::operations::{Method, Operation};
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::handler::Handler;
+use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use axum::{Extension, Router};
+use boxed::BoxFuture;
 
 use crate::app::App;
 use crate::extract::BodyLimit;
+
+/// A handler of any type, so that axum's services around it are compiled once.
+type Erased = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Operations with their handlers.
 #[derive(Default)]
@@ -20,10 +27,18 @@ pub(crate) struct Routes {
 impl Routes {
     /// Serves `operation` with `handler`. Panics if the operation has a handler already.
     pub(crate) fn on<T: 'static>(
-        mut self,
+        self,
         operation: Operation,
         handler: impl Handler<T, App>,
     ) -> Self {
+        self.bind(
+            &operation,
+            Arc::new(move |request, app| Box::pin(handler.clone().call(request, app))),
+        )
+    }
+
+    fn bind(mut self, operation: &Operation, handler: Erased) -> Self {
+        let handler = move |State(app): State<App>, request: Request| handler(request, app);
         let method = match operation.method {
             Method::Get => MethodFilter::GET,
             Method::Post => MethodFilter::POST,

@@ -21,6 +21,7 @@ use crate::schedule_state::Record;
 use crate::{accounts, backups, limits, snapshots};
 
 /// Runs the schedules until the future is dropped.
+#[boxed::future]
 pub async fn follow_schedules(app: App) {
     snapshots::script::finish_interrupted(&app).await;
     let run = async {
@@ -139,10 +140,10 @@ pub(crate) fn start(app: &App, by: By, schedule: Schedule) -> Result<Task, Probl
     let (running, task) = app.tasks().begin(format!("run schedule {name}"), 0)?;
     record.task = Some(task.id);
     let app = app.clone();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let (running, started) = (Arc::new(running), Timestamp::now());
         // A separate task, so that a panic does not leave the schedule marked as running.
-        let job = tokio::spawn(run(app.clone(), by, schedule.clone(), Arc::clone(&running)));
+        let job = boxed::spawn(run(app.clone(), by, schedule.clone(), Arc::clone(&running)));
         let result = job
             .await
             .unwrap_or_else(|error| Err(tasks::internal(&error)));

@@ -8,6 +8,7 @@ use crate::app::App;
 const CHECK: &str = "gateway-settings";
 
 /// Applies changes from the other gateways until the future is dropped.
+#[boxed::future]
 pub async fn follow_shared_settings(app: App) {
     let check = |problem: Problem| {
         let name = app.san().gateways().unwrap_or_default().name;

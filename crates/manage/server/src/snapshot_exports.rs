@@ -156,8 +156,8 @@ async fn serve(socket: PathBuf, name: String, source: Source) -> Result<nbd::Han
         tasks::blocking(move || nbd::Server::bind(options, Arc::new(ReadOnly::new(source))));
     let server = bound.await?.map_err(|error| tasks::internal(&error))?;
     let handle = server.handle();
-    tokio::spawn(async move {
-        if let Err(error) = server.serve().await {
+    boxed::spawn(async move {
+        if let Err(error) = server.serve_image().await {
             tracing::error!(%error, "a snapshot export failed");
         }
     });

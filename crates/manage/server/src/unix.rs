@@ -8,12 +8,12 @@ use auth::connections::Places;
 use auth::peer::Peer;
 use axum::Router;
 use axum::body::Body;
+use boxed::JoinSet;
 use changes::Admin;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
 use crate::app::App;
@@ -21,6 +21,7 @@ use crate::limits;
 use crate::router::router;
 
 /// Serves requests until `stop` is set; then lets those at work end, within a bound.
+#[boxed::future]
 pub async fn serve(
     app: App,
     listener: StdListener,

@@ -153,7 +153,7 @@ impl Uploads {
                 used,
             },
         );
-        tokio::spawn(self.clone().expire(upload.id.clone(), uses));
+        boxed::spawn(self.clone().expire(upload.id.clone(), uses));
         Ok(upload)
     }
 
@@ -167,7 +167,7 @@ impl Uploads {
     pub(crate) fn forget(&self, ids: &[String]) {
         let removed = Vec::from_iter(ids.iter().filter_map(|id| self.0.lock().remove(id)));
         // Freeing the blocks of a large file takes time.
-        tokio::task::spawn_blocking(move || drop(removed));
+        boxed::spawn_blocking(move || drop(removed));
     }
 
     pub(crate) fn remove(&self, user: &str, id: String) -> Result<(), Problem> {

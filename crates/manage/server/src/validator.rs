@@ -201,7 +201,7 @@ pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u
     }
     let place = (directory, id);
     let work = carry_out(hosts, plan, place, sender, stopped);
-    clustered.runtime().spawn(work);
+    boxed::spawn_on(clustered.runtime(), work);
     Ok(id)
 }
 

@@ -34,7 +34,7 @@ impl Initiator {
         let options = attach::Options { directory, program };
         let secret_of = |name: &str| exposed(secrets, name);
         let (changes, told) = mpsc::channel(limits::NOTICES_WAITING);
-        tokio::spawn(record(told, events));
+        boxed::spawn(record(told, events));
         Self {
             supervisor: Supervisor::start(options, &document.initiator, &secret_of, changes),
             finder: Finder::default(),

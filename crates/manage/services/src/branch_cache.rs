@@ -53,6 +53,7 @@ pub fn runtime(document: &Document) -> Result<Option<Runtime>, Problem> {
 
 impl BranchCache {
     /// Starts what a document asks for.
+    #[boxed::future]
     pub async fn start(
         directory: PathBuf,
         document: &Document,
@@ -70,9 +71,9 @@ impl BranchCache {
             secrets: Arc::new(secrets.clone()),
         };
         let (notices, told) = mpsc::channel(limits::NOTICES_WAITING);
-        runtime.spawn(record(told, events));
+        boxed::spawn_on(&runtime, record(told, events));
         let started = first.clone();
-        let service = runtime.spawn(async move {
+        let service = boxed::spawn_on(&runtime, async move {
             let secret_of = |name: &str| exposed(&started.secrets, name);
             Service::start(options, &started.config, &secret_of, notices).await
         });
@@ -80,7 +81,7 @@ impl BranchCache {
         let service = service.map_err(|error| refused(&error))?;
         let (wanted, changes) = watch::channel(first);
         let (done, followed) = watch::channel(0);
-        runtime.spawn(follow(service.clone(), changes, done));
+        boxed::spawn_on(&runtime, follow(service.clone(), changes, done));
         Ok(Self {
             service,
             runtime,
@@ -100,6 +101,7 @@ impl BranchCache {
     }
 
     /// Has it follow a change that is in force; false where it takes longer than anybody waits.
+    #[boxed::future]
     pub async fn apply(&self, document: &Document, secrets: Arc<Secrets>) -> bool {
         let mut number = 0;
         self.wanted.send_modify(|wanted| {
@@ -128,15 +130,16 @@ impl BranchCache {
         F: Future<Output = Result<T, Refused>> + Send,
     {
         let service = self.service.clone();
-        let done = self.runtime.spawn(async move { work(service).await });
+        let done = boxed::spawn_on(&self.runtime, async move { work(service).await });
         let done = done.await.map_err(|error| tasks::internal(&error))?;
         done.map_err(|error| refused(&error))
     }
 
     /// Ends it. What does not end is left behind: the cache outlives a kill.
+    #[boxed::future]
     pub async fn stop(&self) {
         let service = self.service.clone();
-        let stopped = self.runtime.spawn(async move { service.stop().await });
+        let stopped = boxed::spawn_on(&self.runtime, async move { service.stop().await });
         if !matches!(timeout(limits::BRANCH_STOP_MAX, stopped).await, Ok(Ok(()))) {
             tracing::warn!(
                 "the branch cache did not stop in time; unwritten blocks will be fetched again"

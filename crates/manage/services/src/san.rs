@@ -45,6 +45,7 @@ pub struct Prepared(Option<iscsi_target::Prepared>);
 
 impl Prepared {
     /// Makes the change visible to initiators.
+    #[boxed::future]
     pub async fn commit(self) -> Result<(), ServiceError> {
         match self.0 {
             Some(prepared) => prepared.commit().await,
@@ -53,6 +54,7 @@ impl Prepared {
     }
 
     /// Discards the change.
+    #[boxed::future]
     pub async fn undo(self) -> Result<(), ServiceError> {
         match self.0 {
             Some(prepared) => prepared.undo().await,
@@ -67,6 +69,7 @@ fn has_iscsi_settings(document: &Document) -> bool {
 
 impl San {
     /// Starts the service if the host's role or settings need it.
+    #[boxed::future]
     pub async fn open(
         options: Options,
         document: &Document,
@@ -112,6 +115,7 @@ impl San {
     }
 
     /// Does every step of a settings change that can fail. Starts the service if the new settings need it.
+    #[boxed::future]
     pub async fn prepare(
         &self,
         document: &Document,
@@ -187,16 +191,19 @@ impl San {
     }
 
     /// See [`Service::load_device`].
+    #[boxed::future]
     pub async fn load_device(&self, name: &str) -> Result<(), ServiceError> {
         self.owner_of("device", name)?.load_device(name).await
     }
 
     /// See [`Service::eject_device`].
+    #[boxed::future]
     pub async fn eject_device(&self, name: &str) -> Result<(), ServiceError> {
         self.owner_of("device", name)?.eject_device(name).await
     }
 
     /// See [`Service::clear_reservations`].
+    #[boxed::future]
     pub async fn clear_reservations(&self, name: &str) -> Result<(), ServiceError> {
         self.owner_of("device", name)?
             .clear_reservations(name)
@@ -204,22 +211,26 @@ impl San {
     }
 
     /// See [`Service::drop_session`].
+    #[boxed::future]
     pub async fn drop_session(&self, tsih: u16) -> Result<(), ServiceError> {
         let service = self.owner_of("session", &tsih.to_string())?;
         service.drop_session(tsih).await
     }
 
     /// See [`Service::enrol`].
+    #[boxed::future]
     pub async fn enrol(&self, lun: &str, enrolment: &Enrolment) -> Result<(), ServiceError> {
         self.owner_of("lun", lun)?.enrol(lun, enrolment).await
     }
 
     /// See [`Service::release`].
+    #[boxed::future]
     pub async fn release(&self, lun: &str) -> Result<(), ServiceError> {
         self.owner_of("lun", lun)?.release(lun).await
     }
 
     /// See [`Service::advance`].
+    #[boxed::future]
     pub async fn advance(&self, signed: &Signed) -> Result<(), ServiceError> {
         self.owner_of("lun", &signed.call.lun)?
             .advance(signed)
@@ -227,6 +238,7 @@ impl San {
     }
 
     /// Returns when every shard has responded. Used by the watchdog.
+    #[boxed::future]
     pub async fn turn(&self) {
         if let Some(service) = self.running() {
             service.turn().await;
@@ -234,6 +246,7 @@ impl San {
     }
 
     /// Stops the service and prevents a later start. See [`Service::shutdown`].
+    #[boxed::future]
     pub async fn shutdown(&self) -> Result<(), Unfinished> {
         self.0.notices.lock().take();
         match self.running() {

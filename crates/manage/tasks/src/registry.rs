@@ -104,6 +104,7 @@ impl Tasks {
     ///
     /// # Errors
     /// There is none of this number.
+    #[boxed::future]
     pub async fn wait(&self, id: u64, after: Option<u64>) -> Result<Task, Problem> {
         let mut receiver = self.cell(id)?.task.subscribe();
         let Some(after) = after else {
@@ -127,6 +128,7 @@ impl Tasks {
     }
 
     /// No more tasks; asks those at work to end and waits until they have.
+    #[boxed::future]
     pub async fn close(&self) {
         let cells: Vec<_> = {
             let mut state = self.state.lock();

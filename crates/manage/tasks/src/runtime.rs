@@ -12,7 +12,7 @@ use api::{Code, Problem};
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| {
+    boxed::spawn_blocking(work).await.map_err(|_| {
         Problem::new(Code::Internal, "the operation ended unexpectedly").next("see the service log")
     })
 }

@@ -53,7 +53,8 @@ pub struct Voter<M: StateMachine> {
 }
 
 pub(crate) struct Inner<M: StateMachine> {
-    pub(crate) raft: Raft<Types, Driver<M>>,
+    /// Behind a trait object, so that the compiler does not prove `Send` for the engine in every future with a voter.
+    pub(crate) raft: Box<dyn std::ops::Deref<Target = Raft<Types, Driver<M>>> + Send + Sync>,
     pub(crate) post: Arc<Post>,
     pub(crate) state: watch::Sender<State>,
     pub(crate) heard: Mutex<Heard>,
@@ -140,7 +141,7 @@ impl<M: StateMachine> Voter<M> {
         let raft = Raft::new(id, config, links, store, driver).await;
         let raft = raft.map_err(|error| engine_error(&error))?;
         let inner = Arc::new(Inner {
-            raft,
+            raft: Box::new(Box::new(raft)),
             post,
             state: watch::Sender::new(State::new(id)),
             heard: Mutex::new(Heard::new()),

@@ -94,6 +94,7 @@ impl Subscription {
     }
 
     /// Waits for the next delivery. Can be dropped and called again without losing any.
+    #[boxed::future]
     pub async fn next(&mut self) -> Delivery {
         poll_fn(|context| self.poll_next(context)).await
     }

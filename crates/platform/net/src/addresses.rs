@@ -53,6 +53,7 @@ impl Net {
     /// # Errors
     /// [`NetError::NoNetwork`], [`NetError::NoCarrier`], [`NetError::Prefix`], [`NetError::Foreign`],
     /// [`NetError::Late`], [`NetError::Life`], or the kernel's.
+    #[boxed::future]
     pub async fn hold(&self, wanted: IpNet, lease: Lease) -> Result<(), NetError> {
         let _turn = self.turns.change.lock().await;
         let interfaces = self.interfaces().await?;
@@ -78,6 +79,7 @@ impl Net {
     ///
     /// # Errors
     /// The kernel tells no addresses: nothing was done.
+    #[boxed::future]
     pub async fn renew(
         &self,
         held: &[IpAddr],
@@ -100,6 +102,7 @@ impl Net {
     ///
     /// # Errors
     /// The kernel's.
+    #[boxed::future]
     pub async fn release(&self, address: IpAddr) -> Result<(), NetError> {
         let _turn = self.turns.change.lock().await;
         self.remove(|message| is(message, address)).await
@@ -109,6 +112,7 @@ impl Net {
     ///
     /// # Errors
     /// [`NetError::NotHeld`], [`NetError::NoCarrier`], or the kernel's.
+    #[boxed::future]
     pub async fn check(&self, address: IpAddr) -> Result<(), NetError> {
         let interfaces = self.interfaces().await?;
         let (interface, _) = home(address, &interfaces).ok_or(NetError::NotHeld(address))?;

@@ -137,6 +137,7 @@ impl Net {
     ///
     /// # Errors
     /// The kernel does not tell.
+    #[boxed::future]
     pub async fn interfaces(&self) -> Result<Vec<Interface>, NetError> {
         let listing = self.turns.list.lock().await;
         let links = self.handle.link().get().execute().try_collect();

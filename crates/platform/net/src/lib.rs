@@ -89,9 +89,9 @@ impl Net {
     /// Outside a tokio runtime.
     pub fn open() -> Result<Self, NetError> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetError::Open)?;
-        tokio::spawn(connection);
+        boxed::spawn(connection);
         let turns = Arc::default();
-        tokio::spawn(sweep(handle.clone(), Arc::downgrade(&turns)));
+        boxed::spawn(sweep(handle.clone(), Arc::downgrade(&turns)));
         Ok(Self { handle, turns })
     }
 

@@ -40,6 +40,7 @@ impl Net {
     /// # Errors
     /// [`NetError::NoNetwork`], [`NetError::NoCarrier`], [`NetError::NoEthernet`],
     /// [`NetError::Packet`], or the kernel's.
+    #[boxed::future]
     pub async fn probe(
         &self,
         address: IpAddr,
@@ -65,13 +66,14 @@ impl Net {
     ///
     /// # Errors
     /// [`NetError::NotHeld`], [`NetError::NoEthernet`], [`NetError::Packet`], or the kernel's.
+    #[boxed::future]
     pub async fn announce(&self, address: IpAddr) -> Result<(), NetError> {
         let interfaces = self.interfaces().await?;
         let (interface, _) = home(address, &interfaces).ok_or(NetError::NotHeld(address))?;
         let wire = Wire::open(address, interface).await?;
         wire.tell().await.map_err(|source| wire.failed(source))?;
         let net = self.clone();
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             for _ in 1..limits::ANNOUNCEMENTS {
                 sleep(limits::ANNOUNCEMENT_GAP).await;
                 // Whoever has it next must not be talked over.

@@ -41,6 +41,7 @@ pub enum Error {
 ///
 /// # Errors
 /// See [`Error`]. A non-zero exit status is not an error.
+#[boxed::future]
 pub async fn run(command: Command, input: &[u8], limits: Limits) -> Result<Output, Error> {
     let mut group = spawn(command, !input.is_empty()).map_err(Error::Spawn)?;
     let child = &mut group.0;

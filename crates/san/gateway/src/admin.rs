@@ -111,6 +111,7 @@ impl Group {
     }
 
     /// The path to a LUN's owner, after waiting for a running takeover.
+    #[boxed::future]
     pub async fn owner(&self, shared: &lun::route::Shared) -> Path {
         self.wait(lun::limits::HOLD_TIME_MAX, |_| {
             !shared.route(now()).holds(now())
@@ -140,6 +141,7 @@ impl Group {
     }
 
     /// Delays planned moves of a device while the guard lives; `None` unless this gateway serves the device.
+    #[boxed::future]
     pub async fn keep(&self, device: &str) -> Option<OwnedRwLockReadGuard<()>> {
         let keep = Arc::clone(&self.state.lock().slot(device)?.1.keep);
         let guard = tokio::time::timeout(CLOSE_TIME_MAX, keep.read_owned())
@@ -152,6 +154,7 @@ impl Group {
     ///
     /// # Errors
     /// The gateway does not exist or is the last usable one, Ceph failed, or [`Error::NotMoved`].
+    #[boxed::future]
     pub async fn drain(self: &Arc<Self>, name: &str, drained: bool) -> Result<(), Error> {
         self.change_policy(Some(name), |table, policy| {
             if !drained {
@@ -179,6 +182,7 @@ impl Group {
     ///
     /// # Errors
     /// The gateway cannot take the LUN, Ceph failed, or [`Error::NotMoved`].
+    #[boxed::future]
     pub async fn pin(self: &Arc<Self>, device: &str, to: Option<&str>) -> Result<(), Error> {
         let id = self.state.lock().slot(device).map(|(id, _)| id.clone());
         let id = id.ok_or_else(|| {
@@ -216,6 +220,7 @@ impl Group {
     ///
     /// # Errors
     /// The gateway does not exist or is running, or Ceph failed.
+    #[boxed::future]
     pub async fn remove(self: &Arc<Self>, name: &str) -> Result<(), Error> {
         self.change_policy(Some(name), |table, policy| {
             if table.members.values().any(|member| member.name == name) {

@@ -84,7 +84,7 @@ impl Instance {
         work: impl FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let instance = Arc::clone(self);
-        tokio::task::spawn_blocking(move || work(&instance)).await?
+        boxed::spawn_blocking(move || work(&instance)).await?
     }
 
     /// Fails all running and later operations. Their writes can land until the instance is fenced. Does not block.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use boxed::JoinSet;
 use lun::{Coordinator, LogicalUnit};
 use parking_lot::Mutex;
 use san_config::{Ceph, Config, Device};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, RwLock, Semaphore, mpsc, watch};
-use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
 use crate::backend::{Instance, Opened};

@@ -33,6 +33,7 @@ impl Group {
     }
 
     /// Sets the LUNs. While Ceph responds, waits until the LUNs that this gateway owns reflect the change.
+    #[boxed::future]
     pub async fn configure(self: &Arc<Self>, config: Arc<Config>, luns: Vec<Lun>) {
         self.update(|state| {
             let with_id = |lun: Lun| Some((lun.unit.shared.as_ref()?.id.clone(), lun));
@@ -69,6 +70,7 @@ impl Group {
     }
 
     /// Hands the LUNs to the other gateways, if there are any, and keeps forwarding. Called before a stop.
+    #[boxed::future]
     pub async fn hand_over(self: &Arc<Self>) {
         self.update(|state| state.retiring = true);
         self.refresh.notify_one();
@@ -84,6 +86,7 @@ impl Group {
 
     /// Closes the LUNs and leaves. If that takes too long, they evict this gateway instead.
     /// With `leaving`, the group also forgets the gateway.
+    #[boxed::future]
     pub async fn stop(self: &Arc<Self>, leaving: bool) {
         self.update(|state| (state.stopping, state.leaving) = (true, leaving));
         self.refresh.notify_one();

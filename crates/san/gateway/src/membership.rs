@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::task::JoinHandle;
+use boxed::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::backend::Instance;
@@ -58,7 +58,7 @@ impl Group {
                 identity.key.as_ref().map(|key| key.as_slice()),
             )
         };
-        let running = Running(Arc::new(tokio::task::spawn_blocking(connect).await??));
+        let running = Running(Arc::new(boxed::spawn_blocking(connect).await??));
         tokio::select! {
             ended = self.send_heartbeats(&running.0) => ended,
             () = self.cut_off() => Err(Error::Evicted),
@@ -146,7 +146,7 @@ impl Group {
                     Action::Fence(name, then) => {
                         let fence =
                             Arc::clone(self).fence(Arc::clone(instance), name.clone(), then);
-                        fencing.entry(name).or_insert_with(|| tokio::spawn(fence));
+                        fencing.entry(name).or_insert_with(|| boxed::spawn(fence));
                     }
                 }
             }

@@ -59,7 +59,7 @@ impl Group {
                 image: None,
                 applied: None,
             };
-            tokio::spawn(task.run(slot.inputs.subscribe()));
+            boxed::spawn(task.run(slot.inputs.subscribe()));
             state.slots.insert(id.clone(), slot);
         }
     }
@@ -68,6 +68,7 @@ impl Group {
     ///
     /// # Errors
     /// The state cannot be read.
+    #[boxed::future]
     pub async fn follow(&self, unit: &Arc<LogicalUnit>) -> Result<(), Error> {
         let find = |state: &State| {
             let (id, slot) = state.slot(&unit.name)?;
@@ -231,7 +232,7 @@ impl Task {
             instance.abandon();
         }
         let instance = Arc::clone(instance);
-        let _ = tokio::task::spawn_blocking(move || instance.unlock(&image)).await;
+        let _ = boxed::spawn_blocking(move || instance.unlock(&image)).await;
     }
 
     /// Brings the unit up to date with the settings, or with its owner.

@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::group::{Group, Incoming, State, Status};
@@ -36,6 +36,7 @@ impl Group {
     }
 
     /// Closes the link from a gateway, and waits until none of its commands can execute.
+    #[boxed::future]
     pub async fn disconnect(&self, gateway: u16) {
         drop(self.close_incoming(gateway).busy.lock().await);
     }
@@ -160,7 +161,7 @@ impl Group {
         // The first status tells the peer that the commands of its previous link have ended.
         let _busy = timeout(SILENCE, incoming.busy.lock()).await?;
         let (requests, received) = mpsc::channel(REQUESTS_MAX);
-        let served = tokio::spawn(self.host.serve(received));
+        let served = boxed::spawn(self.host.serve(received));
         tokio::select! {
             biased;
             _ = close.changed() => {}

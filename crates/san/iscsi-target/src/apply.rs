@@ -18,13 +18,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use boxed::JoinSet;
 use disk::{CacheMode, Disk, Kind, Wanted};
 use lun::store::Durable;
 use lun::{Failure, LogicalUnit, Overdue};
 use scsi::change::{Applied, Selector};
 use scsi::{Attention, Unit};
 use tokio::sync::OwnedMutexGuard;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::config::{Backing, Config, Device};
@@ -84,6 +84,7 @@ impl Prepared {
     /// # Errors
     /// [`ServiceError::Stuck`]: the change holds, but commands that it should have outlived still run.
     /// [`ServiceError::Unflushed`]: it holds, but a device that was taken out is not stable.
+    #[boxed::future]
     pub async fn commit(self) -> Result<(), ServiceError> {
         to_the_end(async move {
             let Self {
@@ -103,6 +104,7 @@ impl Prepared {
     ///
     /// # Errors
     /// [`ServiceError::NotUndone`] names the devices that keep their new mode.
+    #[boxed::future]
     pub async fn undo(self) -> Result<(), ServiceError> {
         to_the_end(async move {
             let (service, switched) = (self.service, self.switched);
@@ -120,6 +122,7 @@ impl Service {
     /// # Errors
     /// As [`Service::prepare`], where nothing has changed, and as [`Prepared::commit`], where the
     /// change holds.
+    #[boxed::future]
     pub async fn apply(&self, config: Config, secrets: Secrets) -> Result<(), ServiceError> {
         let service = self.clone();
         to_the_end(async move {
@@ -134,6 +137,7 @@ impl Service {
     ///
     /// # Errors
     /// What cannot be done; nothing has changed then, but for [`ServiceError::NotUndone`].
+    #[boxed::future]
     pub async fn prepare(
         &self,
         config: Config,
@@ -535,7 +539,7 @@ fn bind_new(
 pub(crate) async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {
-    match tokio::spawn(work).await {
+    match boxed::spawn(work).await {
         Ok(done) => done,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
@@ -545,7 +549,7 @@ pub(crate) async fn to_the_end<T: Send + 'static>(
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
-    tokio::task::spawn_blocking(work)
+    boxed::spawn_blocking(work)
         .await
         .map_err(|error| error.to_string())
 }

@@ -129,7 +129,7 @@ impl Control {
             match tokio::time::timeout_at(next_look, requests.recv()).await {
                 Ok(Some(request)) => {
                     let control = self.clone();
-                    tokio::spawn(async move { control.serve(request).await });
+                    boxed::spawn(async move { control.serve(request).await });
                 }
                 Ok(None) => return,
                 Err(_) => {
@@ -194,7 +194,7 @@ impl Control {
             }
             for request in found {
                 let control = self.clone();
-                tokio::spawn(async move { control.serve(request).await });
+                boxed::spawn(async move { control.serve(request).await });
             }
         }
     }

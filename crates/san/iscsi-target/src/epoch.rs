@@ -37,6 +37,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Gate`], [`ServiceError::Device`] where the device is
     /// not ready or this cannot be written down, [`ServiceError::NotSwitched`], [`ServiceError::Stuck`].
+    #[boxed::future]
     pub async fn enrol(&self, lun: &str, enrolment: &Enrolment) -> Result<(), ServiceError> {
         let unit = self.unit_known_as(lun)?;
         if self
@@ -53,6 +54,7 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::enrol`].
+    #[boxed::future]
     pub async fn release(&self, lun: &str) -> Result<(), ServiceError> {
         let unit = self.unit_known_as(lun)?;
         if self
@@ -70,6 +72,7 @@ impl Service {
     /// # Errors
     /// As [`Service::enrol`]; after [`ServiceError::NotSwitched`] and [`ServiceError::Stuck`] the call
     /// can be repeated.
+    #[boxed::future]
     pub async fn advance(&self, signed: &Signed) -> Result<(), ServiceError> {
         let unit = self.unit_known_as(&signed.call.lun)?;
         if self

@@ -146,7 +146,7 @@ impl Control {
             saved: erasing.saved,
             noted: Instant::now(),
         };
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let _alone = alone;
             eraser.run().await;
         });

@@ -161,6 +161,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Gateway`].
+    #[boxed::future]
     pub async fn drain_gateway(&self, name: &str, drained: bool) -> Result<(), ServiceError> {
         Ok(self.group()?.drain(name, drained).await?)
     }
@@ -169,6 +170,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Gateway`].
+    #[boxed::future]
     pub async fn move_lun(&self, device: &str, to: Option<&str>) -> Result<(), ServiceError> {
         self.unit(device)?;
         Ok(self.group()?.pin(device, to).await?)
@@ -178,6 +180,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Gateway`].
+    #[boxed::future]
     pub async fn remove_gateway(&self, name: &str) -> Result<(), ServiceError> {
         Ok(self.group()?.remove(name).await?)
     }

@@ -44,6 +44,7 @@ impl Service {
     /// [`ServiceError::LoadFailed`] where it was served up to now,
     /// [`ServiceError::NotSwitched`] where an earlier change of it does not end,
     /// [`ServiceError::Stuck`] where the device is loaded but commands did not end.
+    #[boxed::future]
     pub async fn load_device(&self, name: &str) -> Result<(), ServiceError> {
         if let Ok(unit) = self.unit(name)
             && self.delegate(&unit, Operation::Load).await?
@@ -452,6 +453,7 @@ impl Service {
     /// [`ServiceError::NotSwitched`] while an earlier change of it does not end;
     /// [`ServiceError::Stuck`]: it is out, but commands on the disk do not end;
     /// [`ServiceError::Unflushed`]: it is out, but not stable.
+    #[boxed::future]
     pub async fn eject_device(&self, name: &str) -> Result<(), ServiceError> {
         if let Ok(unit) = self.unit(name)
             && self.delegate(&unit, Operation::Eject).await?
@@ -506,6 +508,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Device`] where that cannot be written down
     /// (nothing has changed then), [`ServiceError::NotSwitched`], [`ServiceError::Stuck`].
+    #[boxed::future]
     pub async fn clear_reservations(&self, name: &str) -> Result<(), ServiceError> {
         if let Ok(unit) = self.unit(name)
             && self.delegate(&unit, Operation::ClearReservations).await?

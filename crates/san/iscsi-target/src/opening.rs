@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use boxed::{JoinSet, spawn_blocking};
 use disk::beside::Pin;
 use disk::{BesideStore, DeviceError, Disk, Kind};
 use lun::{DeviceKey, Exposure, Exposures, LogicalUnit};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::apply::{Ready, blocking, device_error};

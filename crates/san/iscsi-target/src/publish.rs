@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use boxed::JoinSet;
 use lun::settings::{self, reconfigure};
 use lun::{Abort, BarrierRequest, Exposure, Exposures, LogicalUnit, Overdue};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
 use crate::apply::Ready;
 use crate::config::{Config, Device, Portal};
@@ -46,7 +46,7 @@ impl Service {
         // Not before it is published: there was nothing to load.
         for device in pending {
             let inner = Arc::downgrade(&self.inner);
-            tokio::spawn(Self::load_by_itself(inner, device));
+            boxed::spawn(Self::load_by_itself(inner, device));
         }
     }
 
@@ -326,7 +326,7 @@ impl Service {
         };
         self.note_contents_lost(unit).await;
         // It goes on when it takes longer: once it is its turn, nobody writes the document after it.
-        let closing = tokio::spawn(lun::persist::close(Arc::clone(unit)));
+        let closing = boxed::spawn(lun::persist::close(Arc::clone(unit)));
         let closed = tokio::time::timeout(self.shared().drain_time, closing).await;
         match (stable, closed) {
             (Err(failed @ Unstable::Failed(_)), _) => Err(failed),

@@ -329,6 +329,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::Config`] and [`ServiceError::Start`].
+    #[boxed::future]
     pub async fn start(
         options: Options,
         config: Config,
@@ -364,7 +365,7 @@ impl Service {
         }
         drop(control_in);
         let control = Control::new(shared, options.renewal.clone(), shards);
-        tokio::spawn(control.clone().run(control_out));
+        boxed::spawn(control.clone().run(control_out));
         let service = Self {
             inner: Arc::new(Inner {
                 control,
@@ -382,9 +383,9 @@ impl Service {
             }),
         };
         service.serve_first(config, secrets).await;
-        tokio::spawn(Self::revive_portals(Arc::downgrade(&service.inner)));
-        tokio::spawn(Self::keep_registered(Arc::downgrade(&service.inner)));
-        tokio::spawn(Self::watch_space(Arc::downgrade(&service.inner)));
+        boxed::spawn(Self::revive_portals(Arc::downgrade(&service.inner)));
+        boxed::spawn(Self::keep_registered(Arc::downgrade(&service.inner)));
+        boxed::spawn(Self::watch_space(Arc::downgrade(&service.inner)));
         Ok(service)
     }
 
@@ -464,6 +465,7 @@ impl Service {
 
     /// Ends when every shard has taken a turn: what a service that is alive does within moments, whatever its disks
     /// do. A shard that was given up counts for nothing; the others serve.
+    #[boxed::future]
     pub async fn turn(&self) {
         for shard in self.inner.control.shards.iter() {
             let (done, answer) = oneshot::channel();
@@ -478,6 +480,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Stuck`].
+    #[boxed::future]
     pub async fn drop_session(&self, tsih: u16) -> Result<(), ServiceError> {
         let session = self
             .shared()

@@ -111,6 +111,7 @@ impl Service {
     ///
     /// # Errors
     /// The snapshot does not exist, is locked or is in use.
+    #[boxed::future]
     pub async fn delete_snapshot(&self, device: &str, name: &str) -> Result<()> {
         let (service, name) = (self.clone(), name.to_owned());
         if self.is_rbd(device) {
@@ -130,6 +131,7 @@ impl Service {
     ///
     /// # Errors
     /// The snapshot is not complete, or is already locked for longer.
+    #[boxed::future]
     pub async fn lock_snapshot(
         &self,
         device: &str,
@@ -155,6 +157,7 @@ impl Service {
     ///
     /// # Errors
     /// The snapshot is not complete, or the sidecar file cannot be saved.
+    #[boxed::future]
     pub async fn mark_frozen(&self, device: &str, name: &str) -> Result<()> {
         let name = name.to_owned();
         if self.is_rbd(device) {
@@ -170,6 +173,7 @@ impl Service {
     ///
     /// # Errors
     /// The snapshot is not complete, or its file cannot be opened.
+    #[boxed::future]
     pub async fn open_snapshot(&self, device: &str, name: &str) -> Result<Opened> {
         if self.is_rbd(device) {
             return self.open_rbd_snapshot(device, name).await;

@@ -6,11 +6,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use boxed::JoinHandle;
 use lun::{BarrierRequest, LogicalUnit};
 use parking_lot::Mutex;
 use scsi::change::Selector;
 use scsi::{Attention, Figures};
-use tokio::task::JoinHandle;
 
 use crate::apply::blocking;
 use crate::limits;
@@ -59,7 +59,7 @@ impl Service {
         }
         lying.retain(|place, _| watch.asked.lock().insert(*place));
         let start = |(place, units)| {
-            tokio::spawn(Self::check_space(Arc::downgrade(&self.inner), place, units))
+            boxed::spawn(Self::check_space(Arc::downgrade(&self.inner), place, units))
         };
         lying.into_iter().map(start).collect()
     }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use boxed::JoinSet;
 use lun::LogicalUnit;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::apply::blocking;
@@ -68,6 +68,7 @@ impl Service {
     /// # Errors
     /// [`Unfinished`]: what did not end. The threads that wait for it are left behind, and with
     /// them what they hold: the tokio runtime must be given up with a bound, too.
+    #[boxed::future]
     pub async fn shutdown(&self) -> Result<(), Unfinished> {
         let bound = self.inner.options.drain_time;
         // A change under way comes to its end first, if it does.

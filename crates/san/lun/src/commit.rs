@@ -98,6 +98,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// See [`Failure`].
+    #[boxed::future]
     pub async fn commit(
         &self,
         unit: &Arc<LogicalUnit>,
@@ -132,6 +133,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`Failure::NotSaved`].
+    #[boxed::future]
     pub async fn persist(
         &self,
         unit: &LogicalUnit,
@@ -178,6 +180,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The lock was not free within the timeout.
+    #[boxed::future]
     pub async fn locked(&self, unit: &LogicalUnit) -> Result<OwnedMutexGuard<Durable>, Overdue> {
         let locked = tokio::time::timeout(self.timeout, unit.lock()).await;
         locked.map_err(|_| Overdue)
@@ -187,6 +190,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// A participant did not confirm within the timeout, or ended with I/O still running.
+    #[boxed::future]
     pub async fn barrier(&self, request: BarrierRequest) -> Result<(), Overdue> {
         let request = Arc::new(request);
         let mut answers = Vec::with_capacity(self.participants.len());
@@ -213,6 +217,7 @@ impl Coordinator {
     }
 
     /// Takes the unit's lock and calls [`Coordinator::declare_stuck`].
+    #[boxed::future]
     pub async fn mark_stuck(&self, unit: &LogicalUnit) {
         let durable = unit.durable.lock().await;
         self.declare_stuck(unit, &durable);
@@ -236,6 +241,7 @@ impl Coordinator {
     }
 
     /// Makes a stuck unit ready again, if its commands have ended.
+    #[boxed::future]
     pub async fn recover(&self, unit: &LogicalUnit) {
         let durable = unit.durable.lock().await;
         self.declare_recovered(unit, &durable);

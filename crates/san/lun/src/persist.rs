@@ -15,6 +15,7 @@ use crate::writers;
 ///
 /// # Errors
 /// The response that fails the write.
+#[boxed::future]
 pub async fn record_writer(unit: &LogicalUnit, nexus: &Nexus) -> Result<(), Response> {
     let durable = unit.lock().await;
     if durable.store.is_none() {
@@ -40,6 +41,7 @@ pub async fn record_writer(unit: &LogicalUnit, nexus: &Nexus) -> Result<(), Resp
 
 /// Once the process has ended nobody could tell that a flush had failed: the next one, of a device
 /// that was opened anew, would succeed. So who wrote is noted as in doubt before that.
+#[boxed::future]
 pub async fn record_failed_flush(unit: &LogicalUnit) {
     let durable = unit.lock().await;
     if let Err(error) = record_lost_cache(durable).await {
@@ -52,6 +54,7 @@ pub async fn record_failed_flush(unit: &LogicalUnit) {
 ///
 /// # Errors
 /// As [`save`].
+#[boxed::future]
 pub async fn record_lost_cache(
     durable: OwnedMutexGuard<Durable>,
 ) -> Result<OwnedMutexGuard<Durable>, StoreError> {
@@ -63,6 +66,7 @@ pub async fn record_lost_cache(
 }
 
 /// Records that a nexus has received the failed flush that reports its lost writes.
+#[boxed::future]
 pub async fn record_notified(unit: &LogicalUnit, nexus: &Nexus) {
     let durable = unit.lock().await;
     let mut state = durable.state.clone();
@@ -84,17 +88,19 @@ pub async fn record_notified(unit: &LogicalUnit, nexus: &Nexus) {
 ///
 /// # Errors
 /// The store's error; the unit keeps its old state.
+#[boxed::future]
 pub async fn save(
     mut durable: OwnedMutexGuard<Durable>,
     state: Beside,
 ) -> Result<OwnedMutexGuard<Durable>, StoreError> {
-    tokio::task::spawn_blocking(move || durable.save(state).map(|()| durable)).await?
+    boxed::spawn_blocking(move || durable.save(state).map(|()| durable)).await?
 }
 
 /// The last act on a unit that is not served any more. Whoever comes late with something to write
 /// is refused ([`StoreError::Closed`]), for the document may be that of its successor by then. The
 /// device is let go after that: while an earlier write of the document does not end, an image is
 /// still locked and nobody opens it anew.
+#[boxed::future]
 pub async fn close(unit: Arc<LogicalUnit>) {
     let mut durable = unit.durable.lock().await;
     durable.store = None;
@@ -106,7 +112,8 @@ pub async fn close(unit: Arc<LogicalUnit>) {
 }
 
 /// Records a clean stop of changed-block tracking, and releases the snapshot engine's handles of the device.
+#[boxed::future]
 pub async fn close_snapshots(unit: &LogicalUnit) {
     let snapshots = Arc::clone(&unit.snapshots);
-    let _ = tokio::task::spawn_blocking(move || snapshots.close()).await;
+    let _ = boxed::spawn_blocking(move || snapshots.close()).await;
 }

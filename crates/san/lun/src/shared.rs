@@ -160,6 +160,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// It is not the disk that initiators know.
+    #[boxed::future]
     pub async fn adopt(
         &self,
         unit: &Arc<LogicalUnit>,
@@ -203,6 +204,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// I/O was lost with a participant and may still be running.
+    #[boxed::future]
     pub async fn detach(&self, unit: &Arc<LogicalUnit>) -> Result<(), Overdue> {
         let mut durable = unit.lock().await;
         let drain = || BarrierRequest {
@@ -225,6 +227,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The reason why the change cannot be saved.
+    #[boxed::future]
     pub async fn reconfigure_shared(
         &self,
         unit: &Arc<LogicalUnit>,

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use export::{ReadOnly, nbd};
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
 
 use crate::error::{Error, Result};
 use crate::format::{Format, Image};
@@ -62,6 +62,7 @@ impl Source<'_> {
     ///
     /// # Errors
     /// `qemu-img` failed.
+    #[boxed::future]
     pub async fn write_to(self, socket: &Path, progress: Progress<'_>) -> Result<()> {
         let copy = async {
             let sandbox = Sandbox::new(self.size());
@@ -89,6 +90,7 @@ impl Source<'_> {
     ///
     /// # Errors
     /// `qemu-img` failed, or the file cannot be written.
+    #[boxed::future]
     pub async fn export(self, file: Arc<File>, progress: Progress<'_>) -> Result<()> {
         let export = async {
             let mut sandbox = Sandbox::new(self.size());
@@ -109,6 +111,7 @@ impl Source<'_> {
     ///
     /// # Errors
     /// `qemu-img` cannot read the source.
+    #[boxed::future]
     pub async fn head(self, len: u64) -> Result<Vec<u8>> {
         let (len, file) = (len.min(self.size()), memory_file(&[])?);
         let read = async {
@@ -239,7 +242,7 @@ async fn open_file(
     let server = nbd::Server::bind(options, Arc::new(ReadOnly::new(input.clone())))
         .map_err(io::Error::other)?;
     // If the server fails, qemu-img reports the closed connection.
-    tasks.spawn(async move { drop(server.serve().await) });
+    tasks.spawn(async move { drop(server.serve_image().await) });
     Ok((connect(&socket).await?, nbd_options("3")))
 }
 
@@ -261,7 +264,7 @@ async fn connect(socket: &Path) -> io::Result<OwnedFd> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    boxed::spawn_blocking(work).await?
 }
 
 /// An output file that belongs to the sandbox's user until this is dropped.

@@ -149,9 +149,10 @@ impl Checksum {
     ///
     /// # Errors
     /// The checksum differs, or the file cannot be read.
+    #[boxed::future]
     pub async fn verify(self) -> Result<()> {
         let (sender, result) = tokio::sync::oneshot::channel();
-        tokio::task::spawn_blocking(move || {
+        boxed::spawn_blocking(move || {
             let result = self.compare(|| sender.is_closed());
             sender.send(result)
         });

@@ -66,6 +66,7 @@ impl Agent {
     ///
     /// # Errors
     /// See [`AgentError`].
+    #[boxed::future]
     pub async fn connect(socket: &Path) -> Result<Self, AgentError> {
         let stream = reach(socket).await.map_err(AgentError::Ended)?;
         let answers = Answers::default();
@@ -141,6 +142,7 @@ pub(crate) async fn shut_down(socket: &Path) -> Result<(), AgentError> {
 ///
 /// # Errors
 /// See [`AgentError`].
+#[boxed::future]
 pub async fn inside(socket: &Path) -> Result<Inside, AgentError> {
     let asks = async {
         let mut agent = Agent::connect(socket).await?;
@@ -191,6 +193,7 @@ fn addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
 ///
 /// # Errors
 /// See [`AgentError`].
+#[boxed::future]
 pub async fn set_clock(socket: &Path, clock: fn() -> Millis) -> Result<i64, AgentError> {
     let sets = async {
         let mut agent = Agent::connect(socket).await?;

@@ -60,6 +60,7 @@ impl Installed {
     ///
     /// # Errors
     /// QEMU cannot be run, or hangs.
+    #[boxed::future]
     pub async fn extras(&self, accelerator: Accelerator) -> Result<BTreeSet<Extra>, MonitorError> {
         let emulated = accelerator == Accelerator::Tcg;
         let smm = emulated || self.kvm_accepts(["-machine", "smm=on"]).await?;
@@ -109,6 +110,7 @@ impl Installed {
 }
 
 /// Looks for QEMU.
+#[boxed::future]
 pub async fn installed() -> Option<Installed> {
     for path in PLACES {
         if let Ok(found) = tokio::fs::metadata(path).await
@@ -152,6 +154,7 @@ pub fn of_host(qemu: Option<Qemu>) -> Capacity {
 ///
 /// # Errors
 /// It does not say.
+#[boxed::future]
 pub async fn ask(program: &Path, accelerator: Accelerator) -> Result<Qemu, MonitorError> {
     let failed = |source| MonitorError::Absent {
         path: program.to_owned(),

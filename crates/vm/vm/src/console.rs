@@ -50,6 +50,7 @@ pub enum ConsoleError {
 ///
 /// # Errors
 /// [`ConsoleError::Unreachable`]
+#[boxed::future]
 pub async fn screen(directory: &Path) -> Result<UnixStream, ConsoleError> {
     connect(&directory.join(sockets::SCREEN)).await
 }
@@ -61,6 +62,7 @@ pub async fn screen(directory: &Path) -> Result<UnixStream, ConsoleError> {
 ///
 /// # Errors
 /// See [`ConsoleError`].
+#[boxed::future]
 pub async fn serial(monitor: &mut Monitor, directory: &Path) -> Result<UnixStream, ConsoleError> {
     if !wait_for_serial(monitor, false).await? {
         return Err(ConsoleError::InUse);

@@ -124,6 +124,7 @@ impl Files {
     ///
     /// # Errors
     /// See [`FirmwareError`]. A disk with something else on it is left as it is.
+    #[boxed::future]
     pub async fn prepare(
         self,
         directory: &Path,
@@ -148,6 +149,7 @@ impl Files {
 ///
 /// # Errors
 /// See [`FirmwareError`].
+#[boxed::future]
 pub async fn prepare(
     machine: &Machine,
     directory: &Path,

@@ -57,6 +57,7 @@ impl Freezer {
     ///
     /// # Errors
     /// [`FreezeError`]
+    #[boxed::future]
     pub async fn prepare(directory: &Path) -> Result<Self, FreezeError> {
         if needs_thaw(directory) {
             return Err(FreezeError::NotThawed);
@@ -95,6 +96,7 @@ pub fn needs_thaw(directory: &Path) -> bool {
 ///
 /// # Errors
 /// [`FreezeError`]
+#[boxed::future]
 pub async fn thaw(directory: &Path) -> Result<(), FreezeError> {
     let mut agent = connect(directory).await?;
     // Each request runs the guest's thaw hook, so repeating it would never end if the hook is slow.
@@ -110,6 +112,7 @@ pub async fn thaw(directory: &Path) -> Result<(), FreezeError> {
 ///
 /// # Errors
 /// The guest may still be frozen.
+#[boxed::future]
 pub async fn thawed(directory: &Path) -> Result<(), FreezeError> {
     let ended = async {
         while needs_thaw(directory) {

@@ -13,6 +13,7 @@ use crate::monitor::{Monitor, MonitorError};
 use crate::setup::Served;
 
 /// Tries to show the guest a disk's new size now. Returns true if the drive already has at least that size.
+#[boxed::future]
 pub async fn grow(monitor: &mut Monitor, number: u8, size: u64) -> Result<bool, MonitorError> {
     let nodes = nodes_of(monitor, number).await?;
     let Some(node) = nodes
@@ -40,6 +41,7 @@ pub async fn grow(monitor: &mut Monitor, number: u8, size: u64) -> Result<bool, 
 ///
 /// # Errors
 /// See [`MonitorError`].
+#[boxed::future]
 pub async fn tell(
     monitor: &mut Monitor,
     directory: &Path,

@@ -38,6 +38,7 @@ pub fn has_agent(lines: &[Line]) -> bool {
 ///
 /// # Errors
 /// QEMU does not answer.
+#[boxed::future]
 pub async fn wake(monitor: &mut Monitor) -> Result<(), MonitorError> {
     if monitor.ask(&QueryStatus {}).await?.status == RunState::Suspended {
         monitor.ask(&WakeUp {}).await?;
@@ -52,6 +53,7 @@ pub async fn wake(monitor: &mut Monitor) -> Result<(), MonitorError> {
 ///
 /// # Errors
 /// The connection to QEMU has ended.
+#[boxed::future]
 pub async fn shut_down(monitor: &mut Monitor, agent_socket: &Path) -> Result<(), MonitorError> {
     wake(monitor).await?;
     let mut was_asked = has_agent(&monitor.ask(&QueryLines {}).await?)

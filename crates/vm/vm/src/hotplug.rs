@@ -46,6 +46,7 @@ impl Device {
     }
 
     /// Whether QEMU has the device.
+    #[boxed::future]
     pub async fn is_present(self, monitor: &mut Monitor) -> Result<bool, MonitorError> {
         let devices = monitor
             .ask(&ListObject {
@@ -56,11 +57,13 @@ impl Device {
     }
 
     /// Asks the guest to release the device. QEMU refuses while an earlier request is pending.
+    #[boxed::future]
     pub async fn request_unplug(self, monitor: &mut Monitor) -> Result<(), MonitorError> {
         ignore_refusal(monitor.ask(&Unplug { id: self.id() }).await)
     }
 
     /// Closes the disk or tap interface of a device that no longer uses it.
+    #[boxed::future]
     pub async fn delete_backend(self, monitor: &mut Monitor) -> Result<(), MonitorError> {
         match self {
             Self::Nic(number) => ignore_refusal(
@@ -81,6 +84,7 @@ impl Device {
 }
 
 /// Adds a virtio disk.
+#[boxed::future]
 pub async fn add_disk(
     monitor: &mut Monitor,
     machine: &Machine,
@@ -100,6 +104,7 @@ pub async fn add_disk(
 }
 
 /// Adds a NIC on an existing tap interface.
+#[boxed::future]
 pub async fn add_nic(
     monitor: &mut Monitor,
     machine: &Machine,
@@ -115,6 +120,7 @@ pub async fn add_nic(
 }
 
 /// Replaces or removes the disc of a CD-ROM drive.
+#[boxed::future]
 pub async fn set_disc(
     monitor: &mut Monitor,
     number: u8,

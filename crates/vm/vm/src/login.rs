@@ -62,6 +62,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// A file cannot be read or written.
+#[boxed::future]
 pub async fn prepare(path: &Path, secret_copy: &Path) -> io::Result<Passed> {
     let StoredLogin { mut login, portals } = StoredLogin::load(path)?;
     write_private(secret_copy, &fs::read(secret_path(path))?)?;

@@ -77,6 +77,7 @@ impl Saved {
     ///
     /// # Errors
     /// The disk does not take it: the machine will start anew.
+    #[boxed::future]
     pub async fn confirm(mut self) -> Result<(), MemoryError> {
         let mut note = serde_json::to_vec(&self.whose).map_err(io::Error::other)?;
         note.resize(BLOCK, 0);
@@ -130,6 +131,7 @@ pub enum MemoryError {
 ///
 /// # Errors
 /// See [`MemoryError`]. The guest runs on then, as far as QEMU answers.
+#[boxed::future]
 pub async fn save(
     monitor: &mut Monitor,
     disk: (&Path, &Served),
@@ -183,6 +185,7 @@ pub async fn save(
 ///
 /// # Errors
 /// See [`MemoryError`]. The memory is still there, and QEMU is to be ended: it may have a part of it.
+#[boxed::future]
 pub async fn restore(
     monitor: &mut Monitor,
     disk: (&Path, &Served),

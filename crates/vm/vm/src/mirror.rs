@@ -56,6 +56,7 @@ impl Mirror {
     }
 
     /// Starts the job unless it exists. `speed` is in bytes per second, or 0.
+    #[boxed::future]
     pub async fn start(
         &self,
         monitor: &mut Monitor,
@@ -89,6 +90,7 @@ impl Mirror {
     }
 
     /// Reports the state. Once the copy has caught up, pauses the guest and completes the copy.
+    #[boxed::future]
     pub async fn advance(&self, monitor: &mut Monitor) -> Result<Status, MonitorError> {
         let steps = async {
             let mut is_completing = false;
@@ -128,6 +130,7 @@ impl Mirror {
     }
 
     /// Switches the drive to an identical copy, and returns whether the drive uses the copy.
+    #[boxed::future]
     pub async fn switch(&self, monitor: &mut Monitor) -> Result<bool, MonitorError> {
         self.end(
             monitor,
@@ -144,6 +147,7 @@ impl Mirror {
     }
 
     /// Ends the job without a switch, even if the target does not respond.
+    #[boxed::future]
     pub async fn cancel(&self, monitor: &mut Monitor) -> Result<(), MonitorError> {
         let instances = vec![json!({"type": "block-node", "node-name": self.connection})];
         ignore_refusal(monitor.ask(&Yank { instances }).await)?;
@@ -157,6 +161,7 @@ impl Mirror {
     }
 
     /// Closes the target or else the source, while no job runs.
+    #[boxed::future]
     pub async fn delete_node(
         &self,
         monitor: &mut Monitor,

@@ -79,6 +79,7 @@ impl Monitor {
     ///
     /// # Errors
     /// It does not within [`limits::LISTENING_TIME`], or does not answer as a QEMU.
+    #[boxed::future]
     pub async fn connect(socket: &Path) -> Result<Self, MonitorError> {
         let until = Instant::now() + limits::LISTENING_TIME;
         let stream = loop {
@@ -144,6 +145,7 @@ impl Monitor {
     ///
     /// # Errors
     /// See [`ask`](Self::ask).
+    #[boxed::future]
     pub async fn go_on(&mut self) -> Result<(), MonitorError> {
         let told = self.ask(&Continue {}).await;
         let is_refused = matches!(told, Err(MonitorError::Refused { .. }));
@@ -158,6 +160,7 @@ impl Monitor {
     ///
     /// # Errors
     /// QEMU is gone.
+    #[boxed::future]
     pub async fn event(&mut self, until: Instant) -> Result<(), MonitorError> {
         while !std::mem::take(&mut self.stirred) {
             match timeout_at(until, self.message()).await {

@@ -111,6 +111,7 @@ pub enum MoveError {
 ///
 /// # Errors
 /// See [`MoveError`].
+#[boxed::future]
 pub async fn receive(
     monitor: &mut Monitor,
     way: &Way,
@@ -139,12 +140,14 @@ pub async fn receive(
 ///
 /// # Errors
 /// See [`MoveError`].
+#[boxed::future]
 pub async fn send(
     monitor: &mut Monitor,
     way: &Way,
     key: Option<&Path>,
-    (host, port): (&str, u16),
+    destination: (&str, u16),
 ) -> Result<bool, MoveError> {
+    let (host, port) = destination;
     let stand = Stand::of(monitor).await?;
     let is_still = monitor.version() < COPIES_EMULATED && !monitor.ask(&QueryKvm {}).await?.enabled;
     match stand {
@@ -290,6 +293,7 @@ async fn let_go(monitor: &mut Monitor) -> Result<Progress, MoveError> {
 ///
 /// # Errors
 /// See [`MonitorError`]: a QEMU that does not get everything ends, or waits for ever where the connection is dead.
+#[boxed::future]
 pub async fn arrived(monitor: &mut Monitor) -> Result<(), MoveError> {
     let waits = |state: &RunState| *state != RunState::Inmigrate;
     monitor
@@ -304,6 +308,7 @@ pub async fn arrived(monitor: &mut Monitor) -> Result<(), MoveError> {
 ///
 /// # Errors
 /// See [`MonitorError`].
+#[boxed::future]
 pub async fn stir(monitor: &mut Monitor) -> Result<(), MonitorError> {
     monitor.ask(&Continue {}).await?;
     monitor.ask(&Stop {}).await?;
@@ -315,6 +320,7 @@ pub async fn stir(monitor: &mut Monitor) -> Result<(), MonitorError> {
 ///
 /// # Errors
 /// See [`MoveError`].
+#[boxed::future]
 pub async fn call_off(monitor: &mut Monitor, paused: bool) -> Result<(), MoveError> {
     match Stand::of(monitor).await? {
         // QEMU would let it run.

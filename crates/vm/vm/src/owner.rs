@@ -13,6 +13,7 @@ use tokio::net::UnixStream;
 ///
 /// # Errors
 /// Nobody listens there, or somebody else.
+#[boxed::future]
 pub async fn reach(socket: &Path) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(socket).await?;
     let directory = socket.parent().unwrap_or_else(|| Path::new("."));

@@ -80,6 +80,7 @@ impl Drop for Grant {
 ///
 /// # Errors
 /// [`PostCopyError::QemuTooOld`], [`PostCopyError::Device`]
+#[boxed::future]
 pub async fn grant(user: User, qemu: Version) -> Result<Option<Grant>, PostCopyError> {
     let setting = fs::read_to_string(SETTING).unwrap_or_default();
     if setting.trim() == "1" {

@@ -24,6 +24,7 @@ impl RequestQueues {
     ///
     /// # Errors
     /// [`Busy`]
+    #[boxed::future]
     pub async fn acquire(&self, place: &Place) -> Result<OwnedMutexGuard<()>, Busy> {
         let queue = self.join(place)?;
         let guard = timeout(limits::QUEUE_TIME, queue.lock_owned()).await;

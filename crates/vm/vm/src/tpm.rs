@@ -59,6 +59,7 @@ pub enum TpmError {
 ///
 /// # Errors
 /// See [`TpmError`]. A disk with foreign data or a damaged state is left unchanged.
+#[boxed::future]
 pub async fn prepare(directory: &Path, export: &str, incoming: bool) -> Result<(), TpmError> {
     let state = match incoming {
         true => None,

@@ -11,6 +11,7 @@ use crate::setup::{drive_id, node_name};
 ///
 /// # Errors
 /// See [`MonitorError`].
+#[boxed::future]
 pub async fn eject(monitor: &mut Monitor, number: u8) -> Result<(), MonitorError> {
     let until = Instant::now() + limits::EJECT_TIME;
     loop {
@@ -27,6 +28,7 @@ pub async fn eject(monitor: &mut Monitor, number: u8) -> Result<(), MonitorError
 ///
 /// # Errors
 /// See [`MonitorError`].
+#[boxed::future]
 pub async fn insert(monitor: &mut Monitor, number: u8) -> Result<(), MonitorError> {
     let (id, node_name) = (drive_id(number), node_name(number));
     match monitor.ask(&Insert { id, node_name }).await {

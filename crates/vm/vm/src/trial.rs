@@ -54,6 +54,7 @@ fn is_capable() -> bool {
 ///
 /// # Errors
 /// The file cannot be written. Whatever else goes wrong says that virtualization is not to be used.
+#[boxed::future]
 pub async fn accelerator(program: &Path, directory: &Path) -> std::io::Result<Accelerator> {
     if !is_capable() || kvm_groups().is_none() {
         return Ok(Accelerator::Tcg);

@@ -278,7 +278,7 @@ fn secret_for(user: &str) -> Result<api::Secret, Failure> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MeasureError> + Send + 'static,
 ) -> Result<T, Failure> {
-    match tokio::task::spawn_blocking(work).await {
+    match boxed::spawn_blocking(work).await {
         Ok(done) => done.map_err(|error| refused(&error)),
         Err(error) => Err(Failure::local(
             "the benchmark thread failed",

@@ -26,6 +26,8 @@ use crate::commands::remote_access::OneTimeCode;
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 
+const ASSETS: console_assets::Assets = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
 /// Serve the web console locally, for this host and all added hosts
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  sanctum console\n  sanctum console --port 8080")]
@@ -68,7 +70,7 @@ impl Console {
         let secret = secret()?;
         println!("Web console: http://{at}/{secret}/{first}/");
         println!("Keep this URL private: anyone who has it can act as you. Press Ctrl-C to stop.");
-        if !console_assets::is_there() {
+        if !ASSETS.is_built() {
             eprint!("{}", console_assets::NOT_BUILT);
         }
         let own = Own {
@@ -227,10 +229,10 @@ fn hosts() -> Json<Vec<Choice>> {
 }
 
 fn files(path: &str) -> Response {
-    if path.is_empty() && !console_assets::is_there() {
+    if path.is_empty() && !ASSETS.is_built() {
         return (StatusCode::NOT_FOUND, console_assets::NOT_BUILT).into_response();
     }
-    let Some(file) = console_assets::file(path) else {
+    let Some(file) = ASSETS.file(path) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let headers = [
@@ -283,7 +285,7 @@ async fn pass_on(
         HeaderValue::from_static("nosniff"),
     );
     if status == StatusCode::SWITCHING_PROTOCOLS {
-        tokio::spawn(join(browser, answer));
+        boxed::spawn(join(browser, answer));
         return Ok((status, headers).into_response());
     }
     // As it comes: some answers go on for minutes.
@@ -338,7 +340,7 @@ mod tests {
     #[tokio::test]
     async fn the_first_page_is_the_console_or_explains_its_absence() {
         let page = files("");
-        let built = console_assets::is_there();
+        let built = ASSETS.is_built();
         assert_eq!(page.status().is_success(), built);
         let body = axum::body::to_bytes(page.into_body(), usize::MAX).await;
         assert_eq!(body.unwrap() == console_assets::NOT_BUILT, !built);

@@ -88,7 +88,7 @@ impl Trace {
         let stop = Arc::new(AtomicBool::new(false));
         let seconds = self.seconds;
         let is_live = self.interface.is_some();
-        let mut work = tokio::task::spawn_blocking({
+        let mut work = boxed::spawn_blocking({
             let stop = Arc::clone(&stop);
             move || self.work(output, &stop)
         });

@@ -313,7 +313,7 @@ pub(crate) async fn on_a_core<T: Send + 'static>(
 ) -> Result<T, HashError> {
     let core = cores.acquire_owned().await;
     let core = core.map_err(|_| HashError::GivenUp)?;
-    let work = tokio::task::spawn_blocking(move || {
+    let work = boxed::spawn_blocking(move || {
         let _core = core;
         work()
     });

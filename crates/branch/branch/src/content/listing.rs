@@ -106,7 +106,7 @@ impl Wanted {
         let _place = tree.listings().places.acquire().await;
         let began = Instant::now();
         let entries = tree.list(self.path).await?;
-        let made = tokio::task::spawn_blocking(move || {
+        let made = boxed::spawn_blocking(move || {
             let body = match self.for_programs {
                 true => json(&entries),
                 false => page(&self.asked, &entries),
@@ -143,7 +143,7 @@ impl Wanted {
         let (tell, listing) = watch::channel(None);
         made.insert(key, listing.clone());
         let (tree, tally) = (tree.clone(), Arc::clone(tally));
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let outcome = self.make(&tree, &tally).await;
             let until = outcome.as_ref().ok().map(|(_, until)| *until);
             tell.send_replace(Some(outcome));

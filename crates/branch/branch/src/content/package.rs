@@ -47,7 +47,7 @@ async fn on_disks<T: Send + 'static>(
     work: impl FnOnce(&Told) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let own = Arc::clone(told);
-    let mut work = tokio::task::spawn_blocking(move || work(&own));
+    let mut work = boxed::spawn_blocking(move || work(&own));
     let ended = match reported(report, || told.progress(all), &mut work).await {
         Some(ended) => ended,
         None => {
@@ -293,7 +293,7 @@ pub(crate) async fn import_package(
     let told = Told::new();
     let (store, path) = (store.clone(), from.clone());
     let file = from.clone();
-    let all = tokio::task::spawn_blocking(move || fs::metadata(file).map_or(0, |file| file.len()));
+    let all = boxed::spawn_blocking(move || fs::metadata(file).map_or(0, |file| file.len()));
     let all = all.await.unwrap_or_default();
     let taken = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&taken);

@@ -102,7 +102,7 @@ impl Tree {
         let (root, places) = (Arc::clone(&self.root), Arc::clone(&self.places));
         let done = timeout(limits::DISK_TIME_MAX, async {
             let place = places.acquire_owned().await.map_err(io::Error::other)?;
-            let work = tokio::task::spawn_blocking(move || {
+            let work = boxed::spawn_blocking(move || {
                 let _place = place;
                 work(&root)
             });

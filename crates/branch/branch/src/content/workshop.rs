@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use boxed::JoinSet;
 use parking_lot::{Mutex, RwLock};
 use peerdist::ContentInformation;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::hashes::{Hashes, Key, Known};
@@ -127,14 +127,14 @@ impl Workshop {
         if let Some(known) = hashes.at_hand(&key) {
             return Some(known);
         }
-        let found = tokio::task::spawn_blocking(move || hashes.find(&key));
+        let found = boxed::spawn_blocking(move || hashes.find(&key));
         found.await.ok()?
     }
 
     /// Forgets those that are not true any more.
     pub(crate) async fn forget(&self, key: Key) {
         let hashes = self.hashes();
-        let _ = tokio::task::spawn_blocking(move || hashes.forget(&key)).await;
+        let _ = boxed::spawn_blocking(move || hashes.forget(&key)).await;
     }
 
     /// Makes those of a content, or joins who does. It ends when everybody who has a [`Making`] has gone, unless one of
@@ -175,7 +175,7 @@ impl Workshop {
                     let known = Arc::new(Known::new(information));
                     let (hashes, kept) = (workshop.hashes(), Arc::clone(&known));
                     let keep = move || hashes.keep(key, &kept, lasting);
-                    let _ = tokio::task::spawn_blocking(keep).await;
+                    let _ = boxed::spawn_blocking(keep).await;
                     Ok(known)
                 }
                 Err(error) => Err(Arc::new(error)),

@@ -5,12 +5,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use ipnet::IpNet;
 use net::{Interface, InterfaceKind, Net};
 use peerdist::discovery;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Inner;

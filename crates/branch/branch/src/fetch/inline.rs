@@ -29,7 +29,7 @@ impl Transfer {
             body.at = segment.offset + u64::from(segment.block(first.slot.index).start);
             stretch.wanted.lock().run = first.slot.place()..(last.segment, last.index + 1);
             let is_stored = self.held(&stretch).await.contains(&last.place());
-            let check = tokio::spawn(async move {
+            let check = boxed::spawn(async move {
                 feedback(is_stored || transfer.is_in_branch(&last).await);
             });
             // A hosted cache must answer before it is offered the blocks. Only discovery is not waited for.

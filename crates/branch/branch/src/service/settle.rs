@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
-use tokio::task::{JoinHandle, JoinSet};
+use boxed::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::{Inner, Refused, Running, Shown, uncertified, unkept};
@@ -34,7 +34,7 @@ pub(super) async fn tend(service: Weak<Inner>) {
         // A disk that hangs stops nothing else.
         if tidying.as_ref().is_none_or(JoinHandle::is_finished) {
             let store = inner.parts.engine.store.clone();
-            tidying = Some(tokio::task::spawn_blocking(move || {
+            tidying = Some(boxed::spawn_blocking(move || {
                 let synced = store.sync();
                 let done = synced.and_then(|()| if tidy { store.tidy() } else { Ok(()) });
                 if let Err(error) = done {
@@ -54,7 +54,7 @@ pub(super) async fn tend(service: Weak<Inner>) {
 impl Inner {
     pub(super) async fn certificate(&self) -> Result<Certificate, Refused> {
         let directory = self.options.directory.clone();
-        let read = tokio::task::spawn_blocking(move || Certificate::of(&directory)).await;
+        let read = boxed::spawn_blocking(move || Certificate::of(&directory)).await;
         read.map_err(|error| unkept().because(error))?
             .map_err(|error| uncertified().because(error))
     }
@@ -171,7 +171,7 @@ impl Inner {
                     running.caches = Some((config.servers.clone(), port, caches));
                 }
                 if let Some((.., caches)) = &running.caches {
-                    tokio::spawn(caches.clone().find_out());
+                    boxed::spawn(caches.clone().find_out());
                 }
             }
             Mode::Distributed => {

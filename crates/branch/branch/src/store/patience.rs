@@ -41,7 +41,7 @@ impl Store {
         let began = Instant::now();
         let done = async move {
             let place = places.acquire_owned().await.ok()?;
-            let done = tokio::task::spawn_blocking(move || {
+            let done = boxed::spawn_blocking(move || {
                 let _place = place;
                 let done = work(&store);
                 if began.elapsed() >= limits::STORE_TIME_MAX {

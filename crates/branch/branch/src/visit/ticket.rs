@@ -37,7 +37,7 @@ impl Tickets {
         }
         *last = None;
         let server = host.to_owned();
-        let ticket = tokio::task::spawn_blocking(move || request(&server)).await;
+        let ticket = boxed::spawn_blocking(move || request(&server)).await;
         let ticket = ticket.unwrap_or_else(|error| Err(error.to_string()));
         let ticket = ticket.map_err(|cause| VisitError::Ticket(host.to_owned(), cause))?;
         *last = Some((host.to_owned(), ticket.clone()));

@@ -14,6 +14,7 @@ impl Node {
     ///
     /// # Errors
     /// The SAN is unreachable, or the disk has a later owner.
+    #[boxed::future]
     pub async fn attach(&self, disk: &Disk, epoch: Epoch) -> Result<Attached, Failed> {
         let orders = self.task_orders(disk, epoch)?;
         let sans = self.inner.look(|state| whereabouts(state, disk));
@@ -25,6 +26,7 @@ impl Node {
     ///
     /// # Errors
     /// The SAN is unreachable.
+    #[boxed::future]
     pub async fn attach_read_only(&self, disk: &Disk) -> Result<Attached, Failed> {
         let orders = self.task_orders(disk, Epoch(0))?;
         Ok(self.host.attach(&orders, true).await?)

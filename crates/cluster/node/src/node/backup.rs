@@ -5,10 +5,10 @@
 
 use std::net::SocketAddr;
 
+use boxed::JoinSet;
 use cluster::{Command, State};
 use consensus::{ClusterId, Identity, VoterId};
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use trust::{Fingerprint, Keyring, Office, Trust};
 
@@ -51,6 +51,7 @@ impl ClusterBackup {
 
     /// Asks every address of the cluster's former members for its [`Activity`]. Uses a temporary identity, so this
     /// host stays unchanged.
+    #[boxed::future]
     pub async fn survey(
         &self,
         options: &Options,
@@ -114,6 +115,7 @@ impl Node {
 
     /// Makes this host the only voter of a cluster whose state comes from [`State::restored`]. After a crash, the
     /// host has either the whole database or no cluster.
+    #[boxed::future]
     pub async fn restore(
         options: Options,
         host: Introduction,

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use boxed::JoinHandle;
 use doctor::collect;
 use tokio::net::UdpSocket;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Trouble, blocking};
@@ -25,7 +25,7 @@ impl Echo {
     pub(super) async fn open(at: SocketAddr) -> Option<Self> {
         let socket = UdpSocket::bind(at).await.ok()?;
         let address = socket.local_addr().ok()?;
-        let task = tokio::spawn(async move {
+        let task = boxed::spawn(async move {
             let mut packet = [0; limits::ECHO_BYTES + 1];
             loop {
                 // An error is news of a packet that could not be sent.

@@ -132,7 +132,7 @@ pub(super) fn raise_nbd(
         )
     })?;
     let handle = server.handle();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         if let Err(error) = server.serve().await {
             tracing::error!(%error, "the NBD export failed");
         }
@@ -171,7 +171,7 @@ pub(super) async fn raise_loop(
     let held = held.map_err(|error| Trouble::new(&error, FUSE_STEP))?;
     let fuse = (held, mount.state().clone());
     let handle = mount.handle();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         match mount.serve().await {
             Ok(ended) => tracing::info!(?ended, "the FUSE server stopped"),
             Err(error) => tracing::error!(%error, "the FUSE server failed"),
@@ -361,7 +361,7 @@ impl LoopHost {
     /// there in time.
     async fn settle(&self) -> Result<(), Trouble> {
         let path = self.device.path().to_owned();
-        let synced = tokio::task::spawn_blocking(move || std::fs::File::open(path)?.sync_all());
+        let synced = boxed::spawn_blocking(move || std::fs::File::open(path)?.sync_all());
         match tokio::time::timeout(limits::SYNC_TIME_MAX, synced).await {
             Ok(synced) => {
                 let synced = synced.map_err(io::Error::other).and_then(|done| done);
@@ -398,7 +398,7 @@ async fn blocking<T: Send + 'static>(
         next_step: "check the attachment's log and the system log",
         in_use: false,
     };
-    match tokio::time::timeout(limits::HOST_TIME_MAX, tokio::task::spawn_blocking(work)).await {
+    match tokio::time::timeout(limits::HOST_TIME_MAX, boxed::spawn_blocking(work)).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(_)) => Err(late("internal error: a background task failed")),
         Err(_) => Err(late("the block device operation timed out")),

@@ -103,9 +103,9 @@ pub(super) async fn serve(start: Start<'_>) -> Result<bool, ProcessError> {
     }
     let mut terminate =
         signal(SignalKind::terminate()).map_err(failed("cannot install the signal handler"))?;
-    tokio::spawn(follow(Arc::clone(&shared)));
-    tokio::spawn(listen(Arc::clone(&shared), listener));
-    tokio::spawn(raise(Arc::clone(&shared), start.predecessor, start.service));
+    boxed::spawn(follow(Arc::clone(&shared)));
+    boxed::spawn(listen(Arc::clone(&shared), listener));
+    boxed::spawn(raise(Arc::clone(&shared), start.predecessor, start.service));
     loop {
         tokio::select! {
             () = shared.ended.notified() => break,
@@ -196,7 +196,7 @@ async fn listen(shared: Arc<Shared>, listener: UnixListener) {
             continue;
         };
         let shared = Arc::clone(&shared);
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             if let Err(error) = shared.answer(stream).await {
                 tracing::debug!(%error, "control connection failed");
             }
@@ -215,7 +215,7 @@ impl Shared {
         if let Some(owner) = self.wanted.owner {
             let keeps = claim::keep(self.lun.clone(), owner);
             self.keeper
-                .get_or_init(|| tokio::spawn(keeps).abort_handle());
+                .get_or_init(|| boxed::spawn(keeps).abort_handle());
         }
     }
 
@@ -290,7 +290,7 @@ impl Shared {
         // Where it takes longer, the next owner does without.
         let _ = timeout(limits::LEAVE_TIME_MAX, self.withdraw()).await;
         self.lun.give_up().await;
-        tokio::spawn(end_unused(Arc::clone(self)));
+        boxed::spawn(end_unused(Arc::clone(self)));
     }
 
     /// `waited_for`: by whoever uses what a predecessor has left.
@@ -332,7 +332,7 @@ impl Shared {
             return;
         }
         let directory = self.directory.clone();
-        let noted = tokio::task::spawn_blocking(move || fence::note(&directory, &why));
+        let noted = boxed::spawn_blocking(move || fence::note(&directory, &why));
         match noted.await {
             Ok(Ok(())) => {}
             noted => tracing::error!(?noted, "cannot record that the disk is fenced"),
@@ -354,7 +354,7 @@ impl Shared {
             // What follows must not wait for a change that is under way: a fence may be among it.
             LunEvent::Facts(_) => {
                 let shared = Arc::clone(self);
-                tokio::spawn(async move {
+                boxed::spawn(async move {
                     if let Err(trouble) = shared.grow().await {
                         tracing::error!(%trouble, "cannot resize the block device");
                     }
@@ -532,7 +532,7 @@ impl Shared {
     /// Refuses while somebody uses what a predecessor has left.
     async fn refuse_used(&self) -> Result<(), Refused> {
         let directory = self.directory.clone();
-        let look = tokio::task::spawn_blocking(move || remains::used(&directory));
+        let look = boxed::spawn_blocking(move || remains::used(&directory));
         let used = match timeout(limits::LOOK_TIME_MAX, look).await {
             Ok(used) => used.unwrap_or_else(|error| Some(error.to_string())),
             Err(_) => Some("the block device is not responding".to_owned()),
@@ -571,7 +571,7 @@ impl Shared {
     /// Takes over what may change while the disk is used.
     async fn update(&self, secrets: Secrets) -> Result<(), Refused> {
         let directory = self.directory.clone();
-        let read = tokio::task::spawn_blocking(move || Wanted::read(&directory)).await;
+        let read = boxed::spawn_blocking(move || Wanted::read(&directory)).await;
         let read = read.map_err(std::io::Error::other).and_then(|read| read);
         let attach = read
             .map_err(|error| error.to_string())

@@ -109,7 +109,7 @@ impl Keeper {
     ) -> (mpsc::Sender<Order>, watch::Receiver<Status>) {
         let (sender, receiver) = mpsc::channel(limits::ORDERS_MAX);
         let status = self.status.subscribe();
-        tokio::spawn(self.keep(receiver, settings));
+        boxed::spawn(self.keep(receiver, settings));
         (sender, status)
     }
 
@@ -722,7 +722,7 @@ impl Keeper {
 
 /// Runs what waits for a disk or a process on a thread of its own; none where it broke off.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(work).await.ok()
+    boxed::spawn_blocking(work).await.ok()
 }
 
 #[cfg(test)]

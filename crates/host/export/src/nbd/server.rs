@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use ring::{Pool, PoolLimits};
 use tokio::net::UnixListener;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
 
 use super::connection;
 use super::registry::Registry;

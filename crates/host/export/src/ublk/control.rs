@@ -115,7 +115,7 @@ impl Control {
 
 /// Waits on a thread that may wait. A command that is given up goes on by itself.
 pub(super) async fn wait(mut command: Box<Command>, patience: Duration) -> io::Result<Answer> {
-    let waited = tokio::task::spawn_blocking(move || {
+    let waited = boxed::spawn_blocking(move || {
         let result = command.wait(patience)?;
         Ok(match result {
             None => Answer::Late(command),

@@ -48,6 +48,7 @@ impl<V: Volume> Device<V> {
     ///
     /// # Errors
     /// See [`DeviceError`]. No device stays, unless the error says that one does.
+    #[boxed::future]
     pub async fn create(volume: Arc<V>, options: Options) -> Result<Self, DeviceError> {
         let shape = volume.shape();
         suitable(&shape)?;
@@ -74,6 +75,7 @@ impl<V: Volume> Device<V> {
     ///
     /// # Errors
     /// See [`DeviceError`]. The device stays as it is, and this can be tried again.
+    #[boxed::future]
     pub async fn resume(volume: Arc<V>, state: State) -> Result<Self, DeviceError> {
         let control = Control::open()?;
         let features = control.features().await?;
@@ -120,6 +122,7 @@ impl<V: Volume> Device<V> {
     ///
     /// # Errors
     /// The kernel cannot do that (it can since Linux 6.16), or refuses.
+    #[boxed::future]
     pub async fn changed(&self) -> Result<(), DeviceError> {
         if !self.features.grows() {
             return Err(DeviceError::SizeFixed(self.path.clone()));
@@ -136,6 +139,7 @@ impl<V: Volume> Device<V> {
     }
 
     /// Waits until the device is served no more without our doing. May be given up.
+    #[boxed::future]
     pub async fn ended(&mut self) -> Ended {
         match self.served.over.recv().await {
             Some(Over::Failed(error)) => Ended::Failed(error),
@@ -145,6 +149,7 @@ impl<V: Volume> Device<V> {
 
     /// Leaves the device to a successor. What is in flight may end within
     /// [`limits::UBLK_DRAIN_TIME_MAX`]; it is handed out again all the same.
+    #[boxed::future]
     pub async fn leave(mut self) {
         self.served.leave();
         let until = Instant::now() + limits::UBLK_DRAIN_TIME_MAX;
@@ -157,10 +162,11 @@ impl<V: Volume> Device<V> {
     /// # Errors
     /// It is in use, or not everything could be written within the bound: it stays then, served as
     /// before. Or the kernel does not end it; then [`Device::cut`] helps.
+    #[boxed::future]
     pub async fn stop(&mut self) -> Result<(), DeviceError> {
         let device = Arc::new(self.alone().await?);
         let written = Arc::clone(&device);
-        let sync = tokio::task::spawn_blocking(move || written.sync_all());
+        let sync = boxed::spawn_blocking(move || written.sync_all());
         let synced = tokio::time::timeout(limits::UBLK_STOP_TIME_MAX, sync).await;
         let synced =
             synced.map_err(|_| DeviceError::Late("flushing cached writes to the ublk device"))?;
@@ -174,6 +180,7 @@ impl<V: Volume> Device<V> {
     ///
     /// # Errors
     /// It is in use, or the kernel does not end it.
+    #[boxed::future]
     pub async fn stop_unwritten(&mut self) -> Result<(), DeviceError> {
         let device = Arc::new(self.alone().await?);
         self.served.cut.send_replace(true);
@@ -188,7 +195,7 @@ impl<V: Volume> Device<V> {
     /// The block device for ourselves: nobody uses it, nor begins to.
     async fn alone(&self) -> Result<File, DeviceError> {
         let path = self.path.clone();
-        let taken = tokio::task::spawn_blocking(move || {
+        let taken = boxed::spawn_blocking(move || {
             let users = loopdev::users(&path)?;
             let alone = match users.is_empty() {
                 true => loopdev::take_alone(&path)?,
@@ -208,6 +215,7 @@ impl<V: Volume> Device<V> {
     ///
     /// # Errors
     /// The kernel does not end it within the bounds.
+    #[boxed::future]
     pub async fn cut(&mut self) -> Result<(), DeviceError> {
         self.served.cut.send_replace(true);
         take_away(&self.control, self.state.id, Some(&mut self.served), None).await
@@ -218,6 +226,7 @@ impl<V: Volume> Device<V> {
 ///
 /// # Errors
 /// It is another's, or the kernel does not end it.
+#[boxed::future]
 pub async fn remove(state: &State) -> Result<(), DeviceError> {
     let control = Control::open()?;
     let until = Instant::now() + limits::UBLK_QUIESCE_TIME_MAX;

@@ -6,7 +6,6 @@ use reqwest::header::{
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use reqwest::{StatusCode, Upgraded};
-use serde::de::IgnoredAny;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -41,7 +40,7 @@ impl Client {
         let shown = answer.headers().get(SEC_WEBSOCKET_ACCEPT);
         let is_socket = shown.is_some_and(|shown| *shown == derive_accept_key(key.as_bytes()));
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS || !is_socket {
-            self.answered::<IgnoredAny>(answer).await?;
+            self.json_body(answer).await?;
             return Err(self.broken("the service did not open a WebSocket"));
         }
         let connection = answer

@@ -63,7 +63,7 @@ async fn send(
     let secure = url.starts_with("https:");
     let tls = move || trust::client_of_the_web(secure.then(|| Path::new(AUTHORITIES)));
     // It waits for a disk.
-    let tls = tokio::task::spawn_blocking(tls).await;
+    let tls = boxed::spawn_blocking(tls).await;
     let tls = tls.unwrap_or_else(|broken| std::panic::resume_unwind(broken.into_panic()));
     let http = reqwest::Client::builder()
         .tls_backend_preconfigured(tls.map_err(PostError::Authorities)?)

@@ -50,6 +50,7 @@ impl Authenticator {
     }
 
     /// Checks a password. The name and password of a local user never go to the directory.
+    #[boxed::future]
     pub async fn verify_password(
         &self,
         events: &events::Store,

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use api::{Code, Problem, Secret};
+use boxed::JoinSet;
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchOptions};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::entry::Entry;

@@ -40,7 +40,7 @@ impl CephCalls {
     ) -> Result<T, Problem> {
         let permit = Arc::clone(&self.threads).try_acquire_owned();
         let permit = permit.map_err(|_| unavailable("too many requests are waiting for it"))?;
-        let mut call = tokio::task::spawn_blocking(move || {
+        let mut call = boxed::spawn_blocking(move || {
             let _permit = permit;
             work()
         });
@@ -67,6 +67,7 @@ impl Admin {
 
     /// The gateway's connection to Ceph. Waits briefly for a gateway that is starting, and fails at once if Ceph is
     /// known not to respond.
+    #[boxed::future]
     pub async fn ceph_client(&self) -> Result<ceph::Client, Problem> {
         if self
             .0

@@ -174,6 +174,7 @@ impl Admin {
     }
 
     /// Removes a secret that settings changes keep. Call it within [`Admin::alone`].
+    #[boxed::future]
     pub async fn drop_secret(&self, name: String) -> Result<(), Problem> {
         let admin = self.clone();
         let dropped = blocking(move || {
@@ -186,6 +187,7 @@ impl Admin {
     }
 
     /// Removes the key of data that are deleted, within a turn. Where that fails they are as good as there.
+    #[boxed::future]
     pub async fn drop_key(&self, device: &str, name: String) {
         if let Err(problem) = self.drop_secret(name).await {
             let what = format!(

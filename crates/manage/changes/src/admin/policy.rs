@@ -17,6 +17,7 @@ impl Admin {
     }
 
     /// Changes the settings to a policy, then locks what it fixes.
+    #[boxed::future]
     pub async fn keep_to(&self, by: By, policy: Policy) -> Result<Changed<()>, Problem> {
         let changed = self.alone(move |admin| async move {
             admin.expected(&by)?;
@@ -52,6 +53,7 @@ impl Admin {
     }
 
     /// Takes the policy away. The settings stay as they are.
+    #[boxed::future]
     pub async fn keep_to_none(&self, by: By) -> Result<(), Problem> {
         self.alone(move |admin| async move {
             admin.expected(&by)?;

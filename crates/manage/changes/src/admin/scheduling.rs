@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Code, Problem};
+use boxed::BoxFuture;
 use tasks::blocking;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -11,25 +12,36 @@ use tokio::time::timeout;
 use super::Admin;
 use crate::{errors, limits};
 
+// Closures are boxed at once, so that the code behind them is compiled for each result type, not for each caller.
+type Work<T> = Box<dyn FnOnce(Admin) -> BoxFuture<'static, Result<T, Problem>> + Send>;
+type BlockingWork<T> = Box<dyn FnOnce(&Admin) -> Result<T, Problem> + Send>;
+
 impl Admin {
     /// Runs `work` while no other change runs. A caller that goes away before its turn has come is
     /// out of the queue, which has a bound; what has begun goes on to its end.
-    pub async fn alone<T, F>(
+    pub fn alone<T, F>(
         &self,
         work: impl FnOnce(Self) -> F + Send + 'static,
-    ) -> Result<T, Problem>
+    ) -> BoxFuture<'_, Result<T, Problem>>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, Problem>> + Send,
+        F: Future<Output = Result<T, Problem>> + Send + 'static,
     {
-        let waiting = self.0.waiting.try_acquire().map_err(|_| {
+        Box::pin(self.queue(Box::new(|admin| Box::pin(work(admin)))))
+    }
+
+    async fn queue<T: Send + 'static>(&self, work: Work<T>) -> Result<T, Problem> {
+        self.run(self.turn().await?, work).await
+    }
+
+    #[boxed::future]
+    async fn turn(&self) -> Result<OwnedMutexGuard<()>, Problem> {
+        let _waiting = self.0.waiting.try_acquire().map_err(|_| {
             Problem::new(Code::Busy, "too many settings changes are queued").next(
                 "try again later; if the error persists, check the system log for disk errors",
             )
         })?;
-        let turn = Arc::clone(&self.0.changing).lock_owned().await;
-        drop(waiting);
-        self.run(turn, work).await
+        Ok(Arc::clone(&self.0.changing).lock_owned().await)
     }
 
     /// As [`Admin::alone`] for a task, of which there are few: it waits as long as it takes.
@@ -39,23 +51,20 @@ impl Admin {
     ) -> Result<T, Problem>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, Problem>> + Send,
+        F: Future<Output = Result<T, Problem>> + Send + 'static,
     {
         let turn = Arc::clone(&self.0.changing).lock_owned().await;
-        self.run(turn, work).await
+        self.run(turn, Box::new(|admin| Box::pin(work(admin))))
+            .await
     }
 
-    async fn run<T, F>(
+    async fn run<T: Send + 'static>(
         &self,
         turn: OwnedMutexGuard<()>,
-        work: impl FnOnce(Self) -> F + Send + 'static,
-    ) -> Result<T, Problem>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, Problem>> + Send,
-    {
+        work: Work<T>,
+    ) -> Result<T, Problem> {
         let admin = self.clone();
-        let work = tokio::spawn(async move {
+        let work = boxed::spawn(async move {
             let _turn = turn;
             work(admin).await
         });
@@ -69,11 +78,12 @@ impl Admin {
     /// may wait for it: so many at once, and no longer than a bound. Past it the thread is left
     /// behind, so `work` must not change anything. What it looks at on other disks goes through
     /// [`Admin::paths`]: none of these places is left to those.
-    pub async fn look<T: Send + 'static>(
+    pub fn look<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, Problem> + Send + 'static,
-    ) -> Result<T, Problem> {
-        self.look_for(limits::LOOK_TIME_MAX, work).await
+    ) -> BoxFuture<'_, Result<T, Problem>> {
+        let work: BlockingWork<T> = Box::new(work);
+        Box::pin(self.look_for(limits::LOOK_TIME_MAX, work))
     }
 
     async fn look_for<T: Send + 'static>(
@@ -123,7 +133,7 @@ impl Admin {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        match self.0.parts.control.spawn(work).await {
+        match boxed::spawn_on(&self.0.parts.control, work).await {
             Ok(done) => done,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -138,6 +148,7 @@ impl Admin {
     ///
     /// # Errors
     /// What did not end within its bound.
+    #[boxed::future]
     pub async fn stop(&self, bounds: StopBounds) -> Result<(), Problem> {
         let changed = timeout(bounds.change, async {
             self.tasks().close().await;

@@ -22,7 +22,7 @@ impl Admin {
     /// runs anyway, and fails only if it touches shared settings.
     pub(super) async fn with_shared<T>(
         &self,
-        change: impl Future<Output = Result<T, Problem>>,
+        change: boxed::BoxFuture<'_, Result<T, Problem>>,
     ) -> Result<T, Problem> {
         let Some(number) = membership(&self.current()?.document).map(|ceph| ceph.number) else {
             return change.await;
@@ -32,17 +32,23 @@ impl Admin {
             return change.await;
         }
         // `follow_shared` repeats and reports a failed pull.
-        let _ = Box::pin(self.pull_shared()).await;
+        let _ = self.pull_shared().await;
         let changed = change.await;
-        let _ = Box::pin(self.pull_shared()).await;
+        let _ = self.pull_shared().await;
+        self.unlock_shared(holder).await;
+        changed
+    }
+
+    #[boxed::future]
+    async fn unlock_shared(&self, holder: String) {
         // A lock that is not released expires.
         let _ = self
             .call_shared(move |object| object.pass_lock(&holder, ""))
             .await;
-        changed
     }
 
     /// Takes the lock when it is free, when its holder has expired, or after the longest wait.
+    #[boxed::future]
     async fn lock_shared(&self, holder: &str) -> Result<(), Problem> {
         let start = tasks::now();
         let (mut seen, mut since) = (String::new(), start);
@@ -119,6 +125,7 @@ impl Admin {
 
     /// Applies the shared settings from Ceph, and updates this gateway's entry there. If Ceph has no settings, writes
     /// those of this gateway. Call it within [`Admin::alone`].
+    #[boxed::future]
     pub async fn pull_shared(&self) -> Result<(), Problem> {
         let current = self.current()?;
         let Some(ceph) = membership(&current.document) else {
@@ -163,6 +170,7 @@ impl Admin {
 
     /// Activates a document whose shared part or membership was replaced, without writing to Ceph. The gateway that
     /// made a change has checked it against snapshot locks and identifiers. Call it within [`Admin::alone`].
+    #[boxed::future]
     pub async fn adopt_shared(
         &self,
         by: &By,
@@ -212,8 +220,7 @@ impl Admin {
             if applied == state {
                 continue;
             }
-            let pulled =
-                self.alone_at_last(|admin| async move { Box::pin(admin.pull_shared()).await });
+            let pulled = self.alone_at_last(|admin| async move { admin.pull_shared().await });
             match pulled.await {
                 Ok(()) => {
                     applied = state;

@@ -46,6 +46,7 @@ struct Pending {
 
 impl Admin {
     /// Carries out a change that was requested on this host.
+    #[boxed::future]
     pub(super) async fn change(
         &self,
         by: &By,

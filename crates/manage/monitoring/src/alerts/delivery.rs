@@ -25,6 +25,7 @@ type Failed = Box<dyn Error + Send + Sync>;
 ///
 /// # Errors
 /// Why the message was not delivered.
+#[boxed::future]
 pub async fn send_test(rule: &Rule, host: &str, user: &str) -> Result<(), String> {
     let name = &rule.alert.name;
     let text = format!("Test of alert \"{name}\", requested by {user}");

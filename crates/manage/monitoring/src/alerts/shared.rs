@@ -38,6 +38,7 @@ struct Published {
 }
 
 /// Waits briefly until this node's replica is current, and returns whether it is.
+#[boxed::future]
 pub async fn catch_up(node: &Node) -> bool {
     let read = Box::pin(node.member().voter().read());
     matches!(

@@ -2,11 +2,11 @@
 
 use api::history::{UsageHistory, UsagePoint, UsageRange};
 use api::{Code, Problem};
+use boxed::JoinSet;
 use cluster::model::Life;
 use node::links::Place;
 use node::node::Node;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
 
 use super::store::Store;
 use super::{limits, series};
@@ -24,6 +24,7 @@ pub struct PeerQuery {
 ///
 /// # Errors
 /// The VM does not exist.
+#[boxed::future]
 pub async fn of_vm(
     store: &Store,
     node: &Node,

@@ -19,6 +19,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::AppendHeaders;
+use boxed::JoinSet;
 use changes::By;
 use cluster::State as Database;
 use cluster::command::{Answer as Answered, Command};
@@ -26,7 +27,6 @@ use cluster::model::{Network, NodeWish, Wish};
 use cluster_ops::members::{self, look};
 use node::member::Member;
 use node::node::Node;
-use tokio::task::JoinSet;
 
 use super::needs;
 use crate::app::App;

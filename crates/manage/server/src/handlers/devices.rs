@@ -154,7 +154,7 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answ
     };
     let total = image.as_ref().map_or(0, |(_, size, _)| *size);
     let (running, task) = admin.tasks().begin(what.clone(), total)?;
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let (running, made) = match image {
             Some(image) => match make(running, image).await {
                 Some((running, made)) => (running, Some(made)),
@@ -378,7 +378,7 @@ async fn remove(
         .and_then(rbd::ImageName::of);
     if let (Some(image), true) = (image, delete_file) {
         // Continues if the client disconnects.
-        let removed = tokio::spawn(rbd::remove_with_image(admin, by, name, image)).await;
+        let removed = boxed::spawn(rbd::remove_with_image(admin, by, name, image)).await;
         return Ok(Json(removed.map_err(|error| tasks::internal(&error))??));
     }
     if delete_file && !is_ours(&admin, &name)? {

@@ -43,7 +43,7 @@ async fn refresh(admin: &Admin) {
     let known = admin.initiator().supervisor.known();
     let asked = known.into_iter().map(|unit| {
         let supervisor = admin.initiator().supervisor.clone();
-        tokio::spawn(async move { supervisor.reservations(&unit.attachment).await.map(drop) })
+        boxed::spawn(async move { supervisor.reservations(&unit.attachment).await.map(drop) })
     });
     for asked in asked.collect::<Vec<_>>() {
         let _ = asked.await;
@@ -210,7 +210,7 @@ async fn run(
     })?;
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
     let admin = admin.clone();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let at = admin.clone();
         let subject = disk.clone();
         // When the work panics, `running` is dropped there, which ends the task as failed.

@@ -106,7 +106,7 @@ async fn stream(
             () = stay.over(&admin) => {}
         }
     };
-    tokio::spawn(timeout(limits::NEWS_TIME_MAX, follow));
+    boxed::spawn(timeout(limits::NEWS_TIME_MAX, follow));
     let told = unfold(told, |mut told| async move {
         let news = told.recv().await?;
         Some((Event::default().json_data(news), told))

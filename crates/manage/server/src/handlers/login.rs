@@ -117,7 +117,7 @@ pub(super) async fn authenticate(
     code: Option<Secret>,
 ) -> Result<User, Problem> {
     let (auth, events) = (app.auth(), app.events());
-    let user = match Box::pin(auth.verify_password(events, from, name, password)).await? {
+    let user = match auth.verify_password(events, from, name, password).await? {
         Verified::Local(user) => user,
         Verified::Directory(person) => {
             let user = match auth.book().linked(&person.id) {

@@ -74,7 +74,7 @@ async fn add(State(admin): State<Admin>, by: By, Body(request): Body<NewSnapshot
     };
     let creation = Creation::check(&admin, new, request.script.as_deref()).await?;
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let running = Arc::new(running);
         let result = creation.run(&admin, &by, &running).await;
         if let Err(problem) = &result {
@@ -110,7 +110,7 @@ async fn roll_back(
     let snapshot = find(&admin, &device, &name)?;
     let object = format!("device {device} to snapshot {name}");
     let (running, task) = admin.tasks().begin(format!("roll back {object}"), 0)?;
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let running = Arc::new(running);
         let progress = snapshots::progress(&running);
         let rollback = call(&admin, |service| async move {

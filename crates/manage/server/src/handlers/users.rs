@@ -264,7 +264,7 @@ pub(super) async fn change_accounts<T: Send + 'static>(
             .next("send the request without `If-Match` or `expect`"));
     }
     let app = app.clone();
-    let changed = tokio::spawn(async move {
+    let changed = boxed::spawn(async move {
         let changed = accounts::change(&app, by.caller.clone(), edit).await?;
         app.audit(&by, &deed, None);
         Ok(changed)

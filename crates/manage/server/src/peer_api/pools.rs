@@ -84,7 +84,7 @@ async fn call(
         if pool.ceph_pool.is_some() && !matches!(request, Request::Status) {
             // The cluster's previous request may have gone to another gateway.
             peer.app
-                .alone(|admin| async move { Box::pin(admin.pull_shared()).await })
+                .alone(|admin| async move { admin.pull_shared().await })
                 .await?;
             (pool, request) = verify()?;
         }

@@ -43,7 +43,7 @@ pub(super) async fn give(
             .next("check where the VM runs with `sanctum vm list`"),
     })?;
     let upgrade = hyper::upgrade::on(request);
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let _place = place;
         // Idle ones are ended by the other node, which knows who looks.
         if let Ok(connection) = upgrade.await {

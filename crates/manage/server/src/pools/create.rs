@@ -178,7 +178,7 @@ fn start(
         running,
     };
     let (group, volumes) = (group.to_lowercase(), volumes.to_vec());
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let result = Box::pin(job.run(task.what, group, volumes)).await;
         // In Ceph, another gateway may be creating the same volumes. A failure there is left to the cluster's deletion.
         if result.is_ok() == job.pool.ceph_pool.is_some()

@@ -173,7 +173,7 @@ impl Access {
         let (running, task) = self.app.tasks().begin(self.task_name(what), 0)?;
         let (running, what, own) = (Arc::new(running), format!("Cannot {what}"), self.clone());
         let work = work(self.clone(), Arc::clone(&running));
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let result = work.await;
             if let Err(problem) = &result {
                 snapshots::record_failure(&own.app, failed, &own.pool.name, &what, problem);

@@ -29,6 +29,7 @@ use crate::vm_create;
 use crate::vm_snapshot::Group;
 
 /// Runs the cluster's VM schedules until the future is dropped.
+#[boxed::future]
 pub async fn follow(app: App) {
     let mut ticks = tasks::ticks(limits::SCHEDULE_TICK);
     loop {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use api::Problem;
 use api::view::Task;
+use boxed::BoxFuture;
 use changes::By;
 use cluster::Refusal;
 use cluster_ops::members::look;
-use futures_util::future::BoxFuture;
 use tasks::Running;
 
 use crate::app::App;
@@ -25,6 +25,18 @@ pub(crate) fn spawn<F>(
 where
     F: Future<Output = Result<String, Problem>> + Send + 'static,
 {
+    start(
+        app,
+        by,
+        subject,
+        what,
+        Box::new(|running| Box::pin(work(running))),
+    )
+}
+
+type Work<'a> = Box<dyn FnOnce(Arc<Running>) -> BoxFuture<'static, Result<String, Problem>> + 'a>;
+
+fn start(app: &App, by: By, subject: &str, what: String, work: Work<'_>) -> Result<Task, Problem> {
     let node = app.node()?;
     let (changes, since) = look(&node, |state| (state.changes, state.epoch));
     if by.expect.is_some_and(|expected| expected != changes) {
@@ -32,8 +44,8 @@ where
     }
     let (running, task) = app.tasks().begin(what.clone(), 0)?;
     let (app, subject, running) = (app.clone(), subject.to_owned(), Arc::new(running));
-    let work: BoxFuture<'_, _> = Box::pin(work(Arc::clone(&running)));
-    tokio::spawn(async move {
+    let work = work(Arc::clone(&running));
+    boxed::spawn(async move {
         // The request may refer to a change that was just made on another node.
         let _ = node.member().voter().read().await;
         let result = work.await;

@@ -73,7 +73,8 @@ pub(crate) async fn checksum(node: &Node, name: &str) -> Result<u32, Problem> {
         socket: attached.socket(),
         size: pool_size(&disk).unwrap_or_default(),
     };
-    let head = Box::pin(source.head(ISO_CHECKSUM_BYTES))
+    let head = source
+        .head(ISO_CHECKSUM_BYTES)
         .await
         .map_err(image_problem)?;
     let mut crc = flate2::Crc::new();

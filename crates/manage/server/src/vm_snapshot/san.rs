@@ -115,7 +115,7 @@ async fn cut(admin: App, what: String, new: NewSnapshot) -> Result<u64, Problem>
     let quota = pools::reserve_snapshots(&admin, &new.devices).await?;
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
     let (cut, was_cut) = oneshot::channel();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let (running, devices) = (Arc::new(running), new.devices.join(", "));
         let progress = snapshots::progress(&running);
         let (members, name) = (new.devices.clone(), new.name.clone());

@@ -53,6 +53,7 @@ fn command(notice: &Notice) -> Option<String> {
 }
 
 /// Records notices until the data path has ended and all of them are taken.
+#[boxed::future]
 pub async fn record(mut notices: mpsc::Receiver<Notice>, events: Store) {
     while let Some(notice) = notices.recv().await {
         events.record(draft(&notice));

@@ -282,7 +282,7 @@ impl Store {
         let inner = Arc::clone(&self.inner);
         let close = move || drop(inner.database.write().take());
         if self.inner.blocking {
-            let _ = tokio::task::spawn_blocking(close).await;
+            let _ = boxed::spawn_blocking(close).await;
         } else {
             close();
         }
@@ -297,7 +297,7 @@ impl Store {
             return self.inner.attempt(work);
         }
         let inner = Arc::clone(&self.inner);
-        let done = tokio::task::spawn_blocking(move || inner.attempt(work));
+        let done = boxed::spawn_blocking(move || inner.attempt(work));
         done.await.unwrap_or(Err(StoreError::Failed))
     }
 

@@ -17,7 +17,7 @@ impl Control {
     /// Resets units beside each other, and answers whether all of them are done.
     pub(super) async fn reset_all(&self, reset: Reset) {
         let kind = reset.kind;
-        let mut resets = tokio::task::JoinSet::new();
+        let mut resets = boxed::JoinSet::new();
         for (unit, place) in reset.units {
             let (control, by) = (self.clone(), reset.by.clone());
             resets.spawn(async move {

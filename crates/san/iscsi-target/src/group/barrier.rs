@@ -38,7 +38,7 @@ impl Participant for Peers {
                     nexuses,
                     cleared_by: request.cleared_by.clone(),
                 });
-                tokio::spawn(async move {
+                boxed::spawn(async move {
                     for gateway in group.running_peers() {
                         let called = tokio::time::timeout(
                             gateway::limits::SILENCE,

@@ -65,7 +65,7 @@ pub(super) async fn serve(service: Service, mut requests: mpsc::Receiver<(Messag
                 }
             }
             Some(Request::Call) => {
-                drop(tokio::spawn(service.clone().serve_call(message, responder)))
+                drop(boxed::spawn(service.clone().serve_call(message, responder)))
             }
             None => {}
         }

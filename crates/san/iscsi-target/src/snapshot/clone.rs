@@ -38,6 +38,7 @@ impl Service {
     ///
     /// # Errors
     /// The snapshot is not complete, the path is taken, or space is short. Nothing is left behind.
+    #[boxed::future]
     pub async fn clone_snapshot(
         &self,
         device: &str,

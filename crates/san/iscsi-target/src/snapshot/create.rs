@@ -47,6 +47,7 @@ impl Service {
     ///
     /// # Errors
     /// The device does not exist, is not open or has no snapshot support.
+    #[boxed::future]
     pub async fn estimate_snapshot(&self, device: &str) -> Result<SnapshotEstimate> {
         if self.is_rbd(device) {
             return Ok(SnapshotEstimate {
@@ -67,6 +68,7 @@ impl Service {
     ///
     /// # Errors
     /// The reason why the snapshot would be refused.
+    #[boxed::future]
     pub async fn check_snapshot(&self, new: &NewSnapshot) -> Result<()> {
         if self.is_rbd_group(&new.devices)? {
             return self.check_rbd_snapshot(new).await;
@@ -80,6 +82,7 @@ impl Service {
     ///
     /// # Errors
     /// No member of the group has a complete snapshot then.
+    #[boxed::future]
     pub async fn create_snapshot(
         &self,
         new: NewSnapshot,
@@ -102,6 +105,7 @@ impl Service {
     ///
     /// # Errors
     /// A device is busy or not usable, or its I/O did not drain in time.
+    #[boxed::future]
     pub async fn temporary_snapshots(&self, devices: &[String]) -> Result<Vec<Opened>> {
         let (service, devices) = (self.clone(), devices.to_vec());
         to_the_end(async move {

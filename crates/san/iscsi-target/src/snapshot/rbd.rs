@@ -110,6 +110,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ErrorKind::InUse`] if the image has other snapshots or clones.
+    #[boxed::future]
     pub async fn prepare_image_removal(&self, device: &str) -> Result<()> {
         self.ask_owner(device, Request::PrepareRemoval).await
     }

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use boxed::JoinHandle;
 use jiff::Timestamp;
 use lun::{LogicalUnit, Overdue};
 use san_config::snapshot::{SnapshotInfo, SnapshotState};
 use scsi::Medium;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::claims::Operation;
@@ -29,6 +29,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ErrorKind::InUse`] with sessions or a running cluster role. If restoring fails, the LUN stays NOT READY.
+    #[boxed::future]
     pub async fn rollback_snapshot(
         &self,
         device: &str,
@@ -46,6 +47,7 @@ impl Service {
     /// # Errors
     ///
     /// [`ErrorKind::InUse`] unless the epoch gate is at `epoch` and admits no writer.
+    #[boxed::future]
     pub async fn rollback_fenced(
         &self,
         device: &str,
@@ -139,7 +141,7 @@ impl Service {
         let name = unit.snapshots.pending_rollback()?;
         unit.set_trouble(Some(running(&name)));
         let (service, unit) = (self.clone(), Arc::clone(unit));
-        Some(tokio::spawn(async move {
+        Some(boxed::spawn(async move {
             let _guards = (claim, service.keep_owner(&unit.name).await.ok());
             let restored = service
                 .restore(&unit, name.clone(), Arc::new(|_, _| true))

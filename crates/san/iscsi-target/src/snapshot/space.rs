@@ -37,6 +37,7 @@ impl Service {
     }
 
     /// Checks for lost snapshot files and measures free space. Waits at most [`SNAPSHOT_WAIT_MAX`].
+    #[boxed::future]
     pub async fn refresh_snapshots(&self) {
         let deadline = tokio::time::Instant::now() + SNAPSHOT_WAIT_MAX;
         for check in self.look_at_space() {

@@ -82,6 +82,7 @@ impl Service {
     ///
     /// # Errors
     /// The checkpoint does not exist.
+    #[boxed::future]
     pub async fn hold_checkpoint(
         &self,
         device: &str,
@@ -110,6 +111,7 @@ impl Service {
     }
 
     /// Releases the checkpoints of a holder on all open devices.
+    #[boxed::future]
     pub async fn release_checkpoints(&self, holder: &str) {
         for unit in self.shared().exports.load_full().units.values() {
             if unit.snapshots.has_rbd_snapshots() {
@@ -133,6 +135,7 @@ impl Service {
     ///
     /// # Errors
     /// The device is not open.
+    #[boxed::future]
     pub async fn delete_checkpoint(&self, device: &str, checkpoint: &str) -> Result<()> {
         let id = checkpoint.parse().ok();
         self.update(device, move |unit| {
@@ -148,6 +151,7 @@ impl Service {
     ///
     /// # Errors
     /// A snapshot, backup or rollback is running.
+    #[boxed::future]
     pub async fn stop_tracking(&self, device: &str) -> Result<()> {
         if self.is_rbd(device) {
             return self

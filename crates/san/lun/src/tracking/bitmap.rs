@@ -116,7 +116,9 @@ impl Changes {
     }
 
     /// Like [`Self::extents`], but clipped to `range`, so the cost does not depend on later changes.
-    pub fn extents_in(&self, range: Range<u64>) -> impl Iterator<Item = Extent> {
+    ///
+    /// The iterator is boxed, so that its loop over the blocks is optimized in this crate, not in the caller's.
+    pub fn extents_in(&self, range: Range<u64>) -> Box<dyn Iterator<Item = Extent> + Send + '_> {
         let (from, to) = (range.start, range.end.min(self.size));
         let blocks = self.bitmap.iter();
         let mut blocks = blocks
@@ -131,11 +133,13 @@ impl Changes {
             }
             Some((first * BLOCK_BYTES, end * BLOCK_BYTES))
         });
-        runs.chain(self.is_everything().then_some((0, self.size)))
+        let extents = runs
+            .chain(self.is_everything().then_some((0, self.size)))
             .map(move |(start, end)| Extent {
                 offset: start.max(from),
                 len: end.min(to).saturating_sub(start.max(from)),
             })
-            .filter(|extent| extent.len > 0)
+            .filter(|extent| extent.len > 0);
+        Box::new(extents)
     }
 }

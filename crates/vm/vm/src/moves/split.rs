@@ -27,6 +27,7 @@ impl Stand {
     ///
     /// # Errors
     /// See [`MonitorError`].
+    #[boxed::future]
     pub async fn of(monitor: &mut Monitor) -> Result<Self, MonitorError> {
         Ok(Self::from(&monitor.ask(&QueryProgress {}).await?))
     }
@@ -49,6 +50,7 @@ impl From<&Progress> for Stand {
 ///
 /// # Errors
 /// It does not follow any more. Nothing here can help the guest then.
+#[boxed::future]
 pub async fn followed(monitor: &mut Monitor) -> Result<(), MoveError> {
     let (mut gone, mut last) = (0, Instant::now());
     loop {

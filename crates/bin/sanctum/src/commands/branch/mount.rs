@@ -59,7 +59,7 @@ impl Mount {
             _ = tokio::signal::ctrl_c() => {}
             _ = asked.recv() => {}
         }
-        let gone = tokio::task::spawn_blocking(move || folder.unmount()).await;
+        let gone = boxed::spawn_blocking(move || folder.unmount()).await;
         way.end().await;
         match gone {
             Ok(Err(error)) => Err(Failure::local(format!("cannot unmount {on}"), &error)),

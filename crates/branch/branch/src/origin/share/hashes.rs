@@ -177,8 +177,7 @@ impl HashReader {
             let rest = bytes.len() as u64..end as u64;
             bytes.extend(request(file, Retrieval::HashBased, rest).await?);
         }
-        let parsed =
-            tokio::task::spawn_blocking(move || ContentInformation::parse(&bytes[start..end]));
+        let parsed = boxed::spawn_blocking(move || ContentInformation::parse(&bytes[start..end]));
         let whole = parsed.await.map_err(invalid)?.map_err(invalid)?;
         let hashed = start_of(&whole, range, end)?;
         self.0.lock().whole.put(key, (whole, reserved));

@@ -100,7 +100,7 @@ impl Pool {
     fn logon(&self, key: Key) -> Logon {
         let mut logons = self.logons.lock();
         let (logon, used) = logons.get_or_insert_mut(key.clone(), || {
-            tokio::spawn(expire(Arc::downgrade(&self.logons), key));
+            boxed::spawn(expire(Arc::downgrade(&self.logons), key));
             (Logon::default(), Instant::now())
         });
         match logon.get() {

@@ -60,6 +60,7 @@ impl Host {
     ///
     /// # Errors
     /// QEMU does not match yet; call this again.
+    #[boxed::future]
     pub async fn settle_device_change(
         &self,
         vm: &Orders,

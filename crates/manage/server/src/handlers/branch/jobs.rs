@@ -143,7 +143,7 @@ async fn begin(admin: &Admin, by: By, work: Long) -> Answer<Task> {
     };
     let (running, task) = admin.tasks().begin(what.clone(), 0)?;
     let admin = admin.clone();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let worked = branched.ask(|service| async move {
             let told = |at: Progress| running.progress(at.done, at.all);
             let done = work.run(&service, &told).await;

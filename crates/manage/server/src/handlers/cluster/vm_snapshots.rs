@@ -43,7 +43,7 @@ async fn add(
     group.check(&node).await?;
     let object = format!("snapshot {name} of VM {vm}");
     let (running, task) = app.tasks().begin(format!("create {object}"), 0)?;
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let result = group.create(&node, &running).await;
         match &result {
             Ok(how) => {

@@ -48,7 +48,7 @@ pub(in crate::handlers) async fn add(
         new.name
     );
     let (running, task) = admin.tasks().begin(what.clone(), size)?;
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let running = Arc::new(running);
         let progress = snapshots::progress(&running);
         let new = snapshot::NewClone {

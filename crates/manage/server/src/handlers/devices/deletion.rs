@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::{Code, Problem};
+use boxed::JoinHandle;
 use changes::path_probe::PathProbe;
 use changes::removals::Removal;
 use changes::{Admin, By};
 use events::Draft;
 use iscsi_target::provision::{self, FileId, ProvisionError};
 use settings::Document;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::deed;
@@ -147,7 +147,7 @@ impl Deleting {
         F: FnOnce(&Path, Result<(), ProvisionError>) -> Result<(), Problem> + Send + 'static,
     {
         let path = removal.path().to_owned();
-        let work = tokio::task::spawn_blocking(move || tell(&path, removal.finish()));
+        let work = boxed::spawn_blocking(move || tell(&path, removal.finish()));
         Self { late, work }
     }
 
@@ -213,7 +213,7 @@ mod tests {
     async fn who_waits_for_a_deletion_that_does_not_end_is_told_what_holds() {
         let late = Deleting {
             late: "not yet".to_owned(),
-            work: tokio::spawn(std::future::pending()),
+            work: boxed::spawn(std::future::pending()),
         };
         let told = late.ended_within(Duration::from_millis(1)).await;
         let told = told.unwrap_err();

@@ -294,7 +294,7 @@ pub(super) async fn add(
         size: new.size,
         encrypt,
     };
-    tokio::spawn(async move { running.end(Box::pin(creation.run()).await) });
+    boxed::spawn(async move { running.end(Box::pin(creation.run()).await) });
     Ok(DeviceTask {
         task,
         warning: None,

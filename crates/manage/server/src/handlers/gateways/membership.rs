@@ -142,7 +142,7 @@ pub(super) async fn leave(
         let left = admin.adopt_shared(&by, "leave the gateway group", document, Vec::new()).await;
         if left.is_err() {
             // Restores this gateway's entry.
-            let _ = Box::pin(admin.pull_shared()).await;
+            let _ = admin.pull_shared().await;
         }
         left?.settled()
     });
@@ -198,7 +198,7 @@ pub(super) async fn wait_until_up(admin: &Admin) -> Result<(), Problem> {
             );
         }
         admin
-            .alone(|admin| async move { Box::pin(admin.pull_shared()).await })
+            .alone(|admin| async move { admin.pull_shared().await })
             .await
     });
     up.await

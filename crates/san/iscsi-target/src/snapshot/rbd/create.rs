@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use boxed::JoinSet;
 use jiff::Timestamp;
 use lun::LogicalUnit;
 use lun::snapshot::New;
@@ -14,7 +15,6 @@ use lun::tracking::CheckpointId;
 use parking_lot::Mutex;
 use san_config::snapshot::{SnapshotInfo, check_name};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::{Lease, Request};
@@ -196,7 +196,7 @@ impl Service {
         let guards = (claims, self.keep_owner(device).await?);
         let (service, key) = (self.clone(), (device.to_owned(), id));
         let (respond, response) = oneshot::channel();
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let (_guards, unit) = (guards, &units[0]);
             let _paused =
                 match Paused::new(&service.inner.control.luns, unit, SNAPSHOT_DRAIN_TIME_MAX).await

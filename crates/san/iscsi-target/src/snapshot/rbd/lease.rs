@@ -1,12 +1,12 @@
 //! Opens RBD snapshots, and keeps other gateways from deleting them meanwhile.
 
+use boxed::JoinHandle;
 use jiff::Timestamp;
 use lun::limits::RBD_LEASE_TIME;
 use lun::snapshot::rbd::Change;
 use lun::tracking::CheckpointId;
 use san_config::snapshot::{SnapshotInfo, SnapshotState};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::Request;
@@ -32,7 +32,7 @@ impl Lease {
     ) -> Self {
         let (service, device) = (service.clone(), device.to_owned());
         let (end, mut ended) = oneshot::channel();
-        let task = tokio::spawn(async move {
+        let task = boxed::spawn(async move {
             while timeout(RBD_LEASE_TIME / 4, &mut ended).await.is_err() {
                 if let Err(error) = service
                     .change_rbd(&device, Change::Lease { id, token })
@@ -50,6 +50,7 @@ impl Lease {
     }
 
     /// Ends the lease, and waits for the owner's response.
+    #[boxed::future]
     pub async fn end(self) {
         drop(self.end);
         let _ = self.task.await;

@@ -79,7 +79,7 @@ impl Service {
     /// Continues the work of the previous owner.
     pub(crate) fn rbd_opened(&self, unit: &Arc<LogicalUnit>) {
         if unit.snapshots.has_rbd_snapshots() && self.resume_rollback(unit).is_none() {
-            tokio::spawn(self.ask_owner::<()>(&unit.name, Request::Refresh));
+            boxed::spawn(self.ask_owner::<()>(&unit.name, Request::Refresh));
         }
     }
 }

@@ -236,7 +236,7 @@ impl File {
             let file = Arc::clone(&file);
             let (sender, receiver) = oneshot::channel();
             // Each read is a task, so a reader that pauses or leaves holds up no other file of the session.
-            tokio::spawn(async move {
+            boxed::spawn(async move {
                 let _permit = file.session.reads.acquire().await;
                 if sender.is_closed() {
                     return;
@@ -335,7 +335,7 @@ impl Drop for File {
     fn drop(&mut self) {
         let (session, id) = (Arc::clone(&self.session), self.id);
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(async move {
+            boxed::spawn_on(&runtime, async move {
                 let mut connection = session.connection.clone();
                 let close = session.tree.close_handle(&mut connection, id);
                 // If this fails, the server closes the file with the connection.
@@ -409,6 +409,6 @@ fn query(file_id: FileId, class: u8) -> QueryInfoRequest {
 fn detached<T: Send + 'static>(
     requests: impl Future<Output = Result<T, ShareError>> + Send + 'static,
 ) -> impl Future<Output = Result<T, ShareError>> {
-    let task = tokio::spawn(requests);
+    let task = boxed::spawn(requests);
     async move { task.await.map_err(|_| Error::Cancelled)? }
 }

@@ -1,12 +1,15 @@
-//! What the web console is built from, and the Node.js that builds it. `xtask` includes this file too.
+//! What the web console is built from, and the Node.js that builds it. `xtask` uses this too.
 
-use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
+use std::{env, fs, io};
 
 /// The oldest Node.js that the build tools support.
-pub(crate) const NODE: (u32, u32) = (20, 19);
+const NODE: (u32, u32) = (20, 19);
+
+/// What to do about a [`node_problem`].
+pub const NODE_ADVICE: &str = "Install Node.js from nodejs.org; Debian 12's own is too old.";
 
 /// The console's source files and directories, relative to the workspace root.
 pub(crate) const SOURCES: [&str; 8] = [
@@ -21,8 +24,19 @@ pub(crate) const SOURCES: [&str; 8] = [
     "docs",
 ];
 
+/// The workspace root, in the build script of a binary.
+pub(crate) fn root() -> io::Result<PathBuf> {
+    let package = env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?;
+    Ok(Path::new(&package).join("../../.."))
+}
+
+/// Makes Cargo run the build script again when `path` changes.
+pub(crate) fn watch(path: &Path) {
+    println!("cargo::rerun-if-changed={}", path.display());
+}
+
 /// Why the installed Node.js cannot build the console, or `None` if it can.
-pub(crate) fn node_problem() -> Option<String> {
+pub fn node_problem() -> Option<String> {
     let needed = format!(
         "the web console needs Node.js {}.{} or newer",
         NODE.0, NODE.1
@@ -33,24 +47,28 @@ pub(crate) fn node_problem() -> Option<String> {
     };
     let text = String::from_utf8_lossy(&output.stdout);
     let too_old = version(&text).is_none_or(|found| found < NODE);
-    too_old.then(|| format!("Node.js {} is installed; {needed}", text.trim()))
+    if too_old {
+        return Some(format!("Node.js {} is installed; {needed}", text.trim()));
+    }
+    let error = Command::new("npm").arg("--version").output().err()?;
+    Some(format!("cannot run npm: {error}; {needed}, with npm"))
 }
 
 /// The major and minor version in `v20.19.1`.
-pub(crate) fn version(text: &str) -> Option<(u32, u32)> {
+fn version(text: &str) -> Option<(u32, u32)> {
     let mut numbers = text.trim().strip_prefix('v')?.split('.');
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 /// Whether `console/dist` exists and no source is newer.
-pub(crate) fn dist_is_current(root: &Path) -> bool {
+pub fn dist_is_current(root: &Path) -> bool {
     let built = modified(&root.join("console/dist/index.html"));
     let sources = SOURCES.iter().filter_map(|name| newest(&root.join(name)));
     built.is_some() && built >= sources.max()
 }
 
 /// The modification time of a file, if the file exists.
-pub(crate) fn modified(path: &Path) -> Option<SystemTime> {
+pub fn modified(path: &Path) -> Option<SystemTime> {
     path.metadata().ok()?.modified().ok()
 }
 
@@ -64,4 +82,16 @@ fn newest(path: &Path) -> Option<SystemTime> {
     };
     let inside = entries.filter_map(|entry| newest(&entry.ok()?.path()));
     inside.max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NODE, version};
+
+    #[test]
+    fn reads_versions_of_node() {
+        assert_eq!(version("v20.19.1\n"), Some((20, 19)));
+        assert!(version("v18.20.4").is_some_and(|found| found < NODE));
+        assert_eq!(version("command not found"), None);
+    }
 }

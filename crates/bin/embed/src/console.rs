@@ -4,32 +4,33 @@
 //! if that is current. Otherwise, as in `cargo install --git`, it builds a copy of the sources in `OUT_DIR`.
 //! If that is not possible, it warns and embeds nothing.
 
-#![forbid(unsafe_code)]
-
-mod inputs;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
+use crate::inputs::{self, watch};
+
 /// How many of npm's last lines of output a warning shows.
 const NPM_LINES: usize = 15;
 
-fn main() -> io::Result<()> {
-    let directory = |name| env::var(name).map(PathBuf::from).map_err(io::Error::other);
-    let root = directory("CARGO_MANIFEST_DIR")?.join("../../..");
-    let out = directory("OUT_DIR")?;
+/// Writes `OUT_DIR/console.rs`: an expression of type `console_assets::Assets`.
+///
+/// # Errors
+/// The caller is not a build script, or the file cannot be written.
+pub fn console() -> io::Result<()> {
+    let root = inputs::root()?;
+    let out = PathBuf::from(env::var("OUT_DIR").map_err(io::Error::other)?);
     let folder = if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         release_folder(&root, &out)
     } else {
-        watch(Path::new("build"));
         root.join("console/dist")
     };
     // The derive macro takes its folder only as a literal.
     let code = format!(
-        "#[derive(rust_embed::Embed)]\n#[folder = {folder:?}]\n#[allow_missing = true]\nstruct Built;\n"
+        "{{ #[derive(rust_embed::Embed)] #[folder = {folder:?}] #[allow_missing = true] struct Built; \
+         console_assets::Assets(Built::get) }}"
     );
-    fs::write(out.join("built.rs"), code)
+    fs::write(out.join("console.rs"), code)
 }
 
 /// The directory to embed. It does not exist if the console cannot be built.
@@ -50,7 +51,7 @@ fn release_folder(root: &Path, out: &Path) -> PathBuf {
             watch(&dist);
             return dist;
         }
-        let advice = include_str!("../src/not-built.txt");
+        let advice = include_str!("../../../manage/console-assets/src/not-built.txt");
         for line in format!("cannot build the web console: {error}\n{advice}").lines() {
             println!("cargo::warning={line}");
         }
@@ -59,10 +60,6 @@ fn release_folder(root: &Path, out: &Path) -> PathBuf {
         watch(&missing);
         missing
     })
-}
-
-fn watch(path: &Path) {
-    println!("cargo::rerun-if-changed={}", path.display());
 }
 
 /// Builds the console in `copy`, because npm writes next to the sources. Returns the directory of the result.

@@ -1,0 +1,5 @@
+//! Embeds the commit.
+
+fn main() -> std::io::Result<()> {
+    embed::version()
+}

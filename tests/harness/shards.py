@@ -1,0 +1,72 @@
+"""The pytest plugin that divides the long cases into shards of similar duration (`--shard K/N`)."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+#: Measured seconds of the long cases. They only balance the shards: a case that is not listed runs too.
+_DURATIONS = Path(__file__).with_name("durations.json")
+_UNLISTED_SECONDS = 30
+#: Cases that are not marked `alone` run on this many workers.
+_WORKERS = 4
+#: xtask adds the long Rust tests and rustdoc to the first shard.
+_FIRST_SHARD_SECONDS = 300.0
+
+_measured: defaultdict[str, float] = defaultdict(float)
+
+
+def divide(seconds: dict[str, float], count: int) -> list[set[str]]:
+    """Gives each case, longest first, to the shard with the least work."""
+    shards: list[set[str]] = [set() for _ in range(count)]
+    loads = [_FIRST_SHARD_SECONDS] + [0.0] * (count - 1)
+    for name in sorted(seconds, key=lambda name: (-seconds[name], name)):
+        index = loads.index(min(loads))
+        shards[index].add(name)
+        loads[index] += seconds[name]
+    return shards
+
+
+def shard(text: str) -> tuple[int, int]:
+    """Parses `K/N`."""
+    number, count = map(int, text.split("/"))
+    if not 1 <= number <= count:
+        raise ValueError(text)
+    return number, count
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("sanctum")
+    group.addoption("--shard", type=shard, metavar="K/N", help="of the long cases, run only part K of N")
+    group.addoption("--store-durations", action="store_true", help="update harness/durations.json")
+
+
+# This runs after `schedule` has set the marks and before `-m` deselects cases, so all stages divide the same cases.
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not config.option.shard:
+        return
+    number, count = config.option.shard
+    known = json.loads(_DURATIONS.read_text())
+    seconds = {
+        item.nodeid: known.get(item.nodeid, _UNLISTED_SECONDS) / (1 if item.get_closest_marker("alone") else _WORKERS)
+        for item in items
+        if item.get_closest_marker("long")
+    }
+    others = seconds.keys() - divide(seconds, count)[number - 1]
+    config.hook.pytest_deselected(items=[item for item in items if item.nodeid in others])
+    items[:] = [item for item in items if item.nodeid not in others]
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    if "long" in report.keywords:
+        _measured[report.nodeid] += report.duration
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    if session.config.option.store_durations and "PYTEST_XDIST_WORKER" not in os.environ:
+        known = json.loads(_DURATIONS.read_text()) | {name: max(1, round(took)) for name, took in _measured.items()}
+        _DURATIONS.write_text(json.dumps(known, indent=0, sort_keys=True) + "\n")
