@@ -15,21 +15,15 @@ class TimedOut(AssertionError):
 
 
 def until(what: str, condition: Callable[[], T | None], seconds: float = 10.0, step: float = 0.02) -> T:
-    """Polls `condition` until it gives something true; fails after `seconds`, naming `what`.
-
-    In a long wait, a condition that runs a program is polled less often, so that it does not occupy a core.
-    """
-    start = time.monotonic()
-    deadline = start + seconds
+    """Polls `condition` until it gives something true; fails after `seconds`, naming `what`."""
+    deadline = time.monotonic() + seconds
     while True:
-        polled = time.monotonic()
         value = condition()
         if value:
             return value
         if time.monotonic() > deadline:
             raise TimedOut(f"not within {seconds:g} s: {what} (last seen: {value!r})")
-        now = time.monotonic()
-        time.sleep(max(step, min(3 * (now - polled), (now - start) / 20, 0.25)))
+        time.sleep(step)
 
 
 def connectable(host: str, port: int) -> bool:
