@@ -240,11 +240,7 @@ mod tests {
 
     #[test]
     fn all_bounds_together_allow_no_endless_run() {
-        let default = stages("").unwrap();
-        let minutes: u64 = all_stages()
-            .filter(|stage| default.contains(&stage.name))
-            .map(|stage| stage.minutes)
-            .sum();
+        let minutes: u64 = all_stages().map(|stage| stage.minutes).sum();
         assert!(minutes < 6 * 60, "the limits add up to {minutes} min");
     }
 }

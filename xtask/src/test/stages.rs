@@ -55,9 +55,6 @@ const WORKERS_MAX: usize = 8;
 const LONG_RUST: &str =
     "package(=simulator) & (binary(=mutations) | test(/^(real|plain|seeds)_[1-9]$/))";
 
-/// A run with all long cases multiplies the time limits of its stages by this.
-const LONG_FACTOR: u64 = 4;
-
 /// Stages that run at the same time, in two sequences.
 pub(super) struct Phase {
     pub(super) foreground: &'static [Stage],
@@ -396,19 +393,13 @@ impl Stage {
                 with_report(plan.pytest(self.name, markers, parallel))
             }
         };
-        // Stages at idle priority wait for the suites, so their limits grow too.
-        let factor = if plan.runs_long_cases() && plan.shard.is_none() {
-            LONG_FACTOR
-        } else {
-            1
-        };
-        let (name, minutes) = (self.name, self.minutes * factor);
-        let bound = Duration::from_mins(minutes);
+        let bound = Duration::from_mins(self.minutes);
         if priority == Priority::Idle {
             command = commands::idle(&command, bound);
         }
         let ended = process::run(command.current_dir(plan.root), bound, &mut *print)?;
         if ended == Ended::OverTime {
+            let (name, minutes) = (self.name, self.minutes);
             print(&format!("{name} was killed at its limit of {minutes} min"));
         }
         Ok((ended.success(), report.map(Report::read).transpose()?))
