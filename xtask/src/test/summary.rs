@@ -77,7 +77,12 @@ impl Summary {
     /// Whether something was tested and nothing failed.
     pub(crate) fn passed(&self) -> bool {
         let total = self.total();
-        total.failed == 0 && total.passed > 0
+        total.failed == 0 && total.passed > 0 && !self.matched_nothing()
+    }
+
+    /// Whether test runners ran and found no test. The build before them must not count as a pass then.
+    fn matched_nothing(&self) -> bool {
+        self.0.iter().any(|it| it.cases.is_some()) && self.cases().next().is_none()
     }
 
     fn total(&self) -> Counts {
@@ -93,6 +98,9 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f)?;
+        if self.matched_nothing() {
+            writeln!(f, "failed: no test matches the selection")?;
+        }
         for case in self.cases() {
             if let Verdict::Skipped(reason) = &case.verdict {
                 writeln!(f, "skipped {}: {reason}", case.name)?;
@@ -167,5 +175,9 @@ mod tests {
         assert!(!summary(false, None).passed());
         assert!(!summary(false, Some(vec![Verdict::Passed])).passed());
         assert!(!summary(true, Some(Vec::new())).passed());
+        let mut only_built = summary(true, None);
+        only_built.0.extend(summary(true, Some(Vec::new())).0);
+        assert!(!only_built.passed());
+        assert!(only_built.to_string().contains("no test matches"));
     }
 }
