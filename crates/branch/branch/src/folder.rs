@@ -688,7 +688,7 @@ impl Open {
                 }
             }
             let part = self.rest.len().min(bytes - data.len());
-            data.extend(self.rest.split_to(part));
+            data.extend_from_slice(&self.rest.split_to(part));
             self.at += part as u64;
         }
         Ok(data)

@@ -661,7 +661,7 @@ async fn information_of(
         if all.len() + data.len() > limits::INFORMATION_BYTES_MAX {
             return Err("it exceeds the maximum size".into());
         }
-        all.extend(data);
+        all.extend_from_slice(&data);
         while all.len() > (kept.len() + 1) * limits::INFORMATION_UNIT {
             let more = Arc::clone(memory).try_acquire_owned();
             kept.push(more.map_err(|_| "the memory limit for content information is reached")?);

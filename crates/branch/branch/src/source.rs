@@ -144,7 +144,7 @@ impl Pieces {
         let mut taken = Vec::with_capacity(bytes);
         loop {
             let part = self.rest.len().min(bytes - taken.len());
-            taken.extend(self.rest.split_to(part));
+            taken.extend_from_slice(&self.rest.split_to(part));
             if taken.len() == bytes {
                 self.at += bytes as u64;
                 return Ok(taken.into());

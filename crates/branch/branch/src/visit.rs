@@ -513,7 +513,7 @@ impl Visit {
             if all.len() + data.len() > most {
                 return Err(VisitError::BrokenOff);
             }
-            all.extend(data);
+            all.extend_from_slice(&data);
         }
         Ok(all)
     }

@@ -135,7 +135,7 @@ pub(crate) async fn collected(mut body: Incoming, most: usize) -> Result<Bytes, 
         if all.len() + data.len() > most {
             return Err(format!("the body is longer than {most} bytes").into());
         }
-        all.extend(data);
+        all.extend_from_slice(&data);
     }
     Ok(all.into())
 }
