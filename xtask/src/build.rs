@@ -32,7 +32,7 @@ pub(crate) fn release(root: &Path, more: &[&str]) -> Result<PathBuf> {
 /// profile would repeat that list, and share no compiled crate with `up`.
 pub(crate) fn optimize_management(root: &Path) -> Result<Vec<String>> {
     let option =
-        |name: &String| format!("--config=profile.release.package.\"{name}\".opt-level=\"s\"");
+        |name: &String| format!("--config=profile.release.package.\"{name}\".opt-level=\"z\"");
     Ok(unoptimized(root)?.iter().map(option).collect())
 }
 

@@ -647,6 +647,20 @@ mod tests {
     }
 
     #[test]
+    fn the_console_script_is_served_with_and_without_gzip() {
+        let Some(page) = ASSETS.file("/") else {
+            println!("skipped: the console is not built");
+            return;
+        };
+        let mut words = str::from_utf8(&page.content).unwrap().split('"');
+        let path = &words.find(|word| word.ends_with(".js")).unwrap()[1..];
+        let (plain, packed) = (ASSETS.file(path).unwrap(), ASSETS.packed(path).unwrap());
+        assert!(str::from_utf8(&plain.content).unwrap().contains("import"));
+        assert!(packed.content.starts_with(b"\x1f\x8b"));
+        assert_eq!([plain.kind, packed.kind], ["text/javascript"; 2]);
+    }
+
+    #[test]
     fn the_line_that_scripts_wait_for() {
         let portals = [
             "127.0.0.1:3260".parse().unwrap(),

@@ -6,7 +6,9 @@
 #![forbid(unsafe_code)]
 
 use std::borrow::Cow;
+use std::io::Read as _;
 
+use flate2::bufread::GzDecoder;
 use rust_embed::EmbeddedFile;
 
 /// Where a package of binaries of the dev profile has them. Optimized ones hold them and look nowhere.
@@ -35,6 +37,17 @@ pub struct File {
     pub lasting: bool,
 }
 
+impl File {
+    fn new(name: &str, content: Cow<'static, [u8]>) -> Self {
+        let kind = mime_guess::from_path(name).first_or_octet_stream();
+        Self {
+            content,
+            kind: kind.to_string(),
+            lasting: name.starts_with("assets/"),
+        }
+    }
+}
+
 /// The console of a binary: a function that finds an embedded file by its name.
 #[derive(Clone, Copy, Debug)]
 pub struct Assets(pub fn(&str) -> Option<EmbeddedFile>);
@@ -50,12 +63,8 @@ impl Assets {
     /// The file of a path, compressed with gzip, if the console's build compressed it.
     #[must_use]
     pub fn packed(self, path: &str) -> Option<File> {
-        let whole = self.file(path)?;
-        let name = if path == "/" { "/index.html" } else { path };
-        let content = self
-            .find(format!("{name}.gz").trim_start_matches('/'))?
-            .data;
-        Some(File { content, ..whole })
+        let name = name_of(path);
+        Some(File::new(name, self.find(&format!("{name}.gz"))?.data))
     }
 
     /// Whether the console was built in.
@@ -67,15 +76,21 @@ impl Assets {
     /// The file of a path such as `/assets/main.js`; `/` is the page itself.
     #[must_use]
     pub fn file(self, path: &str) -> Option<File> {
-        let name = match path.trim_start_matches('/') {
-            "" => "index.html",
-            name => name,
-        };
-        let file = self.find(name)?;
-        Some(File {
-            kind: file.metadata.mimetype().to_owned(),
-            content: file.data,
-            lasting: name.starts_with("assets/"),
-        })
+        let name = name_of(path);
+        if let Some(file) = self.find(name) {
+            return Some(File::new(name, file.data));
+        }
+        // Scripts and styles are stored only compressed.
+        let packed = self.packed(path)?.content;
+        let mut content = Vec::new();
+        GzDecoder::new(&*packed).read_to_end(&mut content).ok()?;
+        Some(File::new(name, content.into()))
+    }
+}
+
+fn name_of(path: &str) -> &str {
+    match path.trim_start_matches('/') {
+        "" => "index.html",
+        name => name,
     }
 }
