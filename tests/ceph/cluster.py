@@ -32,6 +32,7 @@ admin socket =
 osd crush chooseleaf type = 0
 osd pool default size = {osds}
 osd pool default min size = 1
+osd pool default read lease ratio = {lease_ratio}
 osd pool default pg autoscale mode = off
 [client]
 log file =
@@ -118,7 +119,10 @@ class Ceph:
     def _start_monitor(self) -> None:
         self.directory.mkdir(parents=True)
         fsid, monitor = str(uuid.uuid4()), f"[v2:{self.host}:{ports.free_port()}]"
-        self.conf.write_text(_CONF.format(fsid=fsid, monitor=monitor, **vars(self)))
+        # In Ceph 16, a request that finds the read lease expired waits for a replica to renew it. A single OSD has
+        # none and can hang after a freeze, so its lease outlasts every freeze (Ceph issue 53806).
+        lease_ratio = 30 if self.osds == 1 else 0.8
+        self.conf.write_text(_CONF.format(fsid=fsid, monitor=monitor, lease_ratio=lease_ratio, **vars(self)))
         self.keyring.write_text(keyring_entry(f"client.{USER}", mon="profile rbd", osd="profile rbd"))
         entries = [
             keyring_entry("mon.", mon="allow *"),

@@ -246,7 +246,7 @@ def test_who_is_connected(context: Context) -> None:
         window.sees("Throughput")
         newest = window.page.locator(".u-legend").first
         wait.until("the newest figures below the chart", lambda: "MiB/s" in newest.inner_text(), 30)
-        expect(str(datetime.now(UTC).year) in newest.inner_text(), f"its time: {newest.inner_text()}")
+        expect(f"/{datetime.now(UTC):%y}," in newest.inner_text(), f"its time: {newest.inner_text()}")
 
         window.open("/network")
         window.act("portal1", "Disable")

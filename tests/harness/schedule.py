@@ -89,6 +89,8 @@ LONG = (
     "unattended/*::test_long_*",
     "shares/*::test_long_*",
     "snapshots/*::test_long_*",
+    "snapshots/test_power.py::*False*",
+    "snapshots/test_power.py::*-none-*",
     "backup/*::test_long_*",
     "vms/*::test_long_*",
     "ceph/*::test_long_*",
@@ -128,7 +130,8 @@ ALONE = (
     # They fail if an overloaded machine delays a gateway for a second or two.
     "ceph/test_conformance.py::test_long_*",
     "ceph/test_outages.py::test_long_frozen_osd_*",
-    # A hosted cache's clients stop waiting for each other when the machine is overloaded.
+    # Branch clients stop waiting for each other when the machine is overloaded.
+    "branch/test_demo.py::*",
     "shares/test_branch_link.py::test_long_simultaneous_*",
     # They sync or drop the page cache of the whole machine, which other cases observe.
     "cluster/test_hosts.py::test_a_frozen_host_with_a_disk_loses_its_power",

@@ -42,7 +42,7 @@ def mount_with_power_switch(site, kind):
 @pytest.mark.parametrize("kind", FILE_SYSTEMS)
 @pytest.mark.parametrize("cache", ["none", "write-back"])
 @pytest.mark.parametrize("thin", [True, False])
-def test_long_completed_operations_survive_a_power_cut(site, kind, cache, thin):
+def test_completed_operations_survive_a_power_cut(site, kind, cache, thin):
     cut_power = mount_with_power_switch(site, kind)
     disk, model = site.disk(size=SIZE, cache=cache, thin=thin), bytearray(SIZE)
 

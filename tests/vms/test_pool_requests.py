@@ -381,9 +381,13 @@ def test_long_limits(context: Context) -> None:
     disk = cluster.create(volume())
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
-    with contextlib.ExitStack() as sessions:
-        for _ in range(2048):
-            sessions.enter_context(cluster.log_in(disk))
+    with contextlib.ExitStack() as cleanup:
+        sessions = []
+        for number in range(2048):
+            sessions.append(cleanup.enter_context(cluster.log_in(disk)))
+            # The target closes a session that is silent for 30 seconds.
+            for session in sessions[number % 256 :: 256]:
+                session.ping()
         with pytest.raises(LoginFailed):
             cluster.log_in(disk)
     deleted = [volume() for _ in range(257)]
