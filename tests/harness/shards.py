@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 from collections import defaultdict
+from collections.abc import Iterator
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -14,20 +16,36 @@ _DURATIONS = Path(__file__).with_name("durations.json")
 _UNLISTED_SECONDS = 30
 #: Cases that are not marked `alone` run on this many workers.
 _WORKERS = 4
-#: xtask adds the long Rust tests and rustdoc to the first shard.
-_FIRST_SHARD_SECONDS = 300.0
+#: What xtask adds: rustdoc to the first shard, and the long Rust tests to the last.
+_RUSTDOC_SECONDS = 420
+_RUST_SECONDS = 300
+#: Cases of one file share fixtures, so they stay together until they add this much to a shard.
+_GROUP_SECONDS = 50
 
 _measured: defaultdict[str, float] = defaultdict(float)
 
 
+def _groups(seconds: dict[str, float]) -> Iterator[dict[str, float]]:
+    for _, names in groupby(sorted(seconds), key=lambda name: name.partition("::")[0]):
+        group: dict[str, float] = {}
+        for name in names:
+            if group and sum(group.values()) + seconds[name] > _GROUP_SECONDS:
+                yield group
+                group = {}
+            group[name] = seconds[name]
+        yield group
+
+
 def divide(seconds: dict[str, float], count: int) -> list[set[str]]:
-    """Gives each case, longest first, to the shard with the least work."""
+    """Gives each group of cases, longest first, to the shard with the least work."""
     shards: list[set[str]] = [set() for _ in range(count)]
-    loads = [_FIRST_SHARD_SECONDS] + [0.0] * (count - 1)
-    for name in sorted(seconds, key=lambda name: (-seconds[name], name)):
+    loads = [0.0] * count
+    loads[0] += _RUSTDOC_SECONDS
+    loads[-1] += _RUST_SECONDS
+    for group in sorted(_groups(seconds), key=lambda group: -sum(group.values())):
         index = loads.index(min(loads))
-        shards[index].add(name)
-        loads[index] += seconds[name]
+        shards[index].update(group)
+        loads[index] += sum(group.values())
     return shards
 
 

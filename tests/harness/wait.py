@@ -14,16 +14,23 @@ class TimedOut(AssertionError):
     """A condition did not come true within its bound."""
 
 
-def until(what: str, condition: Callable[[], T | None], seconds: float = 10.0, step: float = 0.02) -> T:
-    """Polls `condition` until it gives something true; fails after `seconds`, naming `what`."""
-    deadline = time.monotonic() + seconds
+def until(what: str, condition: Callable[[], T | None], seconds: float = 10.0, step: float | None = None) -> T:
+    """Polls `condition` until it gives something true; fails after `seconds`, naming `what`.
+
+    Without `step`, a slow condition is polled less often as the wait grows. Many conditions start a program, and
+    polling them without a pause would occupy a processor.
+    """
+    start = time.monotonic()
     while True:
+        asked = time.monotonic()
         value = condition()
         if value:
             return value
-        if time.monotonic() > deadline:
+        now = time.monotonic()
+        if now > start + seconds:
             raise TimedOut(f"not within {seconds:g} s: {what} (last seen: {value!r})")
-        time.sleep(step)
+        pause = max(0.02, min(10 * (now - asked), (now - start) / 5, start + seconds - now, 0.5))
+        time.sleep(pause if step is None else step)
 
 
 def connectable(host: str, port: int) -> bool:

@@ -23,5 +23,13 @@ def test_shards_have_similar_durations():
     seconds = {f"case{number}": number for number in range(100)}
     loads = [sum(map(seconds.get, names)) for names in shards.divide(seconds, 5)]
     assert sum(loads) == sum(seconds.values())
-    assert loads[0] < min(loads[1:])
-    assert max(loads[1:]) - min(loads[1:]) < 10
+    first, *middle, last = loads
+    assert max(first, last) < min(middle)
+    assert max(middle) - min(middle) < 10
+
+
+def test_only_a_slow_file_is_split():
+    seconds = {f"{file}::{number}": each for file, each in (("quick", 1), ("slow", 100)) for number in range(20)}
+    files = [{name.partition("::")[0] for name in names} for names in shards.divide(seconds, 4)]
+    assert sum("quick" in each for each in files) == 1
+    assert all("slow" in each for each in files)

@@ -12,6 +12,7 @@ use crate::process;
 use crate::workspace::target_dir;
 
 const BOUND: Duration = Duration::from_secs(900);
+const SYSTEM_PYTHON: &str = "/usr/bin/python3";
 
 /// Builds the console where it is older than what it is made of.
 ///
@@ -75,7 +76,16 @@ pub(crate) fn python_with(root: &Path, name: &str, list: &str) -> Result<PathBuf
     if fs::read_to_string(&note).is_ok_and(|installed| installed == wanted) {
         return Ok(program);
     }
-    let mut make = Command::new("python3");
+    // The distribution's Python is the tested one, and is faster than a build by pyenv.
+    let mut probe = Command::new(SYSTEM_PYTHON);
+    let probed = probe
+        .args([
+            "-c",
+            "import ensurepip, sys; assert sys.version_info >= (3, 11)",
+        ])
+        .output();
+    let usable = probed.is_ok_and(|output| output.status.success());
+    let mut make = Command::new(if usable { SYSTEM_PYTHON } else { "python3" });
     make.args(["-m", "venv", "--clear"]).arg(&place);
     let mut fill = Command::new(&program);
     fill.args([

@@ -21,10 +21,29 @@ pub(crate) fn build() -> Command {
     cargo_with("build --locked --workspace --bins --examples")
 }
 
+/// Lints all targets. In `.ci/run`, Clippy is the compiler and warnings are errors, so building a target lints it.
+pub(super) fn clippy() -> Command {
+    let is = |name, value: &str| std::env::var_os(name).is_some_and(|set| set == value);
+    if is("RUSTC_WORKSPACE_WRAPPER", "clippy-driver") && is("RUSTFLAGS", "-Dwarnings") {
+        return cargo_with("build --locked --workspace --all-targets");
+    }
+    cargo_with("clippy --locked --workspace --all-targets -- -D warnings")
+}
+
+/// How many tests run at once: most wait more than they compute.
+pub(super) fn workers() -> String {
+    const PER_PROCESSOR: usize = 2;
+    const MAX: usize = 8;
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    MAX.min(processors * PER_PROCESSOR).to_string()
+}
+
 /// A module of the suites' Python, with arguments that contain no spaces.
 pub(super) fn python_module(root: &Path, words: &str) -> Command {
     let mut command = Command::new(target_dir(root).join("python/bin/python3"));
     command.args(["-u", "-m"]).args(words.split(' '));
+    // Without cached bytecode, every worker and helper process compiles the suites again.
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
     command
 }
 
@@ -32,6 +51,7 @@ pub(super) fn python_module(root: &Path, words: &str) -> Command {
 pub(crate) fn nextest(root: &Path, filter: &str) -> (Command, Report) {
     let mut command = cargo_with("nextest run --locked --workspace -E");
     command.arg(filter).env("SANCTUM_TEST_PREBUILT", "1");
+    command.args(["--test-threads", &workers()]);
     let report = Report::at(root.join("target/nextest/default/junit.xml"));
     (command, report)
 }

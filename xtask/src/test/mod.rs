@@ -28,7 +28,7 @@ pub(crate) struct Test {
     #[arg(long, conflicts_with = "all")]
     pub(crate) long: bool,
     /// Divides the long cases into N parts of similar duration, and adds part K. With --long, runs only that part
-    #[arg(long, value_name = "K/N", overrides_with = "shard")]
+    #[arg(long, value_name = "K/N", conflicts_with = "all")]
     pub(crate) shard: Option<Shard>,
     /// Only these stages or Python suites; naming a suite includes the long cases
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -189,14 +189,15 @@ mod tests {
             names.filter(|name| !included.contains(name)).collect()
         };
         assert!(omitted("--all").is_empty());
-        assert!(omitted("--shard 1/3").is_empty());
+        assert_eq!(omitted("--shard 1/3"), ["long-unit"]);
+        assert_eq!(omitted("--shard 3/3"), ["pages"]);
         assert_eq!(omitted("--shard 2/3"), ["long-unit", "pages"]);
         assert_eq!(omitted(""), ["long-unit", "pages"]);
         assert_eq!(selected("pages").unwrap(), ["pages"]);
     }
 
     #[test]
-    fn the_first_shard_has_the_long_stages() {
+    fn long_omits_the_default_stages() {
         let all = [
             "build",
             "python",
@@ -207,7 +208,7 @@ mod tests {
             "alone",
         ];
         assert_eq!(stages("--long").unwrap(), all);
-        assert_eq!(stages("--long --shard 1/3").unwrap(), all);
+        assert_eq!(stages("--long --shard 1/1").unwrap(), all);
         assert_eq!(
             stages("--long --shard 2/3").unwrap(),
             ["build", "python", "alone"]
@@ -240,7 +241,9 @@ mod tests {
 
     #[test]
     fn all_bounds_together_allow_no_endless_run() {
-        let minutes: u64 = all_stages().map(|stage| stage.minutes).sum();
-        assert!(minutes < 6 * 60, "the limits add up to {minutes} min");
+        let sum = |stages: &[Stage]| stages.iter().map(|stage| stage.minutes).sum::<u64>();
+        let phases = SCHEDULE.map(|phase| sum(phase.foreground).max(sum(phase.background)));
+        let minutes = BUILD.minutes + phases.iter().sum::<u64>();
+        assert!(minutes < 8 * 60, "the limits add up to {minutes} min");
     }
 }

@@ -1,4 +1,5 @@
-//! The option `--shard`. `tests/harness/shards.py` divides the Python cases; the other long tests are in shard 1.
+//! The option `--shard`. `tests/harness/shards.py` divides the Python cases; the first shard also has rustdoc, and
+//! the last one the long Rust tests.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,8 +11,18 @@ const COUNT_MAX: u32 = 1000;
 /// One of `count` parts of the long tests, numbered from 1.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Shard {
-    pub(super) number: u32,
+    number: u32,
     count: u32,
+}
+
+impl Shard {
+    pub(super) fn is_first(self) -> bool {
+        self.number == 1
+    }
+
+    pub(super) fn is_last(self) -> bool {
+        self.number == self.count
+    }
 }
 
 impl FromStr for Shard {

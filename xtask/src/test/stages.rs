@@ -46,10 +46,6 @@ pub(super) const SUITES: [&str; 26] = [
     "recovery",
 ];
 
-/// Pytest workers for each processor: most cases wait more than they compute.
-const WORKERS_PER_PROCESSOR: usize = 2;
-const WORKERS_MAX: usize = 8;
-
 /// The long Rust tests, as a nextest filter: the simulator's runs with planted faults, and its seed
 /// ranges after the first of each kind.
 const LONG_RUST: &str =
@@ -103,13 +99,15 @@ pub(super) enum Priority {
 pub(super) const SCHEDULE: [Phase; 3] = [
     Phase {
         foreground: &[PYTHON],
-        background: &[BUILD_TESTS, DOC],
+        background: &[BUILD_TESTS],
     },
     // Nextest needs Cargo's build lock to start, and clippy holds it for minutes. So unit starts before clippy
     // and runs beside it, and fallback comes last.
     Phase {
         foreground: &[UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
-        background: &[FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, PAGES],
+        background: &[
+            FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, DOC, PAGES,
+        ],
     },
     Phase {
         foreground: &[ALONE],
@@ -128,7 +126,7 @@ pub(super) const BUILD: Stage = Stage {
 const PYTHON: Stage = Stage {
     name: "python",
     about: "the end-to-end suites in tests/, in parallel",
-    minutes: 60,
+    minutes: 180,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("not alone", true),
 };
@@ -136,7 +134,7 @@ const PYTHON: Stage = Stage {
 const ALONE: Stage = Stage {
     name: "alone",
     about: "end-to-end cases that need the machine for themselves",
-    minutes: 20,
+    minutes: 60,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("alone", false),
 };
@@ -200,7 +198,8 @@ const TYPESCRIPT: Stage = Stage {
 const BUILD_TESTS: Stage = Stage {
     name: "build-tests",
     about: "the Rust test programs",
-    minutes: 45,
+    // This stage may get no processor time until the suites end.
+    minutes: PYTHON.minutes + 30,
     needs: &[Need::Console],
     work: Work::Check(|_| Ok(cargo_with("build --locked --workspace --tests"))),
 };
@@ -210,10 +209,7 @@ const CLIPPY: Stage = Stage {
     about: "lints of Rust; warnings are errors",
     minutes: 30,
     needs: &[Need::Console],
-    work: Work::Check(|_| {
-        let words = "clippy --locked --workspace --all-targets -- -D warnings";
-        Ok(cargo_with(words))
-    }),
+    work: Work::Check(|_| Ok(commands::clippy())),
 };
 
 const PAGES: Stage = Stage {
@@ -222,7 +218,7 @@ const PAGES: Stage = Stage {
     minutes: 20,
     needs: &[Need::Console],
     work: Work::Check(|_| {
-        // With the examples, libraries get the same features as under clippy and are not checked again.
+        // With the examples, libraries get the same features as under clippy and can share its results.
         let mut command = cargo_with("doc --locked --workspace --no-deps --lib --bins --examples");
         command.env("RUSTDOCFLAGS", "-D warnings");
         Ok(command)
@@ -257,7 +253,7 @@ const LONG_UNIT: Stage = Stage {
 const FALLBACK: Stage = Stage {
     name: "fallback",
     about: "the data path's tests on epoll instead of io_uring",
-    minutes: 10,
+    minutes: 30,
     needs: &[Need::Debian, Need::Nextest],
     work: Work::Tests(|plan| {
         let filter = "package(=ring) | package(=lun) | package(=iscsi-target)";
@@ -292,7 +288,7 @@ fn simulation(plan: &Plan<'_>) -> Command {
     let mut command = Command::new(target_dir(plan.root).join("debug/simulator"));
     command.arg("--clusters");
     let asked = |name| std::env::var(name).ok();
-    let seconds = if plan.runs_long_stages() { "90" } else { "20" };
+    let seconds = if plan.runs_long_rust() { "90" } else { "20" };
     match (asked("SANCTUM_SEED"), asked("SANCTUM_SEEDS")) {
         (Some(seed), _) => command.args(["--trace", "--seed", &seed]),
         (None, Some(seeds)) => command.args(["--seeds", &format!("0..{seeds}")]),
@@ -316,16 +312,16 @@ impl Plan<'_> {
             Work::Suites(..) => SUITES.iter().any(|suite| self.names(suite)),
             _ if is(&BUILD) => any(&[PYTHON, ALONE, UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK]),
             _ if is(&BUILD_TESTS) => any(&[UNIT, LONG_UNIT, FALLBACK]),
-            _ if is(&LONG_UNIT) => self.names(UNIT.name) && self.runs_long_stages(),
+            _ if is(&LONG_UNIT) => self.names(UNIT.name) && self.runs_long_rust(),
             _ if !self.only.is_empty() => false,
-            _ if is(&PAGES) => self.runs_long_stages(),
-            _ => self.default || is(&SIMULATION) && self.runs_long_stages(),
+            _ if is(&PAGES) => self.long && self.shard.is_none_or(Shard::is_first),
+            _ => self.default || is(&SIMULATION) && self.runs_long_rust(),
         }
     }
 
-    /// The long work outside the Python suites belongs to the first shard.
-    fn runs_long_stages(&self) -> bool {
-        self.long && self.shard.is_none_or(|shard| shard.number == 1)
+    /// The long Rust tests belong to the last shard.
+    fn runs_long_rust(&self) -> bool {
+        self.long && self.shard.is_none_or(Shard::is_last)
     }
 
     /// A suite that is named runs whole: some have only long cases.
@@ -347,9 +343,7 @@ impl Plan<'_> {
         command.args(["-m", &format!("{markers}{long}")]);
         command.args(self.shard.map(|shard| format!("--shard={shard}")));
         if parallel {
-            let processors = std::thread::available_parallelism().map_or(1, usize::from);
-            let workers = WORKERS_MAX.min(processors * WORKERS_PER_PROCESSOR);
-            command.args(["-n", &workers.to_string()]);
+            command.args(["-n", &commands::workers()]);
         }
         (command, report)
     }
