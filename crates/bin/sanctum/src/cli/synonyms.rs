@@ -17,7 +17,14 @@ const PLURALS: &str = "alerts backups clusters devices disks events hosts initia
 
 /// Adds the synonyms at every level, and accepts listed values in any letter case. A name that a command or an alias
 /// already has keeps its meaning.
-pub(super) fn add(mut command: Command) -> Command {
+pub(super) fn add(command: Command) -> Command {
+    let mut command = command.mut_args(|arg| {
+        let takes_values = arg.get_action().takes_values();
+        arg.ignore_case(takes_values)
+    });
+    if !command.has_subcommands() {
+        return command;
+    }
     for (verbs, synonyms) in VERBS {
         if let Some(verb) = verbs.iter().find(|verb| is_visible(&command, verb)) {
             for synonym in synonyms {
@@ -31,10 +38,6 @@ pub(super) fn add(mut command: Command) -> Command {
             command = with_alias(command, noun, plural);
         }
     }
-    let command = command.mut_args(|arg| {
-        let takes_values = arg.get_action().takes_values();
-        arg.ignore_case(takes_values)
-    });
     command.mut_subcommands(add)
 }
 
