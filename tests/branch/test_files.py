@@ -81,7 +81,7 @@ def test_a_mounted_file_is_of_one_state(context: Context) -> None:
         expect_equal(len({line.split()[0] for line in told.stdout.splitlines()}), 1, "hashes")
 
 
-@case(seconds=120)
+@case(seconds=60)
 def test_a_mounted_file_has_many_readers(context: Context) -> None:
     """Hundreds of reads at once are all answered; how fast one reader is, is told."""
     server = Server(context)

@@ -131,8 +131,7 @@ def test_long_validation_tests_the_path_to_each_gateway(context: Context) -> Non
         first.cli.add_rule(target, Rule("*"))
         wait.until("the rule is shared", lambda: "*" in sanctum(second, "access", "list", target, check=False))
         found = _validate(place, "--only", "storage", "--disk", f"{gateways.portal(first)}/{target}")
-        # The speed depends on the cases that run beside this one.
-        assert not [one for one in found if one[1] in ("warning", "failure") and one[:2] != ("disk-speed", "warning")]
+        assert not [one for one in found if one[1] in ("warning", "failure")]
         assert {"persistent-reservations", "disk-failover"} <= {check for check, verdict, _ in found if verdict == "ok"}
         gateways.add_disk("data", target)
         gateways.serve("data", gateways.hosts)

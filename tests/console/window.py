@@ -22,8 +22,8 @@ FLAGS = (
     "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
     "--disable-component-update", "--disable-sync",
 )  # fmt: skip
-#: Time limit for a page, in milliseconds. Beside other cases, a browser may get a tenth of a processor.
-PATIENCE = 45_000
+#: What a page may take, in milliseconds.
+PATIENCE = 15_000
 AXE = Path(__file__).resolve().parents[2] / "console/node_modules/axe-core/axe.min.js"
 
 

@@ -125,6 +125,10 @@ ALONE = (
     "cluster/test_moving.py::*",
     "cluster/test_proofs.py::*",
     "cluster/test_refusals.py::*",
+    # Beside other cases they miss a time limit or a minimum speed.
+    "branch/test_files.py::test_a_mounted_file_has_many_readers",
+    "cluster/test_gateways.py::test_long_validation_*",
+    "vms/test_console.py::test_long_devices_templates_and_clones",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",
     # They fail if an overloaded machine delays a gateway for a second or two.

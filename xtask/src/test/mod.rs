@@ -244,6 +244,6 @@ mod tests {
         let sum = |stages: &[Stage]| stages.iter().map(|stage| stage.minutes).sum::<u64>();
         let phases = SCHEDULE.map(|phase| sum(phase.foreground).max(sum(phase.background)));
         let minutes = BUILD.minutes + phases.iter().sum::<u64>();
-        assert!(minutes < 8 * 60, "the limits add up to {minutes} min");
+        assert!(minutes < 6 * 60, "the limits add up to {minutes} min");
     }
 }

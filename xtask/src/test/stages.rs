@@ -126,7 +126,7 @@ pub(super) const BUILD: Stage = Stage {
 const PYTHON: Stage = Stage {
     name: "python",
     about: "the end-to-end suites in tests/, in parallel",
-    minutes: 180,
+    minutes: 120,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("not alone", true),
 };
@@ -134,7 +134,7 @@ const PYTHON: Stage = Stage {
 const ALONE: Stage = Stage {
     name: "alone",
     about: "end-to-end cases that need the machine for themselves",
-    minutes: 60,
+    minutes: 30,
     needs: &[Need::Debian, Need::Python],
     work: Work::Suites("alone", false),
 };
