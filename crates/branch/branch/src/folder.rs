@@ -249,8 +249,8 @@ impl Folder {
         }
         let on = on.to_owned();
         let mounted = boxed::spawn_blocking(move || {
-            // What a folder leaves behind whose program was killed.
-            if rustix::fs::stat(&on).err() == Some(rustix::io::Errno::NOTCONN) {
+            // Detects the mount of a killed process. The kernel may answer `stat` from its cache, but not `statfs`.
+            if rustix::fs::statfs(&on).err() == Some(rustix::io::Errno::NOTCONN) {
                 return Err(FolderError::Left);
             }
             fuser::spawn_mount(remote, on, &config).map_err(FolderError::Mount)
