@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from guest.kernel import Kernel
+from guest.kernel import ARGUMENTS, Kernel
 from harness import wait
 
 #: The host as a guest sees it in QEMU's user network.
@@ -95,7 +95,7 @@ class Guest:
             "-netdev", f"user,id=n0{forward}", "-device", "virtio-net-pci,netdev=n0,romfile=",
             *cards, *drive, "-kernel", str(kernel.image), "-initrd", str(initrd),
             # At the same addresses, QEMU knows a program's code again when it is run a second time.
-            "-append", "console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable random.trust_cpu=on norandmaps",
+            "-append", f"{ARGUMENTS} norandmaps",
         ]  # fmt: skip
 
     # -- lines --

@@ -8,13 +8,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from guest.image import find
-from guest.kernel import Kernel
+from guest.kernel import ARGUMENTS, Kernel
 from guest.newc import Archive
 from guest.setting import debian_kernel
 
 HERE = Path(__file__).parent
-#: What every guest's kernel is told.
-WORDS = "console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable random.trust_cpu=on"
 SECTOR = 512
 #: What the loader copies at a time.
 _CHUNK = 64 * SECTOR
@@ -85,6 +83,6 @@ def beginning(kernel: Kernel, archive: Path, directory: Path, memory: int) -> by
     struct.pack_into("<H", setup, 0x224, 0xDE00)
     struct.pack_into("<II", setup, 0x218, place, len(initial))
     struct.pack_into("<I", setup, 0x228, _LOADER + len(code))
-    code += f"{WORDS} nokaslr".encode() + b"\0"
+    code += f"{ARGUMENTS} nokaslr".encode() + b"\0"
     assert len(code) <= _MARK, "the command line is too long"
     return code.ljust(_MARK, b"\0") + b"\x55\xaa" + bytes(setup) + data[len(setup) :]

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from guest.image import find, libraries
-from guest.kernel import unpack
+from guest.kernel import ARGUMENTS, unpack
 from guest.newc import Archive
 from guest.setting import CACHE, debian_kernel
 from harness import programs, wait
@@ -195,8 +195,7 @@ class Host:
             "identity": IDENTITY, "kind": "pc-q35-7.2", "processors": 1, "model": model, "memory": 256,
             "drives": drives,
         }  # fmt: skip
-        append = "console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable random.trust_cpu=on"
-        boot = ["-kernel", str(debian_kernel().image), "-initrd", str(guest), "-append", append]
+        boot = ["-kernel", str(debian_kernel().image), "-initrd", str(guest), "-append", ARGUMENTS]
         self.call(
             "start", name="counter", machine=machine, disks=disks, arrives=arrives, more=[*boot, *more], **uefi,
         )  # fmt: skip

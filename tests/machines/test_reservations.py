@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from guest.image import find
+from guest.kernel import ARGUMENTS
 from guest.newc import Archive
 from guest.setting import debian_kernel
 from harness import ports, programs, wait
@@ -80,8 +81,7 @@ class _Node:
             "identity": IDENTITY, "kind": "pc-q35-7.2", "processors": 1, "model": "qemu64", "memory": 256,
             "drives": [{"number": 0, "on": "shared", "reservations": True}],
         }  # fmt: skip
-        append = "console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable random.trust_cpu=on"
-        more = ["-kernel", str(debian_kernel().image), "-initrd", str(guest), "-append", append]
+        more = ["-kernel", str(debian_kernel().image), "-initrd", str(guest), "-append", ARGUMENTS]
         self.host.call("start", name="keeper", machine=machine, passed=[[0, login]], arrives=arrives, more=more)
         console = socket.socket(socket.AF_UNIX)
         console.connect(str(self.host.directory / "serial.sock"))

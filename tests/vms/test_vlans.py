@@ -8,11 +8,11 @@ from pathlib import Path
 
 from cluster.guests import BRIDGE, definition
 from guest.image import find
+from guest.kernel import ARGUMENTS
 from guest.newc import Archive
 from guest.setting import debian_kernel
 from harness import programs
 from harness.runner import Context, case
-from machines.bootable import WORDS
 
 # The interfaces v1, v10 and v20 are hosts in those VLANs. The VM's frames are QEMU's announcements after a resume.
 _INIT = f"""#!/bin/busybox sh
@@ -108,7 +108,7 @@ def test_a_tagged_nic_is_in_its_vlan_and_no_other(context: Context) -> None:
     initramfs.write_bytes(_initramfs())
     context.cleanup.callback(initramfs.unlink)
     qemu = "qemu-system-x86_64 -nodefaults -display none -no-reboot -m 2G".split()
-    boot = ["-kernel", debian_kernel().image, "-initrd", initramfs, "-append", WORDS, "-serial", f"file:{console}"]
+    boot = ["-kernel", debian_kernel().image, "-initrd", initramfs, "-append", ARGUMENTS, "-serial", f"file:{console}"]
     subprocess.run([*qemu, *boot], check=True, timeout=500)
     output = console.read_text(errors="replace")
     expected = [f"hears {vlan}, sends {vlan}, member {vlan} PVID Egress Untagged" for vlan in (10, 20, 1, 20)]
