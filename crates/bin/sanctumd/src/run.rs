@@ -187,8 +187,9 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
     let people = api.clone();
     let serving = boxed::spawn_on(&api, server::serve(app.clone(), listener, stopping));
     let watchdog = watchdog::start(&app, &people, serving.abort_handle());
+    // In this order, the first health evaluation includes the addresses that cannot be bound.
+    let listeners = Listeners::start(app.clone(), people.clone(), ASSETS);
     let monitors = start_monitoring(&app, &people);
-    let listeners = Listeners::start(app.clone(), people, ASSETS);
     started(&app, loaded);
 
     let cause = signals.wait().await;

@@ -95,7 +95,8 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "ceph-slow" | "lun-unavailable" => (11, 3),
         "gateway-unlinked" | "gateway-settings" => (7, 3),
         "ceph-unreachable" | "gateway-down" => (3, 3),
-        "node-down" | "witness-lost" | "device-failed" | "portal-down" | "branch-cache" => (1, 3),
+        "node-down" | "witness-lost" | "device-failed" | "portal-down" | "address-unusable"
+        | "branch-cache" => (1, 3),
         "file-system-space" | "snapshot-space" | "link-down" => (0, 3),
         _ => (0, 0),
     };

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use api::health::{HealthCheck, HealthStatus};
 use auth::Address;
 use axum::Router;
 use axum::body::{Body, HttpBody as _, to_bytes};
@@ -46,7 +47,12 @@ use crate::{accounts, certificate, limits, peer_api, unread_body};
 /// What somebody hears who forgot the `s` of `https`.
 const PLAIN: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-    Sanctum speaks HTTPS alone: put https:// before the address.\n";
+    This port requires HTTPS: put https:// before the address.\n";
+
+/// The event code and health check for an address that cannot be bound.
+const UNUSABLE: &str = "address-unusable";
+const UNUSABLE_REMEDY: &str = "stop the program that uses the address, or choose another with `sanctum host set \
+    --console` or `sanctum host set --listen`";
 
 /// A TLS connection begins with this byte (RFC 8446, 5.1: a handshake record).
 const HANDSHAKE: u8 = 22;
@@ -82,7 +88,7 @@ struct Front {
 }
 
 impl Listeners {
-    /// `api` serves people.
+    /// Binds the addresses before it returns, and reports failures to the health monitor. `api` serves users.
     pub fn start(app: App, api: Handle, assets: console_assets::Assets) -> Self {
         let runtime = app.cluster().runtime().clone();
         let mut tasks = JoinSet::new();
@@ -106,44 +112,72 @@ impl Listeners {
             open: Arc::default(),
             app,
         };
-        tasks.spawn_on(tend(front), &runtime);
+        let _entered = runtime.enter();
+        let mut sockets = Sockets::default();
+        sockets.update(&front);
+        tasks.spawn(sockets.follow(front));
         Self { _tasks: tasks }
     }
 }
 
-/// Keeps the listeners at the addresses that are wanted.
-async fn tend(front: Front) {
-    let mut at: BTreeMap<SocketAddr, JoinSet<()>> = BTreeMap::new();
-    let mut told: BTreeMap<SocketAddr, String> = BTreeMap::new();
-    let mut pacer = Pacer::new(&front.app, front.app.cluster(), limits::LISTENERS_TEND);
-    loop {
+/// The listeners, and the errors of the addresses that have none.
+#[derive(Default)]
+struct Sockets {
+    listeners: BTreeMap<SocketAddr, JoinSet<()>>,
+    errors: BTreeMap<SocketAddr, String>,
+}
+
+impl Sockets {
+    /// Follows the settings, and retries the addresses that failed.
+    async fn follow(mut self, front: Front) {
+        let mut pacer = Pacer::new(&front.app, front.app.cluster(), limits::LISTENERS_TEND);
+        loop {
+            self.update(&front);
+            pacer.wait(!self.errors.is_empty()).await;
+        }
+    }
+
+    fn update(&mut self, front: &Front) {
         let wanted = addresses(&front.app);
         front.open.write().clone_from(&wanted);
-        at.retain(|address, _| wanted.contains_key(address));
+        self.listeners
+            .retain(|address, _| wanted.contains_key(address));
+        self.errors
+            .retain(|address, _| wanted.contains_key(address));
         for address in wanted.into_keys() {
-            if at.contains_key(&address) {
+            if self.listeners.contains_key(&address) {
                 continue;
             }
             match bind(address) {
                 Ok(listener) => {
                     tracing::info!(%address, "listening for HTTPS connections");
-                    told.remove(&address);
-                    let mut task = JoinSet::new();
+                    self.errors.remove(&address);
+                    let task = self.listeners.entry(address).or_default();
                     task.spawn(accept(front.clone(), listener));
-                    at.insert(address, task);
                 }
                 Err(error) => {
-                    // Tried again and again, told once.
                     let error = error.to_string();
-                    if told.insert(address, error.clone()).as_ref() != Some(&error) {
+                    if self.errors.insert(address, error.clone()).as_ref() != Some(&error) {
                         tracing::error!(%address, error, "cannot listen for HTTPS connections");
                         front.app.events().record(unreached(address, &error));
                     }
                 }
             }
         }
-        let must_retry = at.len() < front.open.read().len();
-        pacer.wait(must_retry).await;
+        let check = |(address, error): (&SocketAddr, &String)| {
+            let message =
+                format!("cannot listen on {address} for the web console, API or cluster traffic");
+            HealthCheck::new(
+                HealthStatus::Warning,
+                UNUSABLE,
+                &address.to_string(),
+                message,
+            )
+            .cause(error)
+            .remedy(UNUSABLE_REMEDY)
+        };
+        let checks = self.errors.iter().map(check).collect();
+        front.app.health().report(UNUSABLE, checks);
     }
 }
 
@@ -151,11 +185,8 @@ fn unreached(address: SocketAddr, error: &str) -> Draft {
     let message = format!(
         "Cannot listen on {address}; the web console, API or cluster traffic is unavailable at this address"
     );
-    let draft = Draft::warning("address-unusable", &address.to_string(), &message).cause(error);
-    draft.next_step(
-        "stop the program that uses the address, or choose another with `sanctum host set --console` or `sanctum \
-         host set --listen`",
-    )
+    let draft = Draft::warning(UNUSABLE, &address.to_string(), &message).cause(error);
+    draft.next_step(UNUSABLE_REMEDY)
 }
 
 fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {

@@ -38,6 +38,7 @@ const COVERED_BY_CRITICAL: &[&str] = &[
 /// Events that a health check reports too, possibly as a warning.
 const COVERED_BY_WARNING: &[&str] = &[
     FAILED,
+    "address-unusable",
     "branch-trouble",
     "disk-leftover",
     "interface-failed",
