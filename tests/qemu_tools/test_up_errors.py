@@ -1,9 +1,10 @@
 """`cargo xtask up` names the cause when it cannot end with a usable LUN."""
 
+import re
 import socket
 import subprocess
 
-from harness import ports, programs
+from harness import ports, programs, wait
 
 
 def xtask(*words):
@@ -41,3 +42,23 @@ def test_an_existing_directory_whose_port_is_in_use(tmp_path):
     assert second.returncode != 0
     assert "cannot listen" in second.stderr
     assert f"keeps its portal on port {port}" in second.stdout
+
+
+def test_no_link_leads_to_another_program_on_the_console_port(tmp_path):
+    data = tmp_path / "data"
+    try:
+        first = up(data, "--portal", f"127.0.0.1:{ports.free_port()}", "--size", "1G")
+        assert first.returncode == 0, first.stderr
+        port = int(re.search(r":(\d+)/#setup=", first.stdout)[1])
+        assert xtask("down", "--data-dir", data).returncode == 0
+        with socket.create_server(("127.0.0.1", port)):
+            refused = up(data)
+        assert refused.returncode != 0
+        assert f"cannot listen on 127.0.0.1:{port}" in refused.stderr
+        assert "#setup=" not in refused.stdout
+
+        wait.until("the health check clears", lambda: "#setup=" in up(data).stdout, 30)
+        command = re.search(r".*qemu-img info.*", first.stdout)[0]
+        assert "virtual size: 1 GiB" in subprocess.check_output(["sh", "-c", command], text=True, timeout=30)
+    finally:
+        xtask("down", "--data-dir", data)

@@ -49,7 +49,7 @@ fn install(root: &Path, scratch: &Path) -> Result<()> {
 fn serve(programs: &Path, scratch: &Path) -> Result<String> {
     let data = scratch.join("data");
     let portal = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    let report = service::init(programs, &data, &portal, LUN_BYTES)?;
+    let report = service::init(programs, &data, &portal, &LUN_BYTES.to_string())?;
     service::start(programs, &data, &report.socket)?;
     let result = write_and_compare(&report, &portal, scratch).and_then(|()| {
         let address = service::console(programs, &report.socket);

@@ -37,9 +37,9 @@ pub(crate) struct Up {
     /// ADDRESS:PORT of the portal, for a new data directory
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3260")]
     portal: String,
-    /// Size in bytes of the first, thin image, for a new data directory
-    #[arg(long, value_name = "BYTES", default_value_t = 8 << 30)]
-    size: u64,
+    /// Size of the first, thin image, such as 20G, for a new data directory
+    #[arg(long, value_name = "SIZE", default_value = "8G")]
+    size: String,
 }
 
 /// Options of `down`.
@@ -85,14 +85,11 @@ impl Up {
             None => build::release(root, &[])?,
         };
         let directory = data_dir(root, self.data_dir.as_ref())?;
-        let report = init(&programs, &directory, &self.portal, self.size)?;
-        let started = if answers(&programs, &report.socket) {
-            println!("the service is already running");
-            false
-        } else {
+        let report = init(&programs, &directory, &self.portal, &self.size)?;
+        let started = !answers(&programs, &report.socket);
+        if started {
             start(&programs, &directory, &report.socket)?;
-            true
-        };
+        }
         print(&report, &programs, &directory, started);
         let option = self.data_dir.as_ref();
         let option = option.map(|_| format!(" --data-dir {}", quoted(&directory)));
@@ -107,13 +104,13 @@ impl Up {
 }
 
 /// Creates the data directory unless it exists.
-pub(crate) fn init(programs: &Path, directory: &Path, portal: &str, size: u64) -> Result<Report> {
+pub(crate) fn init(programs: &Path, directory: &Path, portal: &str, size: &str) -> Result<Report> {
     let sanctumd = programs.join("sanctumd");
     let output = Command::new(&sanctumd)
         .current_dir("/")
         .args(["init", "--output", "json", "--data-dir"])
         .arg(directory)
-        .args(["--portal", portal, "--size", &size.to_string()])
+        .args(["--portal", portal, "--size", size])
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {}", sanctumd.display()))?;
@@ -197,7 +194,11 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
     let none = || "none".to_owned();
     let portal = report.portal.clone().unwrap_or_else(none);
     let target = report.target.clone().unwrap_or_else(none);
-    let word = if started { "started" } else { "running" };
+    let word = if started {
+        "started"
+    } else {
+        "already running"
+    };
     println!(
         "\nsanctumd is {word}{}",
         if report.created {
@@ -225,7 +226,12 @@ fn print(report: &Report, programs: &Path, directory: &Path, started: bool) {
     println!("\nNext:");
     println!("  export SANCTUM_SOCKET={}", quoted(&report.socket));
     println!("  {} target list", quoted(&sanctum));
-    println!("  {}", list_luns(report, &portal));
+    let login = credentials(report);
+    println!("\nWith the Debian packages libiscsi-bin, qemu-utils and qemu-block-extra:");
+    println!("  {login}iscsi-ls -s iscsi://{portal}");
+    if report.target.is_some() {
+        println!("  {login}qemu-img info iscsi://{portal}/{target}/0");
+    }
 }
 
 /// Prints the link to the console. Until a user exists, the link contains the setup secret.
@@ -236,6 +242,7 @@ fn print_link(programs: &Path, directory: &Path, socket: &Path) -> Result<()> {
         );
         return Ok(());
     };
+    check_console(programs, socket, &address)?;
     let file = directory.join("people/setup-secret");
     match fs::read_to_string(&file) {
         // Browsers do not send the part after `#`, so it reaches no server log.
@@ -254,20 +261,40 @@ fn print_link(programs: &Path, directory: &Path, socket: &Path) -> Result<()> {
 
 /// Fails if an enabled portal does not listen: the service starts without it.
 fn check_portals(programs: &Path, socket: &Path) -> Result<()> {
-    let portals = query(programs, socket, ["portal", "list"]).context("cannot list the portals")?;
+    let portals =
+        query(programs, socket, &["portal", "list"]).context("cannot list the portals")?;
     for portal in portals.as_array().into_iter().flatten() {
         if portal["enabled"] != false && portal["listening"] == false {
             bail!(
-                "portal {} cannot listen yet. Is another program using its port? `sanctum event list` gives the reason.",
-                portal["name"]
+                "portal {} cannot listen on port {}; `sanctum event list --code portal-failed` gives the cause and the remedy",
+                portal["name"],
+                portal["port"]
             );
         }
     }
     Ok(())
 }
 
+/// Fails if the console does not listen: the link would give the setup secret to the program that has the port.
+fn check_console(programs: &Path, socket: &Path, address: &str) -> Result<()> {
+    let checks = || {
+        query(programs, socket, &["health"])?["checks"]
+            .as_array()
+            .cloned()
+    };
+    let checks = wait_for(START_MAX, checks).context("cannot read the service's health")?;
+    let mut unusable = checks
+        .iter()
+        .filter(|check| check["name"] == "address-unusable");
+    if let Some(check) = unusable.find(|check| check["subject"] == address) {
+        let text = |key| check[key].as_str().unwrap_or_default();
+        bail!("{}: {}; {}", text("message"), text("cause"), text("remedy"));
+    }
+    Ok(())
+}
+
 /// The JSON output of a `sanctum` command.
-fn query(programs: &Path, socket: &Path, command: [&str; 2]) -> Option<serde_json::Value> {
+fn query(programs: &Path, socket: &Path, command: &[&str]) -> Option<serde_json::Value> {
     let output = Command::new(programs.join("sanctum"))
         .args(command)
         .args(["--output", "json", "--socket"])
@@ -279,7 +306,7 @@ fn query(programs: &Path, socket: &Path, command: [&str; 2]) -> Option<serde_jso
 
 /// Where the console is.
 pub(crate) fn console(programs: &Path, socket: &Path) -> Option<String> {
-    let host = query(programs, socket, ["host", "show"])?;
+    let host = query(programs, socket, &["host", "show"])?;
     Some(host["console"][0].as_str()?.to_owned())
 }
 
@@ -294,18 +321,16 @@ fn quoted(path: &Path) -> String {
     }
 }
 
-/// The command that lists LUNs: libiscsi's, with the secret taken from its file, not shown.
-fn list_luns(report: &Report, portal: &str) -> String {
+/// Variable assignments that give a libiscsi program the CHAP account. They read the secret from its file.
+fn credentials(report: &Report) -> String {
     let Some(user) = &report.user else {
-        return format!("iscsi-ls -s iscsi://{portal}");
+        return String::new();
     };
     let secret = format!(
         "$(sed -n 's/^\"{user}\" = \"\\(.*\\)\"$/\\1/p' {})",
         quoted(&report.secrets_file)
     );
-    format!(
-        "LIBISCSI_CHAP_USERNAME={user} LIBISCSI_CHAP_PASSWORD=\"{secret}\" iscsi-ls -s iscsi://{portal}"
-    )
+    format!("LIBISCSI_CHAP_USERNAME={user} LIBISCSI_CHAP_PASSWORD=\"{secret}\" ")
 }
 
 impl Down {
@@ -328,8 +353,9 @@ pub(crate) fn stop(directory: &Path) -> Result<()> {
     let ours =
         command_line.contains("sanctumd") && command_line.contains(&*directory.to_string_lossy());
     if ours {
-        Command::new("kill")
-            .args(["-TERM", &pid])
+        // A minimal Debian has only the shell's `kill`.
+        Command::new("/bin/sh")
+            .args(["-c", r#"kill -TERM "$0""#, &pid])
             .status()
             .context("cannot run kill")?;
         if wait_for(STOP_MAX, || ended(&pid).then_some(())).is_none() {

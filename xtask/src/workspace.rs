@@ -38,7 +38,7 @@ pub(crate) fn check_toolchain() -> Result<()> {
     let output = Command::new("rustc")
         .arg("--version")
         .output()
-        .context("cannot run rustc: is Rust installed?")?;
+        .context("cannot run rustc")?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(found) = version(&text) else {
         bail!("cannot read the version in {text:?}");

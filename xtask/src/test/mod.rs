@@ -58,6 +58,7 @@ impl Test {
     /// Runs the selection and prints the summary; whether everything passed.
     pub(crate) fn run(&self, root: &Path) -> Result<bool> {
         if self.list {
+            self.plan(root)?;
             for stage in all_stages() {
                 println!("{:<15} {}", stage.name, stage.about);
             }

@@ -207,7 +207,7 @@ impl Authenticator {
         }
         let file = self.setup_file();
         let next = format!(
-            "read the secret from {} on the host, as root or as the service user",
+            "read the secret from {} on the host, as root or as the service user; the secret changes when the service restarts",
             file.display()
         );
         Err(Problem::new(Code::Unauthorized, "incorrect setup secret").next(next))

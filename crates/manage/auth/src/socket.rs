@@ -42,7 +42,7 @@ impl Socket {
                     limits::SOCKET_PATH_BYTES_MAX
                 ),
             )
-            .next("choose a shorter path with --socket"));
+            .next("choose a shorter data directory, or a shorter path with --socket"));
         }
         check_free(&path)?;
         let private = Private::make(&path)?;
