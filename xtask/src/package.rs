@@ -71,7 +71,7 @@ impl Package {
             .current_dir(&tree);
         if !optimized {
             // For tests, which unpack them at once.
-            pack.env("DPKG_DEB_COMPRESSOR_TYPE", "gzip");
+            pack.env("DPKG_DEB_COMPRESSOR_TYPE", "zstd");
             pack.env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
         }
         let mut lines = Vec::new();
@@ -89,11 +89,18 @@ impl Package {
     fn changelog(&self, root: &Path) -> Result<String> {
         let mut date = Command::new("git");
         date.args(["log", "-1", "--format=%cD"]).current_dir(root);
-        let date = date.output().context("cannot run git")?;
-        let date = String::from_utf8_lossy(&date.stdout).trim().to_owned();
-        if date.is_empty() {
-            bail!("git does not tell when the last commit was made");
-        }
+        let date = match date.output() {
+            Ok(git) if git.status.success() => {
+                String::from_utf8_lossy(&git.stdout).trim().to_owned()
+            }
+            // A source archive has no commits.
+            _ => {
+                let modified = fs::metadata(root.join("CHANGELOG.md"))?.modified()?;
+                jiff::Timestamp::try_from(modified)?
+                    .strftime("%a, %d %b %Y %T +0000")
+                    .to_string()
+            }
+        };
         Ok(format!(
             "sanctum ({}) unstable; urgency=medium\n\n  * See CHANGELOG.md in the sanctumd package.\n\n -- The Sanctum developers \
              <sanctum@example.invalid>  {date}\n",
