@@ -19,14 +19,22 @@ _CHOSEN = {
         "way between them cut",
         "source cut off",
     ),
-    "standing still": ("source off", "destination off", "leader"),
-    "handed over": ("source off", "destination off", "source's service", "destination's service"),
+    "standing still": ("destination off", "leader"),
+    "handed over": ("source off", "source's service", "destination's service"),
 }
+
+
+@case(seconds=300)
+def test_the_node_that_owns_the_disk_loses_power(context: Context) -> None:
+    """Just before and just after the handover."""
+    with stage(context) as made:
+        fails(made, "standing still", "source off")
+        fails(made, "handed over", "destination off")
 
 
 @case(seconds=900)
 def test_faults_before_and_after_the_hand_over(context: Context) -> None:
-    """Fifteen of them."""
+    """A sample of the fault matrix."""
     with stage(context) as made:
         for moment, faults in _CHOSEN.items():
             for fault in faults:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from cluster.clustered import add_disk, ask, form, role, sanctum
-from cluster.guests import SAID, Counter
+from cluster.guests import BRIDGE, SAID, Counter, add_machine, definition
 from cluster.machine import Machine
 from cluster.site import MACHINE_PORT, PUBLIC, Site
 from cluster.site import site as hosts
@@ -13,6 +13,7 @@ from console.site import PASSWORD
 from console.window import Desk, Window, browsers
 from harness import programs, wait
 from harness.runner import Context, case, expect, expect_equal
+from vms.browser import console
 
 #: Whether noVNC shows something that is not black.
 _SHOWS = """() => {
@@ -31,6 +32,17 @@ _TEXT = 'document.querySelector(".screen .xterm-rows")?.textContent ?? ""'
 _HANDSHAKE = (
     "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: c2FtcGxlIG5vbmNlIGZvcg==",
 )  # fmt: skip
+
+
+@case(seconds=300)
+def test_the_screen_of_a_running_vm(context: Context) -> None:
+    with hosts(context, bridge=BRIDGE) as place:
+        place.start_san()
+        place.start_nodes()
+        form(place)
+        add_machine(place, "mail", definition() + "kind.machine.screen = true\n")
+        with console(context, place) as desk:
+            _see(desk.window("anna"))
 
 
 @case(seconds=300)
@@ -191,7 +203,6 @@ def _look(people: Desk) -> None:
         "/machines": "64 MiB",
         "/machines/mail": "Hardware",
         "/machines/new": "vCPUs",
-        # One at a time has it: not the last page, on which each of these windows stays.
         "/machines/mail/serial": "connected",
         "/machines/mail/screen": "connected",
     }
@@ -207,6 +218,7 @@ def _look(people: Desk) -> None:
             if width > 400:  # noqa: PLR2004
                 faults += [f"{path}: {each}" for each in window.barriers()]
         faults += window.unforeseen("/screen", "/serial")
+        window.context.close()
     expect(not faults, "\n".join(faults))
 
 

@@ -274,6 +274,7 @@ def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, tuple[str
                 window.picture(*pictures[path])
         # The browser logs the 404 of a host without Ceph.
         faults += [each for each in window.complaints if not ("/api/v1/gateways" in each and "status of 404" in each)]
+        window.context.close()
     narrow = people.window("anna", width=400)
     title = ""
     for path in pages:

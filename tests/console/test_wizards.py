@@ -147,6 +147,7 @@ def _look(people: Desk, first: Machine) -> None:
             if path == "/cluster" and not dark:
                 window.picture("cluster", height=1110)
         faults += window.complaints
+        window.context.close()
     expect(not faults, "\n".join(faults))
 
 

@@ -170,9 +170,9 @@ class Desk:
 @contextmanager
 def browsers(node: Node, directory: Path, at: str) -> Iterator[Desk]:
     """Chromium on a host of the tests, for the console at an address."""
-    program = shutil.which("chromium")
+    program = shutil.which("chromium-headless-shell")
     if not program:
-        raise Skip("chromium is not installed")
+        raise Skip("chromium-headless-shell is not installed")
     start = directory / "chromium"
     start.write_text(f'#!/bin/sh\nexec {shlex.join(node.words([program]))} "$@"\n')
     start.chmod(0o700)

@@ -27,7 +27,8 @@ LONG = (
     "hostile/test_gateways.py::test_long_*",
     "cluster/test_guest_disks.py::*",
     "cluster/test_machines.py::test_a_paused_machine_moves",
-    "cluster/test_moving.py::*",
+    "cluster/test_moving.py::test_every_fault_*",
+    "cluster/test_moving.py::test_faults_*",
     "cluster/test_outages.py::test_a_power_cut_*",
     "cluster/test_outages.py::test_a_role_fails_after_*",
     "cluster/test_outages.py::test_a_role_waits_for_a_frozen_*",
@@ -41,7 +42,7 @@ LONG = (
     "console/test_branch.py::test_key_certificate_and_hosted_cache",
     "console/test_disks.py::*",
     "console/test_host.py::*",
-    "console/test_machines.py::*",
+    "console/test_machines.py::test_a_machine_is_made_shown_and_moved",
     "console/test_manual.py::*",
     "console/test_pages.py::test_a_viewer_is_offered_nothing",
     "console/test_pages.py::test_every_page_is_whole",
@@ -60,7 +61,6 @@ LONG = (
     "guest/test_filesystem.py::test_iso_mounts_from_sr0",
     "guest/test_filesystem.py::test_wrong_secret_is_refused",
     "guest/test_host_nbd.py::*",
-    "guest/test_kill.py::*",
     "guest/test_outages.py::*",
     "guest/test_programs.py::*",
     "guest/test_ublk.py::*",
@@ -108,15 +108,15 @@ LONG = (
     "wire/test_told.py::test_thousands_of_luns",
 )
 
-#: Cases that run one at a time, with nothing beside them.
+#: Cases that run one at a time, with only static checks at idle priority beside them.
 ALONE = (
     # They bound a latency by two seconds or less.
     "attach/test_owned.py::test_dropped_while_the_san_is_frozen",
     "limits/test_floods.py::test_floods_*",
     "wire/test_history.py::test_flood_before_login",
     "wire/test_same.py::test_a_long_write_same_can_be_aborted_and_lets_others_pass",
-    # They compare the pauses of a guest, or watch one in a browser: two processors are not enough beside other cases.
-    "console/test_machines.py::*",
+    # They compare the pauses of a guest, or follow its migration in a browser: two processors are not enough beside other cases.
+    "console/test_machines.py::test_a_machine_is_made_shown_and_moved",
     "machines/test_hops.py::test_six_hops_heard_from_outside",
     # Their clusters give a node up after one second of silence.
     "cluster/test_demo.py::*",
@@ -125,9 +125,11 @@ ALONE = (
     "cluster/test_moving.py::*",
     "cluster/test_proofs.py::*",
     "cluster/test_refusals.py::*",
+    "console/test_wizards.py::test_a_cluster_is_validated_made_and_used",
     # Beside other cases they miss a time limit or a minimum speed.
     "branch/test_files.py::test_a_mounted_file_has_many_readers",
     "cluster/test_gateways.py::test_long_validation_*",
+    "cluster/test_validation.py::test_a_good_site_is_green",
     "vms/test_console.py::test_long_devices_templates_and_clones",
     # It compares the blackouts of two builds.
     "vms/test_blackout.py::*",

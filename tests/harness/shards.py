@@ -17,8 +17,8 @@ _UNLISTED_SECONDS = 30
 #: Cases that are not marked `alone` run on this many workers.
 _WORKERS = 4
 #: What xtask adds: rustdoc to the first shard, and the long Rust tests to the last.
-_RUSTDOC_SECONDS = 420
-_RUST_SECONDS = 300
+_RUSTDOC_SECONDS = 290
+_RUST_SECONDS = 170
 #: Cases of one file share fixtures, so they stay together until they add this much to a shard.
 _GROUP_SECONDS = 50
 

@@ -46,7 +46,7 @@ const PACKAGES: [&str; 60] = [
     "smbclient",
     "bind9",
     "bind9-dnsutils",
-    "chromium",
+    "chromium-headless-shell",
     "curl",
     "python3-venv",
     "debootstrap",
