@@ -105,13 +105,12 @@ pub(super) const SCHEDULE: [Phase; 3] = [
     // and runs beside it, and fallback comes last.
     Phase {
         foreground: &[UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
-        background: &[
-            FMT, TIDY, LICENCES, RUFF, MYPY, TYPESCRIPT, CLIPPY, DOC, PAGES,
-        ],
+        background: &[TIDY, CLIPPY, DOC, PAGES],
     },
+    // These checks hardly write to the disk, so at idle priority they delay no case.
     Phase {
         foreground: &[ALONE],
-        background: &[],
+        background: &[FMT, LICENCES, RUFF, MYPY, TYPESCRIPT],
     },
 ];
 
@@ -230,8 +229,12 @@ const DOC: Stage = Stage {
     about: "examples in the Rust documentation",
     minutes: 20,
     needs: &[Need::Console],
-    // Only their names contain "(line". With `--doc`, Cargo would compile most dependencies again.
-    work: Work::Check(|_| Ok(cargo_with("test --locked --workspace -- (line"))),
+    work: Work::Check(|plan| {
+        // Only their names contain "(line". With `--doc`, Cargo would compile most dependencies again.
+        let mut command = cargo_with("test --locked --workspace -- (line");
+        command.env("RUSTDOC", plan.root.join("xtask/rustdoc-examples"));
+        Ok(command)
+    }),
 };
 
 const UNIT: Stage = Stage {
