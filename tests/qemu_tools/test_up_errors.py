@@ -62,3 +62,21 @@ def test_no_link_leads_to_another_program_on_the_console_port(tmp_path):
         assert "virtual size: 1 GiB" in subprocess.check_output(["sh", "-c", command], text=True, timeout=30)
     finally:
         xtask("down", "--data-dir", data)
+
+
+def test_no_link_leads_to_an_address_that_the_host_does_not_have(tmp_path):
+    data = tmp_path / "data"
+    try:
+        first = up(data, "--portal", f"127.0.0.1:{ports.free_port()}")
+        assert first.returncode == 0, first.stderr
+        sanctum = [programs.directory() / "sanctum", "--socket", re.search(r"socket +(\S+)", first.stdout)[1]]
+        command = [*sanctum, "host", "set", "--console", f"203.0.113.77:{ports.free_port()}"]
+        changed = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)
+        refused = up(data)
+    finally:
+        xtask("down", "--data-dir", data)
+    cause = "this host does not have the address 203.0.113.77"
+    assert cause in changed.stderr
+    assert cause in refused.stderr
+    assert refused.returncode != 0
+    assert "#setup=" not in refused.stdout

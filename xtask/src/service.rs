@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use serde::Deserialize;
 
@@ -277,20 +277,31 @@ fn check_portals(programs: &Path, socket: &Path) -> Result<()> {
 
 /// Fails if the console does not listen: the link would give the setup secret to the program that has the port.
 fn check_console(programs: &Path, socket: &Path, address: &str) -> Result<()> {
-    let checks = || {
-        query(programs, socket, &["health"])?["checks"]
-            .as_array()
-            .cloned()
-    };
-    let checks = wait_for(START_MAX, checks).context("cannot read the service's health")?;
-    let mut unusable = checks
-        .iter()
-        .filter(|check| check["name"] == "address-unusable");
-    if let Some(check) = unusable.find(|check| check["subject"] == address) {
+    let outcome = || {
+        let host = query(programs, socket, &["host", "show"])?;
+        let Some(listening) = host["listening"].as_array() else {
+            return Some(Err(anyhow!(
+                "the running service cannot confirm its console's address; restart it with `cargo xtask down` and `cargo xtask up`"
+            )));
+        };
+        if listening.contains(&address.into()) {
+            return Some(Ok(()));
+        }
+        let health = query(programs, socket, &["health"])?;
+        let mut checks = health["checks"].as_array()?.iter();
+        let check = checks
+            .find(|check| check["name"] == "address-unusable" && check["subject"] == address)?;
         let text = |key| check[key].as_str().unwrap_or_default();
-        bail!("{}: {}; {}", text("message"), text("cause"), text("remedy"));
-    }
-    Ok(())
+        Some(Err(anyhow!(
+            "{}: {}; {}",
+            text("message"),
+            text("cause"),
+            text("remedy")
+        )))
+    };
+    wait_for(START_MAX, outcome).with_context(|| {
+        format!("the web console does not listen on {address}; see `sanctum health`")
+    })?
 }
 
 /// The JSON output of a `sanctum` command.

@@ -1,7 +1,7 @@
 //! `/host` and `/cluster`: what other machines need to know of this one, and the failover cluster
 //! that it is a member of.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use schemars::JsonSchema;
@@ -33,6 +33,12 @@ pub struct HostView {
     /// Addresses of the web console and API. Empty if they are disabled.
     #[serde(default)]
     pub console: Vec<SocketAddr>,
+    /// Addresses on which the service accepts HTTPS connections now. Absent before version 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listening: Option<BTreeSet<SocketAddr>>,
+    /// IP addresses in `listen` and `console` that no interface of this host has.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unassigned: BTreeSet<IpAddr>,
     /// Fingerprint of the key of the configured console certificate, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_fingerprint: Option<String>,

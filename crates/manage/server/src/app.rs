@@ -16,6 +16,7 @@ use node::Once;
 use node::node::Node;
 
 use crate::certificate::Certificate;
+use crate::listen_addresses::Bound;
 use crate::response::cluster_problem;
 use crate::snapshot_exports::Exports;
 use crate::validator::Validator;
@@ -30,6 +31,7 @@ pub struct App(Arc<dyn Deref<Target = Inner> + Send + Sync>);
 struct Inner {
     admin: Admin,
     backups: backup_jobs::Jobs,
+    bound: Bound,
     cluster: ClusterHost,
     health: Arc<health::Monitor>,
     history: Arc<History>,
@@ -52,6 +54,7 @@ impl App {
             validator: Validator::new(admin.clone(), cluster.clone()),
             backups: backup_jobs::Jobs::open(admin.data_dir().path()),
             admin,
+            bound: Bound::default(),
             cluster,
             health: Arc::default(),
             history,
@@ -91,6 +94,11 @@ impl App {
     /// Usage history of the host and its VMs.
     pub fn usage(&self) -> &Arc<monitoring::history::Store> {
         &self.0.usage
+    }
+
+    /// The addresses that have an HTTPS listener.
+    pub(crate) fn bound(&self) -> &Bound {
+        &self.0.bound
     }
 
     /// TLS certificate of the console and the API.

@@ -27,7 +27,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use node::trust::is_of_hosts;
 use parking_lot::RwLock;
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -39,6 +39,7 @@ use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
 use crate::app::App;
+use crate::listen_addresses::{bind, is_unassigned};
 use crate::pacer::Pacer;
 use crate::peer_api::PeerState;
 use crate::router::{Routers, answer_network_request};
@@ -49,10 +50,10 @@ const PLAIN: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     This port requires HTTPS: put https:// before the address.\n";
 
-/// The event code and health check for an address that cannot be bound.
+/// The event code and health check for an address that cannot be bound, or that the host does not have.
 const UNUSABLE: &str = "address-unusable";
-const UNUSABLE_REMEDY: &str = "stop the program that uses the address, or choose another with `sanctum host set \
-    --console` or `sanctum host set --listen`";
+const UNUSABLE_REMEDY: &str = "make sure that this host has the address and that no other program uses the port, or \
+    choose another with `sanctum host set --console` or `sanctum host set --listen`";
 
 /// A TLS connection begins with this byte (RFC 8446, 5.1: a handshake record).
 const HANDSHAKE: u8 = 22;
@@ -68,6 +69,8 @@ const HEAD_BYTES: u32 = limits::HEAD_BYTES_MAX as u32;
 struct Open {
     machines: bool,
     people: bool,
+    /// A cluster address, which only one node has at a time.
+    floating: bool,
 }
 
 /// All listeners; they end with this.
@@ -120,7 +123,7 @@ impl Listeners {
     }
 }
 
-/// The listeners, and the errors of the addresses that have none.
+/// The listeners, and the errors of the addresses that cannot be used.
 #[derive(Default)]
 struct Sockets {
     listeners: BTreeMap<SocketAddr, JoinSet<()>>,
@@ -140,28 +143,29 @@ impl Sockets {
     fn update(&mut self, front: &Front) {
         let wanted = addresses(&front.app);
         front.open.write().clone_from(&wanted);
+        front
+            .app
+            .bound()
+            .lock()
+            .retain(|address| wanted.contains_key(address));
         self.listeners
             .retain(|address, _| wanted.contains_key(address));
         self.errors
             .retain(|address, _| wanted.contains_key(address));
-        for address in wanted.into_keys() {
-            if self.listeners.contains_key(&address) {
-                continue;
-            }
-            match bind(address) {
-                Ok(listener) => {
-                    tracing::info!(%address, "listening for HTTPS connections");
+        for (address, open) in wanted {
+            let error = match self.listen(front, address) {
+                Err(error) => error.to_string(),
+                Ok(()) if !open.floating && is_unassigned(address) => {
+                    format!("this host does not have the address {}", address.ip())
+                }
+                Ok(()) => {
                     self.errors.remove(&address);
-                    let task = self.listeners.entry(address).or_default();
-                    task.spawn(accept(front.clone(), listener));
+                    continue;
                 }
-                Err(error) => {
-                    let error = error.to_string();
-                    if self.errors.insert(address, error.clone()).as_ref() != Some(&error) {
-                        tracing::error!(%address, error, "cannot listen for HTTPS connections");
-                        front.app.events().record(unreached(address, &error));
-                    }
-                }
+            };
+            if self.errors.insert(address, error.clone()).as_ref() != Some(&error) {
+                tracing::error!(%address, error, "cannot listen for HTTPS connections");
+                front.app.events().record(unreached(address, &error));
             }
         }
         let check = |(address, error): (&SocketAddr, &String)| {
@@ -178,6 +182,21 @@ impl Sockets {
         };
         let checks = self.errors.iter().map(check).collect();
         front.app.health().report(UNUSABLE, checks);
+    }
+
+    /// Starts a listener, unless the address has one.
+    fn listen(&mut self, front: &Front, address: SocketAddr) -> std::io::Result<()> {
+        if self.listeners.contains_key(&address) {
+            return Ok(());
+        }
+        let mut bound = front.app.bound().lock();
+        let listener = bind(address)?;
+        bound.insert(address);
+        drop(bound);
+        tracing::info!(%address, "listening for HTTPS connections");
+        let task = self.listeners.entry(address).or_default();
+        task.spawn(accept(front.clone(), listener));
+        Ok(())
     }
 }
 
@@ -210,6 +229,7 @@ fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {
         let here = Open {
             machines: true,
             people: accounts::console_access::is_open(app),
+            floating: true,
         };
         open.extend(
             own.iter()
@@ -217,26 +237,6 @@ fn addresses(app: &App) -> BTreeMap<SocketAddr, Open> {
         );
     }
     open
-}
-
-fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
-    socket.set_reuse_address(true)?;
-    match address {
-        SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
-        SocketAddr::V6(_) => {
-            socket.set_only_v6(true)?;
-            socket.set_freebind_v6(true)?;
-        }
-    }
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(limits::BACKLOG)?;
-    TcpListener::from_std(socket.into())
 }
 
 async fn accept(front: Front, listener: TcpListener) {

@@ -22,6 +22,7 @@ mod health_monitor;
 mod https;
 mod idempotency;
 pub mod limits;
+mod listen_addresses;
 mod middleware;
 mod pacer;
 mod paging;

@@ -226,6 +226,7 @@ impl Command {
         match self {
             Self::Show => {
                 let host = context.client.host().await?;
+                warn_of_unassigned(&host);
                 context.output.one(&host, fields(&host))
             }
             Self::Set { listen, console } => set(context, &listen, &console).await,
@@ -267,7 +268,16 @@ async fn set(context: &Context, listen: &[Given], console: &[Given]) -> Result<(
         lines.push(format!("web console and API addresses set to {now}"));
         host = Some(changed);
     }
+    host.iter().for_each(warn_of_unassigned);
     context.output.done(&host, &lines.join("\n"))
+}
+
+fn warn_of_unassigned(host: &HostView) {
+    for address in &host.unassigned {
+        eprintln!(
+            "warning: this host does not have the address {address}, and cannot be reached there until it does"
+        );
+    }
 }
 
 /// The token alone goes to standard output, so that it can be piped to where it is needed.
@@ -347,6 +357,8 @@ mod tests {
             fingerprint: "12ab".to_owned(),
             listen: Vec::new(),
             console: vec!["127.0.0.1:7260".parse().unwrap()],
+            listening: None,
+            unassigned: [].into(),
             console_fingerprint: None,
             cluster: None,
             serves: vec!["web".to_owned()],

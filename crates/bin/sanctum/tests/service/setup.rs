@@ -86,6 +86,23 @@ fn host_set_changes_only_the_given_addresses() {
 }
 
 #[test]
+fn host_set_refuses_a_port_of_another_program() {
+    let site = Site::new();
+    let service = site.start();
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap();
+    let generation = service.generation();
+    for option in ["--listen", "--console"] {
+        let refused = service.run(&format!("host set {option} {taken}"));
+        refused.fails(4, &[&format!("cannot listen on {taken}"), "in use"]);
+    }
+    assert_eq!(service.generation(), generation);
+    let own = site.report["console"][0].as_str().unwrap();
+    let host = service.json(&format!("host set --listen {own} --console {own}"));
+    assert_eq!(host["listening"], json!([own]));
+}
+
+#[test]
 fn connect_expands_the_suffix_of_a_discovered_target() {
     const TARGET: &str = "iqn.2026-11.a:data";
     let fake = Fake::new(|what, _| match what.contains("/initiator/discover") {

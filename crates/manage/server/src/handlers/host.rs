@@ -12,6 +12,7 @@ use node::trust::Purpose;
 
 use crate::app::App;
 use crate::extract::{Body, Params};
+use crate::listen_addresses::{self, is_unassigned};
 use crate::response::Answer;
 use crate::routes::Routes;
 
@@ -56,11 +57,18 @@ fn view(app: &App) -> HostView {
             *cluster = name;
         }
     }
+    let console = console_of(app);
+    let configured = options.listen.iter().chain(&console);
+    let unassigned = configured.filter(|address| is_unassigned(**address));
+    let mut listening = app.bound().lock().clone();
+    listening.retain(|address| !is_unassigned(*address));
     HostView {
+        listening: Some(listening),
+        unassigned: unassigned.map(std::net::SocketAddr::ip).collect(),
         fingerprint: options.trust.fingerprint().to_string(),
         name: options.name,
         listen: options.listen,
-        console: console_of(app),
+        console,
         console_fingerprint: app.certificate().other_than(options.trust.fingerprint()),
         cluster: name,
         serves,
@@ -106,6 +114,7 @@ async fn listen(
     Body(listen): Body<api::cluster::Listen>,
 ) -> Answer<HostView> {
     app.cluster().is_itself()?;
+    listen_addresses::check(app.bound(), &listen.addresses)?;
     let list: Vec<String> = listen.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
         true => "stop listening for cluster traffic".to_owned(),
@@ -127,6 +136,7 @@ async fn console(
     by: By,
     Body(to): Body<api::people::ConsoleAt>,
 ) -> Answer<HostView> {
+    listen_addresses::check(app.bound(), &to.addresses)?;
     let list: Vec<String> = to.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
         true => "disable the web console and the network API".to_owned(),

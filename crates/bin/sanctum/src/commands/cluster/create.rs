@@ -106,6 +106,8 @@ mod tests {
             fingerprint: String::new(),
             listen: Vec::new(),
             console: Vec::new(),
+            listening: None,
+            unassigned: [].into(),
             console_fingerprint: None,
             cluster: None,
             serves: Vec::new(),
