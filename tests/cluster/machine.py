@@ -176,7 +176,7 @@ class Machine:
             self.words(words), input=stdin, capture_output=True, text=True, timeout=seconds, check=False
         )
         said = done.stderr.strip() or done.stdout.strip()
-        assert not check or done.returncode == 0, f"{self.label}: {' '.join(words)}: exit {done.returncode}: {said}"
+        assert not check or done.returncode == 0, f"{self.label}: {' '.join(words)}:\nexit {done.returncode}: {said}"
         return done
 
     def start(self, words: Sequence[str], script: str = _JOIN) -> Process:

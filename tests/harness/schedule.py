@@ -64,7 +64,7 @@ LONG = (
     "guest/test_outages.py::*",
     "guest/test_programs.py::*",
     "guest/test_ublk.py::*",
-    "hostile/test_doubts.py::*",
+    "hostile/test_doubts.py::test_sessions_that_cannot_be_used",
     "libiscsi/test_conformance.py::*CompareAndWrite.Simple*",
     "limits/test_crowds.py::test_thousands_*",
     "limits/test_garbage.py::*",

@@ -119,13 +119,18 @@ struct Way {
 }
 
 impl Way {
-    fn new(trust: &Trust, expected: &Expected, address: SocketAddr) -> reqwest::Result<Self> {
+    fn new(
+        trust: &Trust,
+        expected: &Expected,
+        address: SocketAddr,
+        connect_timeout: Duration,
+    ) -> reqwest::Result<Self> {
         let server = trust.server_name(expected);
         let tls = trust.client_config(expected);
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured((*tls).clone())
             .resolve(&server, address)
-            .connect_timeout(limits::CONNECT_TIME_MAX)
+            .connect_timeout(connect_timeout)
             .tcp_nodelay(true)
             .no_proxy()
             .build()?;
@@ -148,7 +153,7 @@ pub async fn ask_cluster<A: serde::de::DeserializeOwned>(
     let expected = Expected::AnyMember {
         cluster: cluster.to_owned(),
     };
-    let way = Way::new(trust, &expected, address);
+    let way = Way::new(trust, &expected, address, limits::CONNECT_TIME_MAX);
     let copy = Copy {
         way: Arc::new(way.map_err(|error| not_sent(place.clone(), &error))?),
         message: Arc::new(Message {
@@ -249,9 +254,13 @@ impl Links {
             return Ok(Arc::clone(ways));
         }
         let expected = self.expected(&place.host);
+        let connect_timeout = match self.inner.token {
+            Some(_) => limits::TOKEN_CONNECT_TIME_MAX,
+            None => limits::CONNECT_TIME_MAX,
+        };
         let mut ways = Vec::new();
         for address in place.addresses.iter().take(limits::WAYS_MAX) {
-            let way = Way::new(&self.inner.trust, &expected, *address);
+            let way = Way::new(&self.inner.trust, &expected, *address, connect_timeout);
             let way = way.map_err(|error| not_sent(place.told(), &error))?;
             ways.push(Arc::new(way));
         }
