@@ -29,7 +29,7 @@ pub const ANSWERED_TIME: Duration = Duration::from_secs(30);
 /// How long a connection to another host may take.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The same for the host that created a token. A failure there ends the administrator's command, while members retry.
+/// Connection timeout for requests that use a token. It is longer because they are not retried.
 pub const TOKEN_CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How long a join, an enrolment or a call to a SAN may take.

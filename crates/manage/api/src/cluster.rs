@@ -33,7 +33,7 @@ pub struct HostView {
     /// Addresses of the web console and API. Empty if they are disabled.
     #[serde(default)]
     pub console: Vec<SocketAddr>,
-    /// Addresses on which the service accepts HTTPS connections now. Absent before version 0.2.0.
+    /// Addresses on which the service accepts HTTPS connections now. Only in `GET /host`, since version 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listening: Option<BTreeSet<SocketAddr>>,
     /// IP addresses in `listen` and `console` that no interface of this host has.

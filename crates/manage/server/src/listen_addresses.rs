@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 
 use api::{Code, Problem};
 use parking_lot::Mutex;
@@ -36,15 +36,28 @@ pub(crate) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// Whether no interface of this host has the address.
-pub(crate) fn is_unassigned(mut address: SocketAddr) -> bool {
-    address.set_port(0);
-    UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+///
+/// Asks the routing table whether the address can be a source, which sends no packet. Binding alone succeeds with
+/// `ip_nonlocal_bind`, and listing the interfaces can block the thread that sends heartbeats.
+pub(crate) fn is_unassigned(address: SocketAddr) -> bool {
+    // IPv4 verifies the given source. IPv6 does not, but selects the destination as the source if it is local.
+    let source = match address {
+        SocketAddr::V4(_) => address.ip(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    match UdpSocket::bind((source, 0)) {
+        Ok(socket) => {
+            let selected = socket.connect(address).and_then(|()| socket.local_addr());
+            !selected.is_ok_and(|selected| selected.ip() == address.ip())
+        }
+        Err(error) => error.kind() == ErrorKind::AddrNotAvailable,
+    }
 }
 
 /// Refuses addresses that cannot be bound.
 pub(crate) fn check(bound: &Bound, addresses: &[SocketAddr]) -> Result<(), Problem> {
     let bound = bound.lock();
-    // The settings refuse wildcards and longer lists.
+    // Skip wildcards and excess addresses: settings validation reports them.
     for &address in addresses.iter().take(settings::limits::LISTEN_MAX) {
         if bound.contains(&address) || address.ip().is_unspecified() {
             continue;

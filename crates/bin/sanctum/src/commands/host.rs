@@ -275,7 +275,7 @@ async fn set(context: &Context, listen: &[Given], console: &[Given]) -> Result<(
 fn warn_of_unassigned(host: &HostView) {
     for address in &host.unassigned {
         eprintln!(
-            "warning: this host does not have the address {address}, and cannot be reached there until it does"
+            "warning: this host does not have the address {address}; assign it, or choose another with `sanctum host set`"
         );
     }
 }

@@ -98,8 +98,10 @@ fn host_set_refuses_a_port_of_another_program() {
     }
     assert_eq!(service.generation(), generation);
     let own = site.report["console"][0].as_str().unwrap();
-    let host = service.json(&format!("host set --listen {own} --console {own}"));
-    assert_eq!(host["listening"], json!([own]));
+    service
+        .run(&format!("host set --listen {own} --console {own}"))
+        .ok();
+    assert_eq!(service.json("host show")["listening"], json!([own]));
 }
 
 #[test]

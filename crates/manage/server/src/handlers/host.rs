@@ -28,7 +28,12 @@ pub(super) fn routes() -> Routes {
 
 async fn show(State(app): State<App>) -> Answer<HostView> {
     app.cluster().is_itself()?;
-    Ok(Json(view(&app)))
+    let mut listening = app.bound().lock().clone();
+    listening.retain(|address| !is_unassigned(*address));
+    Ok(Json(HostView {
+        listening: Some(listening),
+        ..view(&app)
+    }))
 }
 
 fn view(app: &App) -> HostView {
@@ -60,10 +65,8 @@ fn view(app: &App) -> HostView {
     let console = console_of(app);
     let configured = options.listen.iter().chain(&console);
     let unassigned = configured.filter(|address| is_unassigned(**address));
-    let mut listening = app.bound().lock().clone();
-    listening.retain(|address| !is_unassigned(*address));
     HostView {
-        listening: Some(listening),
+        listening: None,
         unassigned: unassigned.map(std::net::SocketAddr::ip).collect(),
         fingerprint: options.trust.fingerprint().to_string(),
         name: options.name,
