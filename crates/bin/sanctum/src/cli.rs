@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod citations;
+mod partial;
 pub(crate) mod synonyms;
 mod tips;
 
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use api::Client;
 use api::request::Change;
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
     access, alert, apply, bench, branch, chap, cluster, completions, console, device, discovery,
@@ -42,6 +43,15 @@ pub(crate) const EXIT_CODES: [(u8, &str); 5] = [
 #[derive(Debug, Parser)]
 #[command(name = "sanctum", version = env!("SANCTUM_VERSION"), max_term_width = 100, after_help = overview())]
 pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) global: Global,
+
+    #[command(subcommand)]
+    noun: Noun,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Global {
     /// Output format
     #[arg(
         long,
@@ -82,9 +92,6 @@ pub(crate) struct Cli {
     /// Reason for the change, recorded in the settings history and the event log
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "TEXT")]
     reason: Option<String>,
-
-    #[command(subcommand)]
-    noun: Noun,
 }
 
 /// The end of the top-level help.
@@ -98,6 +105,7 @@ fn overview() -> String {
     )
 }
 
+// `partial` does not see the attributes of these variants, so they must not change how arguments are parsed.
 #[derive(Debug, Subcommand)]
 enum Noun {
     /// Set up this host as a SAN, cluster node, witness or branch cache
@@ -262,13 +270,18 @@ impl Cli {
     pub(crate) fn from_words(
         words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     ) -> Result<Self, clap::Error> {
-        let mut command = command();
         let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-        let parsed = command.try_get_matches_from_mut(&words);
-        let matches = parsed.map_err(|error| tips::add(error, &words))?;
+        // Help and errors always come from the whole tree.
+        Self::with_tree(partial::tree(&words), &words)
+            .or_else(|_| Self::with_tree(command(), &words))
+    }
+
+    fn with_tree(mut command: Command, words: &[OsString]) -> Result<Self, clap::Error> {
+        let parsed = command.try_get_matches_from_mut(words);
+        let matches = parsed.map_err(|error| tips::add(error, words))?;
         let mut cli = Self::from_arg_matches(&matches)?;
-        if cli.json && !has_own_json(&command, &matches) {
-            cli.output = Format::Json;
+        if cli.global.json && !has_own_json(&command, &matches) {
+            cli.global.output = Format::Json;
         }
         Ok(cli)
     }
@@ -276,18 +289,18 @@ impl Cli {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let output = Output {
-            format: self.output,
+            format: self.global.output,
         };
         let change = Change {
-            reason: self.reason,
+            reason: self.global.reason,
             expect: None,
         };
         let on = match self.noun.is_done_here() {
             true => Some(HERE.to_owned()),
-            false => self.on,
+            false => self.global.on,
         };
         let usual = || self.noun.socket();
-        let client = match (client(on, self.socket.as_deref(), usual), &self.noun) {
+        let client = match (client(on, self.global.socket.as_deref(), usual), &self.noun) {
             (Err(failure), Noun::Health(command)) => return command.unknown(failure),
             (client, _) => client?.with_change(change),
         };
@@ -323,7 +336,7 @@ impl Cli {
             Noun::Settings(command) => command.run(context).await,
             Noun::Apply(apply) => Box::pin(apply.run(&context)).await,
             Noun::Event(command) => command.run(&context).await,
-            Noun::Console(console) => Box::pin(console.run(self.socket)).await,
+            Noun::Console(console) => Box::pin(console.run(self.global.socket)).await,
             Noun::Completions(completions) => completions.run(),
             Noun::Manual(manual) => manual.run(Self::command()),
             Noun::Bench(measure) => measure.run(output).await,
@@ -406,7 +419,7 @@ mod tests {
             "target list --json",
             "status --output JSON",
         ] {
-            assert_eq!(parsed(line).output, Format::Json, "{line}");
+            assert_eq!(parsed(line).global.output, Format::Json, "{line}");
         }
         for line in [
             "doctor --json",
@@ -414,7 +427,7 @@ mod tests {
             "cluster report show 1 --json",
         ] {
             let cli = parsed(line);
-            assert_eq!(cli.output, Format::Table, "{line}");
+            assert_eq!(cli.global.output, Format::Table, "{line}");
             assert!(format!("{:?}", cli.noun).contains("json: true"), "{line}");
         }
     }

@@ -30,7 +30,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let cli = Cli::from_words(std::env::args_os()).unwrap_or_else(|error| error.exit());
-    let format = cli.output;
+    let format = cli.global.output;
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -109,7 +109,12 @@ fn follow<'a>(mut command: &'a Command, words: &[String]) -> Result<&'a Command,
 fn check_example(tree: &Command, leaf: &Command, line: &str) -> Result<(), String> {
     let mut belongs = false;
     for words in invocations(line) {
-        Cli::from_words(&words).map_err(|error| error.to_string())?;
+        let cli = Cli::from_words(&words).map_err(|error| error.to_string())?;
+        let all: Vec<_> = words.iter().map(Into::into).collect();
+        let whole = Cli::with_tree(super::command(), &all).unwrap();
+        // Relative times, such as `--until 30d`, differ between two parses.
+        let text = |cli: Cli| format!("{cli:?}").replace(|c: char| c.is_ascii_digit(), "");
+        assert_eq!(text(cli), text(whole), "{line}");
         belongs |= std::ptr::eq(follow(tree, &words)?, leaf);
     }
     belongs
