@@ -120,7 +120,7 @@ class Host:
             status = self.status(name)
             return status if status["state"] == "online" else None
 
-        return wait.until(f"{name} online", online, seconds, step=0.1)
+        return wait.until(f"{name} online", online, seconds)
 
     def device(self, name: str) -> Path:
         """Its block device."""

@@ -99,7 +99,7 @@ def _killed(host: Host, name: str, load: Load) -> None:
             status = host.status(name)
             return status["state"] == "online" and status["pid"] != dead
 
-        wait.until("another process", another, 40, step=0.1)
+        wait.until("another process", another, 40)
         expect_equal(host.device(name), node, "its block device")
         load.until(3)
 
@@ -138,7 +138,7 @@ def test_service_killed_and_then_its_process(context: Context) -> None:
 def _server_dies(server: Server) -> Callable[[Host, str, Load], None]:
     def trouble(host: Host, name: str, load: Load) -> None:
         server.kill()
-        wait.until("waiting for paths", lambda: host.status(name)["state"] == "waiting-for-paths", 30, step=0.1)
+        wait.until("waiting for paths", lambda: host.status(name)["state"] == "waiting-for-paths", 30)
         server.restart()
         host.until_online(name)
 

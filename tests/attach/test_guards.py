@@ -27,7 +27,7 @@ def _edited(host: Host, context: Context, old: str, new: str) -> str:
 
 
 def _another_process(host: Host, name: str, old: int) -> None:
-    wait.until("another process", lambda: host.status(name).get("pid") not in (None, old), 40, step=0.1)
+    wait.until("another process", lambda: host.status(name).get("pid") not in (None, old), 40)
 
 
 @case(seconds=120)
@@ -148,7 +148,7 @@ def test_taken_away_by_somebody(context: Context) -> None:
     node = host.device(name)
     run("losetup", "--detach", str(node))
     status = wait.until(
-        "it is noticed", lambda: (found := host.status(name))["state"] == "failed" and found, 20, step=0.1
+        "it is noticed", lambda: (found := host.status(name))["state"] == "failed" and found, 20
     )
     expect("removed the block device" in status["reason"] and "device" not in status, f"what is told: {status}")
     other = context.directory / "other"
@@ -192,7 +192,7 @@ def test_patience_counts_at_once(context: Context) -> None:
     place = host.mount(host.initialize(name))
     host.cli("initiator", "update", name, "--patience", "600")
     log = host.server.data_dir / "attachments" / name / "attachment.json"
-    wait.until("the process is told", lambda: '"patience": 600' in log.read_text(), 20, step=0.1)
+    wait.until("the process is told", lambda: '"patience": 600' in log.read_text(), 20)
     server.kill()
     code = "import os,sys;f=os.open(sys.argv[1],os.O_CREAT|os.O_WRONLY);os.write(f,b'y'*5000);os.fsync(f)"
     with subprocess.Popen([sys.executable, "-c", code, str(place / "b")]) as writer:

@@ -60,7 +60,7 @@ def test_one_portal_cut(context: Context) -> None:
             paths = host.status(name)["paths"]
             return all(path["portal"] != dead or not path["ready"] for path in paths)
 
-        wait.until(f"no path over {dead}", away, 20, step=0.1)
+        wait.until(f"no path over {dead}", away, 20)
         load.until(3)
         stalls.append(load.longest)
         site.cables[number % 2].mend()
@@ -69,7 +69,7 @@ def test_one_portal_cut(context: Context) -> None:
             paths = host.status(name)["paths"]
             return all(path["ready"] and path["portal"] == path["home"] for path in paths)
 
-        wait.until("both paths at home", home, 40, step=0.1)
+        wait.until("both paths at home", home, 40)
     _end(host, partition, place, load)
     context.note(f"{CUTS} cuts, longest sync {max(stalls):.1f} s")
 
@@ -124,7 +124,7 @@ def _pause(context: Context, cables: list[Cable], host: Host, name: str, partiti
     begun = time.monotonic()
     for cable in cables:
         cable.swallow()
-    wait.until("waiting for paths", lambda: host.status(name)["state"] == "waiting-for-paths", 30, step=0.1)
+    wait.until("waiting for paths", lambda: host.status(name)["state"] == "waiting-for-paths", 30)
     before = len(load.synced)
     wait.until("twenty seconds of it", lambda: time.monotonic() - begun > CUT_SECONDS, CUT_SECONDS + 5, step=0.2)
     expect(load.error is None, f"an error reached the file system: {load.error}")

@@ -19,7 +19,7 @@ def _state(host: Host, name: str, state: str, seconds: float = 30.0) -> dict[str
         status = host.status(name)
         return status if status["state"] == state else None
 
-    return wait.until(f"{name} {state}", there, seconds, step=0.1)
+    return wait.until(f"{name} {state}", there, seconds)
 
 
 @case(seconds=120)

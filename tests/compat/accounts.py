@@ -30,7 +30,7 @@ def upgrade(network: Network) -> tuple[Host, Host]:
     assert (accounts.users(first), accounts.users(second)) == ({"admin", "auditor"}, {"admin"})
     wait.until("the upgrade", lambda: first.run(["sanctum", "cluster", "upgrade"]).returncode == 0, 60, step=0.5)
     merged = {"admin", "auditor", "admin.node2"}
-    wait.until("shared users", lambda: accounts.users(first) == accounts.users(second) == merged, 60, step=0.2)
+    wait.until("shared users", lambda: accounts.users(first) == accounts.users(second) == merged, 60)
     return first, second
 
 

@@ -22,7 +22,7 @@ def _fill(network: Network) -> None:
     node.sanctum("cluster role start web")
     node.sanctum("user add oncall --role operator --password-stdin", PASSWORD)
     node.sanctum("alert create log --type syslog --server 127.0.0.1:5514 --severity critical")
-    wait.until("the shared user", lambda: "oncall" in other.check("sanctum user list"), 60, step=0.2)
+    wait.until("the shared user", lambda: "oncall" in other.check("sanctum user list"), 60)
     for line in (
         "resource stop db files",
         "resource start web address",

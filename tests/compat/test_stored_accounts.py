@@ -27,7 +27,7 @@ def test_shared_accounts_open_from_the_file_and_from_the_database(network):
     for running, code in (([first], oathtool(expected["key"], 1)), ([witness, second], expected["recovery"][0])):
         for node in running:
             start(node)
-        names = wait.until("the users", lambda node=node: users(node), 60, step=0.2)
+        names = wait.until("the users", lambda node=node: users(node), 60)
         assert names == {"admin", "auditor", "admin.node2", "sanctum@corp.test"}
         assert node.get("/directory") == expected["directory"]
         assert sign_in(node, "admin.node2").status == 401

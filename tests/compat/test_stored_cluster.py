@@ -48,7 +48,7 @@ def test_stores_at_level_5_open(network):
     for name in level4.MEMBERS:
         accounts.start(network.restore(name, level5.FIXTURES))
     node = network.hosts["node2"]
-    wait.until("the last change", lambda: node.sanctum("cluster status").get("maintenance"), 60, step=0.2)
+    wait.until("the last change", lambda: node.sanctum("cluster status").get("maintenance"), 60)
     assert_level_4(node)
     assert node.sanctum("cluster status")["stopped"]
     assert node.sanctum("cluster role show db")["stopped"] == ["files", "share", "unit"]

@@ -108,7 +108,7 @@ LONG = (
     "wire/test_told.py::test_thousands_of_luns",
 )
 
-#: Cases that run one at a time, with only static checks at idle priority beside them.
+#: Cases that run one at a time, with only simulations at idle priority beside them.
 ALONE = (
     # They bound a latency by two seconds or less.
     "attach/test_owned.py::test_dropped_while_the_san_is_frozen",

@@ -71,7 +71,7 @@ class Host:
         generators = ["SYSTEMD_GENERATOR_PATH=/run/none", "SYSTEMD_ENVIRONMENT_GENERATOR_PATH=/run/none"]
         machine.start([*_ENVIRONMENT, *variables, *generators, "/lib/systemd/systemd", "--user"])
         ready = ["systemctl", "is-active", "default.target"]
-        wait.until("systemd runs", lambda: machine.run(ready, check=False).returncode == 0, TIMEOUT, step=0.1)
+        wait.until("systemd runs", lambda: machine.run(ready, check=False).returncode == 0, TIMEOUT)
         # Services of other users report their start here.
         machine.run(["chmod", "666", "/run/systemd/notify"])
 

@@ -19,7 +19,7 @@ def follow_maintenance(site):
     node, client = site.host("node1"), site.host("desk")
     drain, *rest = pages.commands("maintenance")
     site.follow([drain])
-    wait.until("node2 is drained", lambda: "drained" in node.check("sanctum cluster node list"), SECONDS, step=0.2)
+    wait.until("node2 is drained", lambda: "drained" in node.check("sanctum cluster node list"), SECONDS)
     node.check("sanctum cluster role start db")
     outputs = site.follow(rest)
     assert "non-contiguous" in outputs["node1# e2fsck -f -p BLOCK_DEVICE"]
@@ -34,7 +34,7 @@ def follow_maintenance(site):
     node.write(unit, pages.file("maintenance", f"/etc/systemd/system/{unit}"))
     node.check(f"cp {unit} /run/units && systemctl daemon-reload && systemctl start {unit}")
     wait.until(
-        "the unit has finished", lambda: "stopped-by-ups" not in node.check("ls /var/lib/sanctum"), SECONDS, step=0.2
+        "the unit has finished", lambda: "stopped-by-ups" not in node.check("ls /var/lib/sanctum"), SECONDS
     )
     client.check("pg_isready -h 10.0.1.50 -p 5433")
 

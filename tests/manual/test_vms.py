@@ -33,7 +33,7 @@ def node(site):
     def have_qemu():
         return all("machines" in one for one in query(first, "cluster status")["nodes"])
 
-    wait.until("the nodes have reported their QEMU", have_qemu, SECONDS, step=0.2)
+    wait.until("the nodes have reported their QEMU", have_qemu, SECONDS)
     return first
 
 
@@ -57,7 +57,7 @@ def counted(site, vm):
 
 def wait_for_guest(site, vm):
     before, _ = counted(site, vm)
-    wait.until(f"the guest of {vm} counts", lambda: counted(site, vm)[0] > before, SECONDS, step=0.2)
+    wait.until(f"the guest of {vm} counts", lambda: counted(site, vm)[0] > before, SECONDS)
 
 
 def test_long_pools(site, node):

@@ -66,7 +66,7 @@ def shell(host: Machine, line: str, *, check: bool = True) -> subprocess.Complet
 def query(host: Machine, sql: str) -> str:
     """Runs SQL as soon as PostgreSQL accepts connections."""
     wait.until(
-        "PostgreSQL", lambda: shell(host, "pg_isready -h /srv/data/db", check=False).returncode == 0, SECONDS, step=0.2
+        "PostgreSQL", lambda: shell(host, "pg_isready -h /srv/data/db", check=False).returncode == 0, SECONDS
     )
     return shell(host, f"psql -h /srv/data/db -U postgres -Atc '{sql}'").stdout.strip()
 
@@ -118,10 +118,10 @@ def test_initdb_and_e2fsck_need_no_edit_of_the_role(context: Context) -> None:
         run(other, "maintenance on")
         place.power_off(owner)
         wait.until(
-            "the role is down", lambda: "maintenance mode" in role(other, "db").get("why", ""), SECONDS, step=0.2
+            "the role is down", lambda: "maintenance mode" in role(other, "db").get("why", ""), SECONDS
         )
         wait.until(
-            "the cluster address is online", lambda: role(other, "cluster")["state"] == "online", SECONDS, step=0.2
+            "the cluster address is online", lambda: role(other, "cluster")["state"] == "online", SECONDS
         )
         assert "node" not in role(other, "db")
         run(other, "role start db")
@@ -198,7 +198,7 @@ def test_a_site_stops_and_starts_in_order_across_a_power_outage(context: Context
         first.serve()
         assert "no quorum" in run(first, "stop --yes --wait 1", 4)
         place.san.serve()
-        wait.until("quorum", lambda: status(first)["quorum"], SECONDS, step=0.2)
+        wait.until("quorum", lambda: status(first)["quorum"], SECONDS)
         assert status(first)["stopped"]
         second.serve()
         wait.until("the start ends", lambda: not starting.running(), SECONDS)
@@ -248,6 +248,6 @@ def test_long_a_vm_keeps_its_memory_through_host_shutdowns(context: Context) -> 
             reboot(place, [node for node in place.nodes if node.label == owner])
             assert "guest (offline): not restarted in maintenance mode" in run(first, "start")
             run(first, "maintenance off guest")
-            wait.until("the VM runs", lambda: role(first, "guest")["state"] == "online", SECONDS, step=0.2)
+            wait.until("the VM runs", lambda: role(first, "guest")["state"] == "online", SECONDS)
             counter.goes_on()
             assert counter.starts == 1

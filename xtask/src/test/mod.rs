@@ -179,7 +179,10 @@ mod tests {
     #[test]
     fn a_suite_is_built_for_and_run_whole() {
         assert_eq!(selected("wire").unwrap(), ["build", "python", "alone"]);
-        assert_eq!(selected("unit").unwrap(), ["build", "build-tests", "unit"]);
+        assert_eq!(
+            selected("unit").unwrap(),
+            ["build", "build-tests", "unit", "simulated-unit"]
+        );
     }
 
     #[test]

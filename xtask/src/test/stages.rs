@@ -51,6 +51,10 @@ pub(super) const SUITES: [&str; 26] = [
 const LONG_RUST: &str =
     "package(=simulator) & (binary(=mutations) | test(/^(real|plain|seeds)_[1-9]$/))";
 
+/// The Rust tests that simulate time, networks and disks, and so need nothing but a processor.
+const SIMULATED_RUST: &str = "package(=simulator) & not binary(=power) \
+    | package(=cluster) & test(/^tests::simulation::/) | package(=consensus) & test(/^tests::random::/)";
+
 /// Stages that run at the same time, in two sequences.
 pub(super) struct Phase {
     pub(super) foreground: &'static [Stage],
@@ -105,12 +109,14 @@ pub(super) const SCHEDULE: [Phase; 3] = [
     // and runs beside it, and fallback comes last.
     Phase {
         foreground: &[UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK, FALLBACK],
-        background: &[TIDY, CLIPPY, DOC, PAGES],
+        background: &[
+            TIDY, CLIPPY, DOC, PAGES, FMT, LICENCES, RUFF, MYPY, TYPESCRIPT,
+        ],
     },
-    // These checks hardly write to the disk, so at idle priority they delay no case.
+    // These tests do not use the disk, so at idle priority they delay no case.
     Phase {
         foreground: &[ALONE],
-        background: &[FMT, LICENCES, RUFF, MYPY, TYPESCRIPT],
+        background: &[SIMULATED_UNIT],
     },
 ];
 
@@ -242,7 +248,25 @@ const UNIT: Stage = Stage {
     about: "unit, property and model tests; fuzz corpora replayed",
     minutes: 40,
     needs: &[Need::Debian, Need::Nextest],
-    work: Work::Tests(|plan| commands::nextest(plan.root, &format!("not ({LONG_RUST})"))),
+    work: Work::Tests(|plan| {
+        commands::nextest(
+            plan.root,
+            &format!("not ({SIMULATED_RUST}) & not ({LONG_RUST})"),
+        )
+    }),
+};
+
+const SIMULATED_UNIT: Stage = Stage {
+    name: "simulated-unit",
+    about: "the part of unit that runs in simulated time",
+    minutes: 30,
+    needs: &[Need::Nextest],
+    work: Work::Tests(|plan| {
+        commands::nextest(
+            plan.root,
+            &format!("({SIMULATED_RUST}) & not ({LONG_RUST})"),
+        )
+    }),
 };
 
 const LONG_UNIT: Stage = Stage {
@@ -314,7 +338,8 @@ impl Plan<'_> {
         match stage.work {
             Work::Suites(..) => SUITES.iter().any(|suite| self.names(suite)),
             _ if is(&BUILD) => any(&[PYTHON, ALONE, UNIT, LONG_UNIT, SIMULATION, WIRE_FALLBACK]),
-            _ if is(&BUILD_TESTS) => any(&[UNIT, LONG_UNIT, FALLBACK]),
+            _ if is(&BUILD_TESTS) => any(&[UNIT, SIMULATED_UNIT, LONG_UNIT, FALLBACK]),
+            _ if is(&SIMULATED_UNIT) => self.includes(&UNIT),
             _ if is(&LONG_UNIT) => self.names(UNIT.name) && self.runs_long_rust(),
             _ if !self.only.is_empty() => false,
             _ if is(&PAGES) => self.long && self.shard.is_none_or(Shard::is_first),
