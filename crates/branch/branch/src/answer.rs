@@ -142,10 +142,17 @@ impl Retrieval {
         wanted: BTreeSet<u32>,
         asker: IpAddr,
     ) -> BTreeSet<u32> {
-        let mut here = self
-            .held(segment)
-            .await
-            .map_or_else(BTreeSet::new, |held| held.blocks.into_iter().collect());
+        // A promise ends when its block is stored, which may happen just after the store is read.
+        let mut here = BTreeSet::new();
+        if self.expected.is_none() {
+            here.extend(self.flights.promised(&segment));
+        }
+        here.extend(
+            self.held(segment)
+                .await
+                .into_iter()
+                .flat_map(|held| held.blocks),
+        );
         match &self.expected {
             None if self.flights.intends(&segment) => here.extend(wanted),
             None => here.extend(self.flights.promised(&segment)),
@@ -243,4 +250,63 @@ fn runs(numbers: &[u32]) -> Vec<BlockRange> {
         })
     });
     runs.take(peerdist::limits::RANGES_MAX as usize).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use peerdist::Algorithm;
+    use peerdist::cipher::Cipher;
+
+    use super::*;
+    use crate::store::{Quota, Shape};
+
+    #[test]
+    fn a_block_that_is_stored_during_a_listing_is_listed() {
+        let directory = tempfile::tempdir().unwrap();
+        let quota = Quota {
+            bytes: Some(1 << 30),
+            percent: 0,
+            age: 1_000_000,
+        };
+        let store = Store::open(directory.path(), quota, Arc::new(|| 10_000_000)).unwrap();
+        let retrieval = Retrieval {
+            store: store.clone(),
+            flights: Flights::default(),
+            uploads: Uploads::new(1),
+            rate: Arc::new(Rate::new(0)),
+            figures: Counters::default(),
+            expected: None,
+        };
+        let segment = SegmentId::from_slice(&[7; 32]).unwrap();
+        let claim = retrieval.flights.claim(&segment, 0).unwrap();
+        claim.promise();
+        let shape = Shape {
+            algorithm: Algorithm::Sha256,
+            length: 65_536,
+            block_bytes: 65_536,
+        };
+        let block = Sealed {
+            cipher: Cipher::Aes128,
+            vector: vec![1; 16],
+            data: vec![1; 65_552].into(),
+        };
+        let listing = retrieval.here(segment, [0].into(), [10, 0, 0, 1].into());
+        // With one blocking thread, the block is stored after the listing has read the store and before it resumes.
+        let storing = async {
+            let (done, result) = std::sync::mpsc::sync_channel(1);
+            let _task = boxed::spawn_blocking(move || {
+                done.send(store.put(&segment, &shape, 0, &block).is_ok())
+            });
+            assert!(result.recv().unwrap());
+            drop(claim);
+        };
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder
+            .enable_time()
+            .max_blocking_threads(1)
+            .build()
+            .unwrap();
+        let (listed, ()) = runtime.block_on(futures_util::future::join(listing, storing));
+        assert_eq!(listed, [0].into());
+    }
 }

@@ -88,8 +88,9 @@ impl Expected {
     /// The right to fetch a block that was offered, or that this host wants for itself: that of whoever was sent for it
     /// goes over.
     pub(crate) fn take(&self, segment: &SegmentId, index: u32) -> Result<Claim, Waiting> {
-        let sent = self.state.lock().sent.remove(&(*segment, index));
-        match sent {
+        // Held until the block is claimed: a claim by `others_bring` in between would leave it unfetched.
+        let mut state = self.state.lock();
+        match state.sent.remove(&(*segment, index)) {
             Some((claim, ..)) => Ok(claim),
             None => self.flights.claim(segment, index),
         }
@@ -153,6 +154,22 @@ mod tests {
         assert!(!expected.others_bring(&segment, 0, second));
         assert!(expected.others_bring(&segment, 0, first));
         assert!(expected.take(&segment, 0).is_ok());
+    }
+
+    #[test]
+    fn a_concurrent_request_does_not_prevent_fetching_an_offered_block() {
+        let expected = Expected::new(Flights::default());
+        let segment = SegmentId::from_slice(&[7; 32]).unwrap();
+        std::thread::scope(|scope| {
+            let requests = scope.spawn(|| {
+                for _ in 0..100_000 {
+                    expected.others_bring(&segment, 0, [10, 0, 0, 1].into());
+                }
+            });
+            while !requests.is_finished() {
+                assert!(expected.take(&segment, 0).is_ok());
+            }
+        });
     }
 
     #[tokio::test(start_paused = true)]
