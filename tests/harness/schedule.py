@@ -25,7 +25,6 @@ LONG = (
     "cluster/test_faults.py::test_services_are_killed",
     "cluster/test_gateways.py::test_long_*",
     "hostile/test_gateways.py::test_long_*",
-    "cluster/test_guest_disks.py::*",
     "cluster/test_machines.py::test_a_paused_machine_moves",
     "cluster/test_moving.py::test_every_fault_*",
     "cluster/test_moving.py::test_faults_*",

@@ -111,10 +111,12 @@ fn check_example(tree: &Command, leaf: &Command, line: &str) -> Result<(), Strin
     for words in invocations(line) {
         let cli = Cli::from_words(&words).map_err(|error| error.to_string())?;
         let all: Vec<_> = words.iter().map(Into::into).collect();
-        let whole = Cli::with_tree(super::command(), &all).unwrap();
-        // Relative times, such as `--until 30d`, differ between two parses.
-        let text = |cli: Cli| format!("{cli:?}").replace(|c: char| c.is_ascii_digit(), "");
-        assert_eq!(text(cli), text(whole), "{line}");
+        let whole = || format!("{:?}", Cli::with_tree(super::command(), &all).unwrap());
+        let (found, expected) = (format!("{cli:?}"), whole());
+        // Relative times, such as `--until 30d`, differ between any two parses.
+        let is_relative = found != expected && expected != whole();
+        let text = |text: String| text.replace(|c: char| is_relative && c.is_ascii_digit(), "");
+        assert_eq!(text(found), text(expected), "{line}");
         belongs |= std::ptr::eq(follow(tree, &words)?, leaf);
     }
     belongs
