@@ -62,6 +62,7 @@ pub(crate) struct State {
     /// On a SAN: the VM backups that wait to learn whether the guest was frozen, by task ID and description.
     pub(crate) thaws: Mutex<BTreeMap<(u64, String), oneshot::Sender<bool>>>,
     loaded: Once,
+    refreshing: Mutex<()>,
     /// What this process last wrote. Locked during a write.
     saved: tokio::sync::Mutex<Records>,
 }
@@ -74,6 +75,7 @@ impl State {
             vm_runs: Mutex::default(),
             thaws: Mutex::default(),
             loaded: Once::new(),
+            refreshing: Mutex::default(),
             saved: Records::new().into(),
         }
     }
@@ -88,13 +90,26 @@ impl State {
                     tracing::warn!(%error, "cannot read {FILE_NAME}; missed runs are not repeated")
                 }
             });
+        let _one_at_a_time = self.refreshing.lock();
         admin.check_clock();
+        // Expiry is suspended before the records change, because they are the only evidence of the jump.
+        let latest = self
+            .records
+            .lock()
+            .values()
+            .map(|record| record.last_run)
+            .max();
+        let elapsed = latest.map_or(0, |latest| {
+            Timestamp::now().as_second() - latest.as_second()
+        });
+        if elapsed < -CLOCK_JUMP_SECONDS {
+            admin.suspend_expiry(elapsed);
+        }
         let mut records = self.records.lock();
         let (schedules, now) = (&admin.current()?.document.schedules, Timestamp::now());
         records.retain(|name, record| {
             record.task.is_some() || schedules.iter().any(|schedule| schedule.name == *name)
         });
-        let mut jump = None;
         for schedule in schedules {
             let record = records
                 .entry(schedule.name.clone())
@@ -102,13 +117,9 @@ impl State {
             let elapsed = now.as_second() - record.last_run.as_second();
             // The clock went back. The schedule must not wait for it to catch up.
             if elapsed < -CLOCK_JUMP_SECONDS {
-                (record.last_run, record.retry, jump) = (now, None, Some(elapsed));
+                (record.last_run, record.retry) = (now, None);
                 record.created = record.created.min(now);
             }
-        }
-        drop(records);
-        if let Some(seconds) = jump {
-            admin.suspend_expiry(seconds);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 
 use events::Draft;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use san_config::snapshot::SnapshotInfo;
 use settings::{CheckError, Document};
@@ -23,6 +24,8 @@ const MARKER: &str = "expiry-suspended";
 pub(super) struct ClockWatch {
     boot_time: AtomicI64,
     suspended: AtomicBool,
+    /// The text of a marker that is not on the disk yet. Locked while the marker is read or written.
+    unsaved: Mutex<Option<String>>,
 }
 
 impl ClockWatch {
@@ -30,6 +33,7 @@ impl ClockWatch {
         Self {
             boot_time: boot_time().into(),
             suspended: false.into(),
+            unsaved: Mutex::default(),
         }
     }
 }
@@ -70,17 +74,19 @@ impl Admin {
         let (clock, boot_time) = (&self.0.clock, boot_time());
         let jump = boot_time - clock.boot_time.load(Relaxed);
         if jump.abs() > limits::CLOCK_JUMP_SECONDS {
-            if self.has_expiry() && !self.suspend_expiry(jump) {
-                return true;
+            if self.has_expiry() {
+                self.suspend_expiry(jump);
             }
             clock.boot_time.store(boot_time, Relaxed);
         }
-        let suspended = self.marker().try_exists().unwrap_or(true);
+        let mut unsaved = clock.unsaved.lock();
+        self.save_marker(&mut unsaved);
+        let suspended = unsaved.is_some() || self.marker().try_exists().unwrap_or(true);
         clock.suspended.store(suspended, Relaxed);
         suspended
     }
 
-    /// Accepts the current clock if this host has no schedule and no lock, and returns whether it did.
+    /// Accepts the current clock if nothing on this host can expire, and returns whether it did.
     pub fn accept_clock_if_unused(&self) -> bool {
         let is_unused = !self.has_expiry();
         if is_unused {
@@ -89,27 +95,37 @@ impl Admin {
         is_unused
     }
 
+    /// A cluster's schedules are not in the settings. They expire labeled snapshots, and backups in a pool's repositories.
     fn has_expiry(&self) -> bool {
         let current = self.store().current();
-        current.is_some_and(|current| !current.document.schedules.is_empty())
-            || self
-                .snapshots()
-                .iter()
-                .any(|snapshot| snapshot.locked_until.is_some())
+        current.is_some_and(|current| {
+            let mut pools = current.document.iscsi.pools.iter();
+            !current.document.schedules.is_empty()
+                || pools.any(|pool| !pool.repositories.is_empty())
+        }) || self
+            .snapshots()
+            .iter()
+            .any(|snapshot| snapshot.locked_until.is_some() || snapshot.labels.schedule.is_some())
     }
 
-    /// Records a clock jump of `seconds`, and returns whether the record is durable. Waits for the disk.
-    pub fn suspend_expiry(&self, seconds: i64) -> bool {
+    /// Records a clock jump of `seconds`. Waits for the disk.
+    pub fn suspend_expiry(&self, seconds: i64) {
         let what = format!(
             "The system clock jumped by {:+} min; no snapshot, backup or lock expires",
             seconds / 60
         );
+        let mut unsaved = self.0.clock.unsaved.lock();
         if !self.0.clock.suspended.swap(true, Relaxed) {
             let draft = Draft::error("expiry-suspended", "clock", &what);
             self.events()
                 .record(draft.next_step(&self.how_to_resume_expiry()));
         }
-        atomic_file::write(&self.marker(), format!("{what}\n").as_bytes()).is_ok()
+        *unsaved = Some(format!("{what}\n"));
+        self.save_marker(&mut unsaved);
+    }
+
+    fn save_marker(&self, unsaved: &mut Option<String>) {
+        unsaved.take_if(|text| atomic_file::write(&self.marker(), text.as_bytes()).is_ok());
     }
 
     /// Refuses a change that would take a locked snapshot out of this service's protection.
