@@ -10,6 +10,25 @@ use vm::user::User;
 use crate::tool::Tool;
 use crate::{Trouble, limits};
 
+/// The largest MTU of a tap interface.
+const MTU_MAX: u64 = 65_521;
+
+struct Bridge {
+    /// The VLAN that the bridge gives new ports, or 0.
+    default_vlan: u64,
+    mtu: u64,
+}
+
+/// A MAC address above those of physical NICs. It differs from the guest's, or the host would take the guest's frames.
+fn port_address(guest: &str) -> String {
+    let start = if guest.starts_with("fe:ff") {
+        "fe:fe"
+    } else {
+        "fe:ff"
+    };
+    format!("{start}{}", guest.get(start.len()..).unwrap_or_default())
+}
+
 /// Creates a tap interface for a VM's user, unless it exists.
 pub(super) async fn create(tap: &str, user: User) -> Result<(), Trouble> {
     if !exists(tap) {
@@ -33,12 +52,23 @@ pub(super) async fn create(tap: &str, user: User) -> Result<(), Trouble> {
 
 /// Connects a tap interface that is in no bridge. A tagged port stays down until it is in its VLAN and no other.
 pub(super) async fn connect(tap: &str, card: &Card) -> Result<(), Trouble> {
+    let bridge = check_bridge(card).await?;
+    // A bridge takes the lowest MTU and the lowest MAC address of its ports.
+    let (mtu, address) = (
+        bridge.mtu.min(MTU_MAX).to_string(),
+        port_address(&card.address.to_string()),
+    );
+    run(
+        "ip",
+        &["link", "set", tap, "mtu", &mtu, "address", &address],
+    )
+    .await?;
     let Some(vlan) = card.vlan else {
         return run("ip", &["link", "set", tap, "master", &card.bridge, "up"])
             .await
             .map(drop);
     };
-    let default = check_bridge(card).await?;
+    let default = bridge.default_vlan;
     run("ip", &["link", "set", tap, "down", "master", &card.bridge]).await?;
     if default != 0 {
         run(
@@ -71,8 +101,8 @@ pub(super) async fn reconnect(tap: &str, card: &Card) -> Result<(), Trouble> {
     connect(tap, card).await
 }
 
-/// Checks that the bridge can take the NIC. Returns the VLAN that the bridge gives new ports, or 0.
-async fn check_bridge(card: &Card) -> Result<u64, Trouble> {
+/// Checks that the bridge can take the NIC.
+async fn check_bridge(card: &Card) -> Result<Bridge, Trouble> {
     let bridge = &card.bridge;
     let links = match exists(bridge) {
         true => run("ip", &["-details", "-json", "link", "show", "dev", bridge]).await?,
@@ -91,7 +121,12 @@ async fn check_bridge(card: &Card) -> Result<u64, Trouble> {
             "bridge {bridge} cannot isolate VLAN {vlan} because VLAN filtering is off: on each node, run `ip link set \
              {bridge} type bridge vlan_filtering 1` and `bridge vlan add dev UPLINK vid {vlan}`"
         ))),
-        _ => Ok(info["info_data"]["vlan_default_pvid"].as_u64().unwrap_or(1)),
+        _ => Ok(Bridge {
+            default_vlan: info["info_data"]["vlan_default_pvid"].as_u64().unwrap_or(1),
+            mtu: links[0]["mtu"].as_u64().ok_or_else(|| {
+                Trouble::Senseless(format!("cannot read the MTU of bridge {bridge}"))
+            })?,
+        }),
     }
 }
 
