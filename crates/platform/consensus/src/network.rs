@@ -79,6 +79,8 @@ pub(crate) struct Post {
     troubles: Mutex<BTreeMap<VoterId, String>>,
     /// When the first and the last request were sent to a voter since a request to it last completed.
     unanswered: Mutex<BTreeMap<VoterId, (Instant, Instant)>>,
+    /// The current members. The engine keeps its link to a member whose address has changed.
+    pub(crate) members: Mutex<crate::Members>,
 }
 
 impl fmt::Debug for Post {
@@ -99,6 +101,7 @@ impl Post {
             failure: OnceLock::new(),
             troubles: Mutex::default(),
             unanswered: Mutex::default(),
+            members: Mutex::default(),
         }
     }
 
@@ -265,7 +268,9 @@ impl Link {
         request: Request,
         patience: Duration,
     ) -> Result<Answer, RPCError<Types>> {
-        let asked = self.post.ask(self.to, &self.member, &request, patience);
+        let current = self.post.members.lock().find(self.to).cloned();
+        let member = current.as_ref().unwrap_or(&self.member);
+        let asked = self.post.ask(self.to, member, &request, patience);
         asked.await.map_err(|error| match error {
             AskError::Late => RPCError::Timeout(Timeout {
                 action,

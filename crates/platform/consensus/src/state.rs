@@ -215,6 +215,7 @@ impl<M: StateMachine> Inner<M> {
             news
         });
         let members = self.members();
+        self.post.members.lock().clone_from(&members);
         let witness = members
             .find(metrics.id)
             .is_some_and(|member| member.witness);
