@@ -7,9 +7,11 @@ import os
 from typing import Any
 
 from cluster.broken import AFTER, BEFORE, Broken, broken
-from cluster.clustered import form, sanctum, token
+from cluster.clustered import add_disk, form, sanctum, status, token
 from cluster.site import Site, site
+from harness import wait
 from harness.runner import Context, Skip, case, expect, expect_equal
+from harness.tgt import TgtServer
 
 
 def _validate(place: Site, *words: str, secret: str) -> Any:
@@ -87,3 +89,31 @@ def test_broken_clusters_are_found(context: Context) -> None:
                 words = ["cluster", "validate", "--yes", "--json", "--only", one.test]
                 said = sanctum(place.nodes[0], *words, seconds=200, check=False)
                 _finds(context, one, _complaints(json.loads(said)))
+
+
+@case(seconds=240)
+def test_an_array_that_cannot_fence_is_refused(context: Context) -> None:
+    """tgt lacks PREEMPT AND ABORT. A Sanctum SAN without its epoch gate stands for an array that has it."""
+    if not TgtServer.available():
+        raise Skip("this machine has no tgtd")
+    with site(context) as place:
+        place.start_san()
+        place.start_nodes()
+        form(place, witness=False)
+        node, portal, target = place.nodes[0], f"{place.address(place.san)}:3261", "iqn.2026-11.test:tgt"
+        tgt = ["env", "TGT_IPC_SOCKET=/srv/tgt"]
+        place.san.start([*tgt, "tgtd", "-f", "--iscsi", f"portal={portal}"])
+        place.san.run(["truncate", "--size=8M", "/srv/lun"])
+
+        def configure(words: str) -> bool:
+            return place.san.run([*tgt, "tgtadm", "--lld=iscsi", "--tid=1", *words.split()], check=False).returncode == 0
+
+        wait.until("tgtd starts", lambda: configure(f"--op new --mode target -T {target}"), 30)
+        assert configure("--op new --mode logicalunit --lun 1 -b /srv/lun")
+        assert configure("--op bind --mode target -I ALL")
+        said = sanctum(node, "cluster", "disk", "add", "tgt", "--portal", portal, "--target", target, "--lun=1", check=False)
+        assert "cannot fence" in said and status(node)["disks"] == [], said
+
+        add_disk(place, "good", ours=False)
+        report = json.loads(sanctum(node, "cluster", "validate", "--only=cluster-disks", "--json"))
+        assert [one["verdict"] for one in report["findings"] if one["subject"] == "good"] == ["ok"], report

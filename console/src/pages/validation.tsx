@@ -126,6 +126,8 @@ function Kept({ id }: { id: number }) {
 export function Validate({ tokens }: { tokens?: string[] }) {
   const [typed, setTyped] = useState("");
   const [portal, setPortal] = useState("");
+  const [user, setUser] = useState("");
+  const [secret, setSecret] = useState("");
   const [skip, setSkip] = useState<string[]>([]);
   const [consent, setConsent] = useState(false);
   const [id, setId] = useState<number>();
@@ -135,8 +137,9 @@ export function Validate({ tokens }: { tokens?: string[] }) {
     setError(undefined);
     setId(undefined);
     const disks = portal ? [{ portal: portalOf(portal) }] : [];
+    const chap = portal && user.trim() ? { user: user.trim(), secret } : undefined;
     try {
-      setId((await answerOf(client.POST("/api/v1/validation", { body: { nodes, disks, skip, consent } }))).id);
+      setId((await answerOf(client.POST("/api/v1/validation", { body: { nodes, disks, chap, skip, consent } }))).id);
     } catch (error) {
       setError(error);
     }
@@ -173,6 +176,8 @@ export function Validate({ tokens }: { tokens?: string[] }) {
           placeholder="10.0.0.10"
           help="Optional: a portal whose LUNs are tested for use as cluster disks."
         />
+        {portal && <TextField label="CHAP user" value={user} onChange={setUser} help="Only if the storage requires CHAP." autoComplete="off" />}
+        {portal && user && <TextField label="CHAP secret" type="password" value={secret} onChange={setSecret} autoComplete="new-password" />}
         {portal && (
           <CheckField
             label="Allow reservation and write tests"

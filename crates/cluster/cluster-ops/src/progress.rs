@@ -156,7 +156,7 @@ impl Progress {
     }
 
     /// Adds advice on what to do next.
-    pub(crate) fn advise(&mut self, next_step: impl Into<String>) {
+    pub fn advise(&mut self, next_step: impl Into<String>) {
         self.report.next_steps.push(next_step.into());
     }
 

@@ -1,7 +1,10 @@
 //! The part of one host: asks all of them, and judges what was seen.
 
 mod disks;
+mod fencing;
 mod script;
+
+pub use fencing::check_fencing;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -159,6 +162,7 @@ impl Run<'_> {
                 Need::Units => {
                     self.say("discovering disks from each host");
                     self.find_units().await;
+                    self.test_cluster_disks().await;
                 }
                 Need::Reads => {
                     self.say("measuring disk latency");
@@ -372,7 +376,11 @@ fn report(plan: &Plan, evidence: &Evidence) -> Report {
         Some(cluster) => format!("Validation of cluster {}", cluster.settings.name),
         None => format!("Validation of {names}"),
     };
-    let summary = summary(&findings, plan.cluster.is_some());
+    let summary = summary(
+        &findings,
+        plan.cluster.is_some(),
+        is_fencing_untested(evidence),
+    );
     let mut report =
         Report::of_findings(plan.taken.clone(), findings, seen, Wishes::of(Role::Node));
     report.title = title;
@@ -380,8 +388,18 @@ fn report(plan: &Plan, evidence: &Evidence) -> Report {
     report
 }
 
+/// Whether storage was to be tested, and nothing shows that it can fence.
+fn is_fencing_untested(evidence: &Evidence) -> bool {
+    let was_wanted = !evidence.storage.is_empty() && evidence.cluster.is_none();
+    was_wanted && evidence.disks.iter().all(|disk| disk.trials.is_empty())
+        || evidence
+            .fencing
+            .values()
+            .any(|one| matches!(one, crate::Fencing::Untested(_)))
+}
+
 /// What it comes to, in a sentence or two.
-fn summary(findings: &[Finding], exists: bool) -> String {
+fn summary(findings: &[Finding], exists: bool, untested: bool) -> String {
     let of = |verdict: Verdict| {
         let mut titles: Vec<&str> = Vec::new();
         for finding in findings.iter().filter(|finding| finding.verdict == verdict) {
@@ -397,6 +415,7 @@ fn summary(findings: &[Finding], exists: bool) -> String {
         of(Verdict::NotRun),
     );
     let mut text = match (failed.is_empty(), exists) {
+        (true, _) if untested => "Validation is incomplete: no test failed, but the fencing of the storage was not tested.",
         (true, false) => "These hosts are ready to form a cluster.",
         (true, true) => "The cluster passed validation.",
         (false, false) => "These hosts are not ready to form a cluster.",
@@ -429,6 +448,35 @@ mod tests {
             ..Plan::default()
         };
         report(&plan, &evidence)
+    }
+
+    #[test]
+    fn storage_that_refuses_every_login_fails() {
+        let refused = reported(|site| {
+            let targets = site
+                .storage
+                .iter_mut()
+                .flat_map(|seen| seen.targets.iter_mut().flatten());
+            for portal in targets.flat_map(|target| &mut target.portals) {
+                portal.units = Err("the target requires CHAP".to_owned());
+            }
+            site.disks.clear();
+        });
+        assert!(
+            refused.summary.starts_with("These hosts are not ready"),
+            "{}",
+            refused.summary
+        );
+    }
+
+    #[test]
+    fn untested_fencing_is_not_ready() {
+        let untested = reported(|site| site.disks.iter_mut().for_each(|disk| disk.trials.clear()));
+        assert!(
+            untested.summary.starts_with("Validation is incomplete"),
+            "{}",
+            untested.summary
+        );
     }
 
     #[test]

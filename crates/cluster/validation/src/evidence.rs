@@ -30,6 +30,8 @@ pub(crate) struct Evidence {
     pub(crate) disks: Vec<DiskSeen>,
     /// All disks taken over at once.
     pub(crate) at_once: Option<Trial>,
+    /// For each cluster disk on a third-party array.
+    pub(crate) fencing: BTreeMap<String, Fencing>,
     /// The cluster that the hosts are in.
     pub(crate) cluster: Option<Box<State>>,
     /// Witness and SAN may live on a node.
@@ -267,4 +269,33 @@ fn used(host: &HostFacts, identity: &str) -> Option<String> {
     let mut disks = host.disks.get()?.iter();
     let disk = disks.find(|disk| disk.identity == identity && !disk.used.is_empty())?;
     Some(format!("{} ({})", disk.used.join(", "), disk.name))
+}
+
+/// Whether an array can fence a disk with persistent reservations.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Fencing {
+    /// The test passed.
+    Works,
+    /// A role holds a reservation on the disk, so a takeover cannot be tried.
+    Reserved,
+    /// It is unknown, for this reason.
+    Untested(String),
+    /// The array failed in this way.
+    Fails(String),
+}
+
+impl Fencing {
+    /// What the role of a disk shows, if the role is on a node.
+    pub(crate) fn of_role(cluster: &cluster::State, disk: &str) -> Option<Self> {
+        use cluster::model::{Kind, Reached};
+        let standing = cluster.roles.get(cluster.role_of_disk(disk)?)?;
+        let mut resources = standing.role.resources.iter();
+        let (name, _) = resources
+            .find(|(_, one)| matches!(&one.kind, Kind::Disk { disk: own } if own == disk))?;
+        Some(match standing.at.as_ref()?.reached.get(name) {
+            Some(Reached::Running) => Self::Reserved,
+            Some(Reached::Failed { why, .. }) => Self::Fails(why.clone()),
+            _ => Self::Untested("the disk's role is starting or stopping".to_owned()),
+        })
+    }
 }

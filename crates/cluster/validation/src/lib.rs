@@ -95,7 +95,8 @@ mod rules;
 mod secret;
 
 pub use catalogue::{TESTS, Test};
-pub use conductor::{Asked, Host, Progress, validate};
+pub use conductor::{Asked, Host, Progress, check_fencing, validate};
+pub use evidence::Fencing;
 pub use facts::{About, HostFacts, LocalDisk, Machine, Service};
 pub use performer::{Performer, Trouble};
 pub use plan::{Choice, Plan, UnknownTest};

@@ -122,10 +122,11 @@ pub(crate) fn about(validator: &Validator) -> Result<About, Problem> {
         initiator = Some(node.initiator());
         // What roles use is no test's, wherever it is now.
         let known = node.member().voter().look(|state| {
-            let used = state
-                .disks
-                .iter()
-                .filter(|(name, _)| state.role_of_disk(name).is_some());
+            let used = state.disks.iter().filter(|(name, _)| {
+                state
+                    .roles_of_disk(name)
+                    .any(|role| state.roles[role].at.is_some())
+            });
             used.map(|(_, disk)| disk.identity.clone())
                 .collect::<Vec<_>>()
         });
@@ -235,6 +236,41 @@ async fn carry_out(
     sender.send_modify(|run| run.report = Some(value));
 }
 
+/// Tests whether a third-party array can fence a disk of this node's cluster.
+pub(crate) async fn check_fencing(
+    validator: &Validator,
+    node: &node::node::Node,
+    disk: validation::DiskAt,
+) -> Result<validation::Fencing, Problem> {
+    if validator
+        .runs
+        .lock()
+        .values()
+        .any(|under| !under.run.borrow().has_ended())
+    {
+        return Err(Problem::new(Code::Busy, "a validation run is in progress")
+            .next("wait for it to finish, then try again"));
+    }
+    validator.performer.set_about(about(validator)?);
+    let own = Arc::new(Own {
+        name: node.name().to_owned(),
+        performer: validator.performer.clone(),
+    });
+    let is_up = |other: &Other| {
+        node.member().voter().look(|state| {
+            state
+                .nodes
+                .values()
+                .any(|one| one.name == other.name && one.life != ::cluster::model::Life::Down)
+        })
+    };
+    let other = members(node)
+        .into_iter()
+        .find(is_up)
+        .map(|other| Arc::new(other) as Arc<dyn Host>);
+    Ok(validation::check_fencing(own, other, disk).await)
+}
+
 fn sources(new: &NewValidation) -> Vec<Source> {
     let secret = |secret: &api::Secret| validation::Secret::new(secret.expose());
     let account = new.chap.as_ref().map(|chap| Account {
@@ -283,7 +319,7 @@ async fn add_own_disks(node: &node::node::Node, sources: &mut Vec<Source>) {
             }
         }
         if let Some(portal) = disk.portals.first().filter(|_| !known) {
-            let reached = match disk.gateways.is_empty() {
+            let reached = match disk.portals.len() == 1 {
                 true => None,
                 false => node::reach::first_reached(&disk.portals).await,
             };

@@ -87,6 +87,14 @@ pub(super) const RESERVATIONS: &[Move] = &[
     step(0, Step::Look, Wanted::Nobody),
 ];
 
+/// The same actions, as far as one host can try them.
+pub(super) const RESERVATIONS_ALONE: &[Move] = &[
+    step(0, Step::Register, Wanted::Done),
+    step(0, Step::Reserve, Wanted::Done),
+    step(0, Step::Look, Wanted::Holder(Some(0))),
+    step(0, preempt(0, true), Wanted::Done),
+];
+
 /// Each host wins, and keeps the disk while the others try to get it.
 pub(super) fn arbitration(hosts: u8) -> Vec<Move> {
     let mut moves = register(hosts);

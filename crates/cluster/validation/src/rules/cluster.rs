@@ -257,6 +257,12 @@ pub(crate) fn disks(evidence: &Evidence) -> Judged {
         );
         seen.push(Seen::ok(text));
     }
+    seen.extend(
+        evidence
+            .fencing
+            .iter()
+            .map(|(name, result)| super::disks::fencing(result).about(name)),
+    );
     Ok(seen)
 }
 

@@ -7,7 +7,9 @@ use doctor::show::{Cell, Plot, Series, Show};
 
 use super::network::spread;
 use super::{bytes, count, judged_table, list, millis, table};
-use crate::evidence::{Candidate, DiskSeen, Evidence, Trial, candidates, seen_targets};
+use crate::evidence::{
+    Candidate, DiskSeen, Evidence, Fencing, StorageSeen, Trial, candidates, seen_targets,
+};
 use crate::facts::HostFacts;
 use crate::request::Outcome;
 
@@ -26,12 +28,43 @@ fn looked(evidence: &Evidence) -> Result<Vec<Candidate>, Missing> {
     Ok(candidates(evidence))
 }
 
+/// Why a host found no LUN behind a portal that it was asked to test.
+fn unusable(seen: &StorageSeen) -> Option<String> {
+    let targets = match &seen.targets {
+        Ok(targets) => targets,
+        Err(why) => return Some(why.clone()),
+    };
+    let mut portals = targets.iter().flat_map(|target| &target.portals);
+    if portals
+        .clone()
+        .any(|portal| portal.units.as_ref().is_ok_and(|units| !units.is_empty()))
+    {
+        return None;
+    }
+    let refusal = portals.find_map(|portal| portal.units.clone().err());
+    Some(refusal.unwrap_or_else(|| "the portal presents no LUN to this host".to_owned()))
+}
+
+/// The finding for a cluster disk on a third-party array.
+pub(super) fn fencing(result: &Fencing) -> Seen {
+    match result {
+        Fencing::Works => Seen::ok("the array fences the disk with persistent reservations"),
+        Fencing::Reserved => {
+            Seen::ok("a role has reserved the disk; stop the role to test a takeover too")
+        }
+        Fencing::Untested(why) => Seen::not_run(format!("fencing was not tested: {why}")),
+        Fencing::Fails(why) => Seen::failure(format!("the disk cannot be fenced: {why}"))
+            .why(FENCE)
+            .mend(SAN),
+    }
+}
+
 pub(crate) fn potential(evidence: &Evidence) -> Judged {
     let found = looked(evidence)?;
     let mut seen = Vec::new();
     for one in &evidence.storage {
-        if let Err(why) = &one.targets {
-            let failed = Seen::failure(why.clone())
+        if let Some(why) = unusable(one) {
+            let failed = Seen::failure(why)
                 .why("This host cannot use any disk behind that portal.")
                 .mend("check the SAN's access rules and CHAP accounts, and the storage network");
             seen.push(failed.about(format!("{} at {}", one.host, one.portal)));

@@ -12,6 +12,7 @@ use changes::By;
 use cluster_ops::{Progress, StepError, disks, lifecycle, nodes, witness};
 use node::node::{Node, initiator_prefix};
 use services::attachments::find_trouble;
+use validation::Fencing;
 
 use super::tell;
 use crate::app::App;
@@ -164,15 +165,63 @@ async fn add_disk(
         let node = app.node()?;
         let secret = new.chap_secret.as_ref().map(Secret::expose);
         let chap = new.chap_user.as_deref().zip(secret);
+        let mut untested = None;
         let identity = async {
-            let identity = identify(&app, &node, &new).await;
-            identity.map_err(|problem| StepError::new(problem.what, problem.next_step))
+            let failed = |problem: Problem| StepError::new(problem.what, problem.next_step);
+            let identity = identify(&app, &node, &new).await.map_err(failed)?;
+            untested = check_fencing(&app, &node, &new, &identity)
+                .await
+                .map_err(failed)?;
+            Ok(identity)
         };
         let added = disks::add_third_party(host, disk, &new.portals, chap, identity, &mut progress);
         Box::pin(added).await?;
+        if let Some(why) = untested {
+            progress.advise(format!(
+                "fencing was not tested: {why}. Fix that, then run `sanctum cluster validate`"
+            ));
+        }
     }
     let what = format!("added cluster disk {}", new.name);
     Ok(report(&app, &by, &new.name, &what, progress).await)
+}
+
+/// Refuses a LUN that its array cannot fence. Returns the reason if that could not be tested.
+async fn check_fencing(
+    app: &App,
+    node: &Node,
+    new: &NewDisk,
+    identity: &str,
+) -> Result<Option<String>, Problem> {
+    if node
+        .member()
+        .voter()
+        .look(|state| state.disks.values().any(|disk| disk.identity == identity))
+    {
+        // A role may be using the disk.
+        return Ok(None);
+    }
+    let account = new.chap_user.clone().zip(new.chap_secret.as_ref());
+    let disk = validation::DiskAt {
+        target: new.target.clone(),
+        lun: new.lun,
+        portals: new.portals.clone(),
+        identity: identity.to_owned(),
+        account: account.map(|(user, secret)| validation::Account {
+            user,
+            secret: validation::Secret::new(secret.expose()),
+            mutual: None,
+        }),
+    };
+    match crate::validator::check_fencing(app.validator(), node, disk).await? {
+        Fencing::Works | Fencing::Reserved => Ok(None),
+        Fencing::Untested(why) => Ok(Some(why)),
+        Fencing::Fails(why) => Err(Problem::new(
+            Code::Refused,
+            format!("the array cannot fence the disk: {why}"),
+        )
+        .next("use an array with SCSI-3 persistent reservations, or a Sanctum SAN with `--san`")),
+    }
 }
 
 /// Logs in to a third-party array and reads the identity of the LUN.
