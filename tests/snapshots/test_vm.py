@@ -113,6 +113,15 @@ def test_the_guest_is_frozen_and_always_thawed(context, place, record_property):
     # The agent is free again only if the node does not repeat the thaw.
     await_agent()
 
+    assert ask(here, "cluster", "show")["freeze_timeout"] == 120
+    command = begin("delayed")
+    with pytest.raises(subprocess.TimeoutExpired):
+        command.popen.wait(11)
+    guest.order("go")
+    assert command.popen.wait(60) == 0
+    stored(place, "delayed", "frozen")
+
+    sanctum(here, "cluster", "set", "--freeze-timeout=7")
     command = begin("hung")
     assert command.popen.wait(60) == 0 and "did not freeze within" in command.output()
     stored(place, "hung", "crash")
@@ -140,3 +149,18 @@ def test_the_guest_is_frozen_and_always_thawed(context, place, record_property):
     here.serve()
     guest.await_hook("thaw")
     assert not is_clean(guest.data)
+
+
+@pytest.mark.timeout(600)
+def test_long_a_freeze_may_take_over_a_minute_on_another_node(context, place):
+    guest = AgentGuest(context.directory, image_of(place, "system"), image_of(place, "files"))
+    here, other = create_vm(place)
+    wait.until("the agent", lambda: ask(here, "vm", "show", "mail").get("guest", {}).get("inside"), 240, 1)
+    guest.order("wait")
+    command = other.start([str(other.programs / "sanctum"), "vm", "snapshot", "mail", "slow"])
+    guest.await_hook("freeze")
+    with pytest.raises(subprocess.TimeoutExpired):
+        command.popen.wait(70)
+    guest.order("go")
+    assert command.popen.wait(60) == 0, command.output()
+    assert is_clean(stored(place, "slow", "frozen"))

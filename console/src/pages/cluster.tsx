@@ -122,7 +122,7 @@ function Overview({ cluster }: { cluster: Cluster }) {
 }
 
 function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void }) {
-  const settable = ({ name, addresses, sensitivity }: Cluster) => ({ name, addresses, sensitivity });
+  const settable = ({ name, addresses, sensitivity, freeze_timeout }: Cluster) => ({ name, addresses, sensitivity, freeze_timeout });
   const [values, setValues] = useState(settable(cluster));
   const [addresses, setAddresses] = useState(cluster.addresses.join(" "));
   const wanted = addresses.split(/[\s,]+/).filter(Boolean);
@@ -155,6 +155,14 @@ function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void })
         onChange={(value) => setValues({ ...values, sensitivity: value as Schemas["Sensitivity"] })}
         options={SENSITIVITIES}
       />
+      {cluster.freeze_timeout && (
+        <TextField
+          label="Guest freeze timeout"
+          value={String(values.freeze_timeout || "")}
+          onChange={(text) => setValues({ ...values, freeze_timeout: Number.parseInt(text, 10) || 0 })}
+          help="Seconds, from 1 to 600, that a guest may take to freeze its file systems for a snapshot or backup."
+        />
+      )}
       <Theirs values={edit.theirs} />
     </FormDialog>
   );

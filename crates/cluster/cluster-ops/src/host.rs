@@ -11,6 +11,7 @@ use cluster::events::{Code as Event, Note};
 use node::consensus::Failure;
 use node::home::Home;
 use node::node::{ClusterBackup, Node, NodeError, Options};
+use node::roster::Rosters;
 use node::trust::{Purpose, Token, Tokens, Trust};
 use node::wire::{GatewayHost, Introduction, Join, Joined};
 use node::witness::Witness;
@@ -35,6 +36,7 @@ struct Inner {
     /// Why this host has no part in any cluster and can have none.
     lost: Option<String>,
     witness: Witness,
+    rosters: Rosters,
     gateways: RwLock<Vec<GatewayHost>>,
     node: RwLock<Option<Node>>,
     changed: watch::Sender<()>,
@@ -95,6 +97,7 @@ impl ClusterHost {
             tokens: Tokens::new(trust.fingerprint()),
             lost,
             witness,
+            rosters: Rosters::open(place.data_dir.join("rosters.json")),
             gateways: RwLock::default(),
             node: RwLock::default(),
             changed: watch::Sender::new(()),
@@ -147,6 +150,11 @@ impl ClusterHost {
     /// The clusters that this host is the witness of.
     pub fn witness(&self) -> &Witness {
         &self.0.witness
+    }
+
+    /// What clusters have reported to this host.
+    pub fn rosters(&self) -> &Rosters {
+        &self.0.rosters
     }
 
     /// The node that this host is.
@@ -217,6 +225,7 @@ impl ClusterHost {
             version: options.version.clone(),
             feature_level: cluster::FEATURE_LEVEL,
             cluster: self.node().map(|node| node.cluster().to_owned()),
+            unique_initiator: true,
         }
     }
 

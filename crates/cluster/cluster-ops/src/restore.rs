@@ -5,6 +5,7 @@ use cluster::{Command, State};
 use node::admit::Guest;
 use node::links::CallError;
 use node::node::{ClusterBackup, Node};
+use node::roster::Known;
 use node::trust::Purpose;
 use tokio::time::timeout;
 
@@ -56,7 +57,8 @@ pub async fn restore(
         None => None,
     };
     let mut backup = wanted.backup;
-    let seen = last_epoch(host, &backup, wanted.force).await?;
+    let (seen, known) = survey(host, &backup, wanted.force).await?;
+    hold_outdated_roles(&mut backup.state, known.as_deref(), progress);
     if !wanted.force {
         progress.done("check that the old cluster is not running".to_owned());
     }
@@ -102,12 +104,13 @@ pub async fn restore(
     Ok(())
 }
 
-/// Verifies that the old cluster is not running, and returns the highest epoch that its members have seen.
-async fn last_epoch(
+/// Verifies that the old cluster is not running. Returns the highest epoch that its members have seen, and what they
+/// know about it, or `None` if it has SANs and none of them answered.
+async fn survey(
     host: &ClusterHost,
     backup: &ClusterBackup,
     force: bool,
-) -> Result<Epoch, Error> {
+) -> Result<(Epoch, Option<Vec<Known>>), Error> {
     let answers = backup.survey(&host.options()).await;
     let answers = answers.map_err(|error| Error::NotRestored(error.to_string()))?;
     let (state, mut epoch) = (&backup.state, 0);
@@ -141,7 +144,39 @@ async fn last_epoch(
             "it has no witness or Sanctum SAN to ask".to_owned(),
         ));
     }
-    Ok(Epoch(epoch))
+    let answered = state.helpers.is_empty() || answers.iter().any(|(_, answer)| answer.is_ok());
+    let known = answers
+        .into_iter()
+        .filter_map(|(_, answer)| answer.ok()?.known);
+    Ok((Epoch(epoch), answered.then(|| known.collect())))
+}
+
+/// Keeps the roles stopped that would start on the old copy of a disk, or might.
+fn hold_outdated_roles(state: &mut State, known: Option<&[Known]>, progress: &mut Progress) {
+    for (name, disk) in state.disks.clone() {
+        let has_moved = known.map(|known| {
+            known
+                .iter()
+                .any(|one| one.has_moved(&name, &disk.identity, state.changes))
+        });
+        for role in Vec::from_iter(state.roles_of_disk(&name).map(str::to_owned)) {
+            let Some(standing) = state.roles.get_mut(&role).filter(|_| !disk.is_iso()) else {
+                continue;
+            };
+            let why = match has_moved {
+                Some(true) => format!(
+                    "disk {name} was moved or replaced after the backup, so its copy is outdated. Adopt the current disk with \
+                     `sanctum cluster pool adopt`, and attach it instead"
+                ),
+                None if standing.role.machine().is_some() && standing.role.wish == Wish::Online => {
+                    "no SAN could confirm that its disks have not moved since the backup. Check that, then start it".to_owned()
+                }
+                _ => continue,
+            };
+            standing.role.wish = Wish::Offline;
+            progress.advise(format!("{role} stays stopped: {why}"));
+        }
+    }
 }
 
 async fn add_members(

@@ -53,6 +53,7 @@ pub mod command;
 pub mod devices;
 pub mod events;
 pub mod guest;
+pub mod initiators;
 pub mod key;
 pub mod limits;
 pub mod machine;

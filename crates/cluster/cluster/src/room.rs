@@ -83,10 +83,10 @@ pub struct Qemu {
     pub accelerated: bool,
     /// The kinds of machines that it knows, with their versions.
     pub kinds: BTreeSet<String>,
-    /// Models of processors that a guest can have whole on this node, and go on with on others that have them. With each, how
-    /// many features it has.
+    /// Models of processors that a guest can have whole on this node, and go on with on others that have them. With each, its
+    /// rank as a default.
     pub models: BTreeMap<String, u16>,
-    /// Features of processors that no guest can have on this node.
+    /// Features of processors that no guest can have on this node, and `MODEL:FEATURES` for each model that lacks only a few.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lacks: BTreeSet<String>,
     /// It cannot log in to SANs itself, as it does for disks on which guests keep reservations.
@@ -143,6 +143,11 @@ pub enum Obstacle {
     /// Its processor lacks something.
     #[error("the CPU does not support CPU model {0}")]
     Model(String),
+    /// The CPU lacks a few features of a model, as after a kernel or microcode update.
+    #[error(
+        "the CPU does not support CPU model {0}: it lacks {1} (choose a model such as {2} with `sanctum vm edit`)"
+    )]
+    ModelFeatures(String, String, String),
     /// Its processor lacks something that the machine is to have besides.
     #[error("the CPU lacks features that the VM requires: {0}")]
     Features(String),
@@ -319,7 +324,15 @@ fn unfit(machine: &Machine, node: &Node, free: u64) -> Option<Obstacle> {
         return Some(Obstacle::Kind { release, kind });
     }
     if !qemu.models.contains_key(&machine.model) {
-        return Some(Obstacle::Model(machine.model.clone()));
+        let model = machine.model.clone();
+        let missing = qemu
+            .lacks
+            .iter()
+            .find_map(|entry| entry.strip_prefix(&model)?.strip_prefix(':'));
+        return Some(match missing.zip(best_model([qemu])) {
+            Some((missing, other)) => Obstacle::ModelFeatures(model, missing.to_owned(), other),
+            None => Obstacle::Model(model),
+        });
     }
     if let Some(obstacle) = lacking(machine, capacity, qemu) {
         return Some(obstacle);

@@ -77,6 +77,11 @@ pub enum AdmitError {
         /// Its label.
         name: String,
     },
+    /// The host's release could give it the initiator name of a former node.
+    #[error(
+        "{0} runs an earlier release, so the SAN could not distinguish it from a former node: upgrade {0} first"
+    )]
+    Outdated(String),
     /// What it says makes no sense.
     #[error("invalid response while adding the host: {0}")]
     Answer(&'static str),
@@ -198,6 +203,13 @@ pub async fn node(node: &Node, guest: &Guest) -> Result<NodeId, AdmitError> {
     if node.member().voter().look(helps) {
         let name = guest.introduction.name.clone();
         return Err(AdmitError::Helps { name });
+    }
+    let may_repeat = |state: &State| {
+        let has_evicted = usize::from(state.last_node.0) > state.nodes.len();
+        has_evicted || state.is_node(&own)
+    };
+    if !guest.introduction.unique_initiator && node.member().voter().look(may_repeat) {
+        return Err(AdmitError::Outdated(guest.introduction.name.clone()));
     }
     let invitation = guest.invitation(node)?;
     let (pace, certificate) = (invitation.sensitivity, shown(&invitation));

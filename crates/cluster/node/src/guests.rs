@@ -40,6 +40,9 @@ pub enum GuestError {
     Refused(String),
 }
 
+/// Name of the shared record with the freeze timeout.
+const FREEZE_TIMEOUT: &str = "freeze-timeout";
+
 impl Node {
     /// Asks a virtual machine something, on whichever node it runs.
     ///
@@ -85,6 +88,24 @@ impl Node {
         self.host.vm_usage(limit).await
     }
 
+    /// Seconds that a guest may take to freeze its file systems.
+    #[must_use]
+    pub fn freeze_timeout(&self) -> u32 {
+        let stored = self.record::<Option<u32>>(FREEZE_TIMEOUT).ok();
+        stored
+            .and_then(|(_, seconds)| seconds)
+            .unwrap_or(crate::limits::FREEZE_SECONDS)
+    }
+
+    /// The command that changes [`Self::freeze_timeout`].
+    pub fn set_freeze_timeout(
+        &self,
+        seconds: u32,
+    ) -> Result<cluster::Command, crate::records::RecordError> {
+        let (revision, _) = self.record::<Option<u32>>(FREEZE_TIMEOUT)?;
+        self.record_command(FREEZE_TIMEOUT, revision, &seconds)
+    }
+
     /// Runs `action` to its end, if possible with the guest of a VM on this node frozen. Returns the action's result,
     /// and the reason if the guest was not frozen throughout.
     pub async fn while_frozen<T>(
@@ -102,7 +123,8 @@ impl Node {
         let stays = || find() == Some((place.clone(), false));
         let (mut action, mut result) = (std::pin::pin!(action), None);
         let attempt = async { result = Some(action.as_mut().await) };
-        let frozen = self.host.while_frozen(&place, stays, attempt).await;
+        let limit = std::time::Duration::from_secs(self.freeze_timeout().into());
+        let frozen = self.host.while_frozen(&place, limit, stays, attempt).await;
         let reason = frozen.err().map(|error| error.to_string());
         match result {
             Some(result) => (result, reason),

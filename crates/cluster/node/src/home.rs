@@ -36,6 +36,9 @@ pub enum HomeError {
 pub struct Notes {
     /// From this every time derives.
     pub sensitivity: Sensitivity,
+    /// Part of a node's initiator name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub membership: Option<cluster::initiators::MembershipId>,
 }
 
 const AFTER_BOOT: &str = "after-boot.json";
@@ -121,6 +124,11 @@ impl Home {
     #[must_use]
     pub fn store_path(&self) -> PathBuf {
         self.path.join("voter.redb")
+    }
+
+    /// The file that exists once this node has learned that its cluster was restored elsewhere.
+    pub(crate) fn superseded_path(&self) -> PathBuf {
+        self.path.join("superseded.json")
     }
 
     /// What only nodes know.

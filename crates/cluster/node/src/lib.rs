@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod addresses;
 pub mod admit;
 pub mod beat;
 pub mod connector;
@@ -25,6 +26,7 @@ mod portals;
 pub mod pulse;
 pub mod reach;
 pub mod records;
+pub mod roster;
 mod runner;
 mod shutdown;
 mod uplinks;

@@ -143,3 +143,18 @@ pub const DEVICE_RETRY: Duration = Duration::from_secs(1);
 pub const DEVICE_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A task stops following a device change that makes no progress for this long. The change continues.
 pub const DEVICE_STALL_TIME: Duration = Duration::from_secs(15 * 60);
+
+/// Default of the freeze timeout. On Windows, the guest agent waits for the VSS writers, and then up to 60 seconds.
+pub const FREEZE_SECONDS: u32 = 120;
+
+/// The longest freeze timeout.
+pub const FREEZE_SECONDS_MAX: u32 = 600;
+
+/// How long a starting node waits to learn whether its cluster was restored elsewhere.
+pub const RESTORE_CHECK_TIME: Duration = Duration::from_secs(1);
+
+/// How long a former node is reported after its last request.
+pub const FORMER_NODE_MEMORY: Duration = Duration::from_secs(30);
+
+/// Old copies of moved disks that a SAN or witness remembers for each cluster.
+pub const OLD_COPIES_MAX: usize = 4096;

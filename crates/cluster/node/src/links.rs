@@ -148,6 +148,7 @@ pub async fn ask_cluster<A: serde::de::DeserializeOwned>(
     cluster: &str,
     address: SocketAddr,
     what: &str,
+    question: &(impl serde::Serialize + Sync),
 ) -> Result<A, CallError> {
     let place = format!("the cluster at {}", address.ip());
     let expected = Expected::AnyMember {
@@ -159,7 +160,7 @@ pub async fn ask_cluster<A: serde::de::DeserializeOwned>(
         message: Arc::new(Message {
             path: format!("/api/v1/machine/clusters/{cluster}/{what}"),
             number: crate::random(),
-            body: b"null".to_vec(),
+            body: serde_json::to_vec(question).map_err(|error| not_sent(place.clone(), &error))?,
             place: place.clone(),
             token: None,
         }),

@@ -30,7 +30,9 @@ use crate::links::Place as Whereabouts;
 use crate::member::{AskError, Member};
 use crate::pulse::Heart;
 use crate::wire::Join;
-use crate::{Once, jobs, leader, limits, moves, runner};
+use crate::{Once, jobs, leader, limits, moves, roster, runner};
+
+pub use cluster::initiators::{initiator_name, initiator_prefix, machine_name, machine_names};
 
 /// What a node has to know of its host.
 #[derive(Clone, Debug)]
@@ -49,31 +51,6 @@ pub struct Options {
     pub listen: Vec<SocketAddr>,
     /// Its release.
     pub version: String,
-}
-
-/// The name that SANs know a node of a cluster by. A SAN lets a whole cluster in by its beginning.
-#[must_use]
-pub fn initiator_name(cluster: &str, node: &str) -> String {
-    format!("{}{}", initiator_prefix(cluster), node.to_lowercase())
-}
-
-/// What the initiator names of all nodes of a cluster begin with.
-#[must_use]
-pub fn initiator_prefix(cluster: &str) -> String {
-    format!("iqn.2026-11.local.sanctum:cluster.{cluster}.")
-}
-
-/// The name of a virtual machine that logs in to a LUN itself, on a node with such a name. It has one for each of its LUNs.
-#[must_use]
-pub fn machine_name(node: &str, identity: &str, lun: u16) -> String {
-    format!("{node}.{}.{lun}", identity.to_lowercase())
-}
-
-/// The names that all virtual machines of a cluster have for a LUN, as access rules say it.
-#[must_use]
-pub fn machine_names(cluster: &str, lun: u16) -> String {
-    let any = "????????-????-????-????-????????????";
-    machine_name(&format!("{}*", initiator_prefix(cluster)), any, lun)
 }
 
 /// Why a host is no node.
@@ -106,6 +83,11 @@ pub enum NodeError {
     /// It runs something for the cluster.
     #[error("cannot stop the cluster resources on this host: {0}")]
     Runs(String),
+    /// Other hosts have restored its cluster from a backup.
+    #[error(
+        "the cluster was restored from a backup on other hosts, so this former node has stopped its roles: run `sanctum cluster forget` on it"
+    )]
+    Superseded,
     /// It is one already.
     #[error("this host is already a node of cluster {0}")]
     Taken(String),
@@ -124,6 +106,7 @@ pub(crate) struct Inner {
     pub(crate) options: Options,
     pub(crate) home: Home,
     engine: ClusterId,
+    pub(crate) membership: Option<cluster::initiators::MembershipId>,
     pub(crate) sensitivity: Sensitivity,
     pub(crate) timing: Timing,
     pub(crate) member: Member,
@@ -136,6 +119,7 @@ pub(crate) struct Inner {
     pub(crate) asked: Once,
     /// What this host can give to virtual machines, once that is found out.
     pub(crate) capacity: Mutex<Option<Capacity>>,
+    pub(crate) former_nodes: Mutex<BTreeSet<String>>,
     pub(crate) boot: String,
     /// It has to be opened anew, for a setting that holds from its start has changed.
     pub(crate) stale: watch::Sender<bool>,
@@ -163,6 +147,7 @@ impl Node {
         let Some(home) = Home::all(&options.directory)?.into_iter().next() else {
             return Ok(None);
         };
+        roster::report::check_current(&options, &home)?;
         let path = home.store_path();
         let store = blocking(move || Store::open(&path))
             .await
@@ -189,6 +174,7 @@ impl Node {
         };
         let notes = Notes {
             sensitivity: new.sensitivity,
+            membership: None,
         };
         let made = Home::create(
             &options.directory,
@@ -270,6 +256,7 @@ impl Node {
         };
         let notes = Notes {
             sensitivity: invitation.sensitivity,
+            membership: Some(identity.voter.into()),
         };
         let made = Home::create(
             &options.directory,
@@ -291,6 +278,7 @@ impl Node {
     pub async fn reform(options: Options) -> Result<Self, NodeError> {
         let home = Home::all(&options.directory)?.into_iter().next();
         let home = home.ok_or(NodeError::Invitation("this host is not a cluster node"))?;
+        roster::report::check_current(&options, &home)?;
         let keyring = home.keyring()?;
         let identity = Identity {
             cluster: ClusterId::random(),
@@ -319,7 +307,10 @@ impl Node {
         keyring: Keyring,
         store: Store,
     ) -> Result<Self, NodeError> {
-        let sensitivity = home.notes()?.sensitivity;
+        let Notes {
+            sensitivity,
+            membership,
+        } = home.notes()?;
         let trust = options.trust.clone();
         let engine = store.identity().cluster;
         let member = Member::start(&home.cluster, store, trust, sensitivity).await?;
@@ -330,6 +321,7 @@ impl Node {
             options,
             home,
             engine,
+            membership,
             sensitivity,
             timing: Timing::of(sensitivity),
             member,
@@ -339,6 +331,7 @@ impl Node {
             progress: Mutex::default(),
             asked: Once::default(),
             capacity: Mutex::default(),
+            former_nodes: Mutex::default(),
             boot: boot(),
             stale: watch::Sender::new(false),
             tasks: Mutex::default(),
@@ -556,11 +549,13 @@ impl Inner {
 
     /// The name that SANs know this node by.
     pub(crate) fn initiator(&self) -> String {
-        let name = initiator_name(&self.home.cluster, &self.options.name);
-        match self.look(|state| state.restored_at) {
-            Some(epoch) => format!("{name}.r{epoch}"),
-            None => name,
-        }
+        let restored_at = self.look(|state| state.restored_at);
+        initiator_name(
+            &self.home.cluster,
+            &self.options.name,
+            self.membership,
+            restored_at,
+        )
     }
 
     /// Where others reach this host, as members know it.
@@ -584,6 +579,7 @@ impl Inner {
             version: self.options.version.clone(),
             feature_level: FEATURE_LEVEL,
             cluster: None,
+            unique_initiator: self.membership.is_some(),
         };
         let trust = &self.options.trust;
         let certificate = trust.certificate(&self.home.cluster);
@@ -708,7 +704,12 @@ pub fn introduced(
         host: fingerprint.to_string(),
         certificate: String::new(),
         addresses: host.addresses.clone(),
-        initiator: initiator_name(cluster, &host.name),
+        initiator: initiator_name(
+            cluster,
+            &host.name,
+            host.unique_initiator.then(|| voter.into()),
+            None,
+        ),
         wish: cluster::model::NodeWish::default(),
         life: cluster::model::Life::default(),
         losses: Vec::new(),

@@ -50,6 +50,23 @@ impl Node {
         Ok((record.revision, content))
     }
 
+    /// The command behind [`Self::set_record`].
+    pub(crate) fn record_command(
+        &self,
+        name: &str,
+        expect: u64,
+        content: &impl Serialize,
+    ) -> Result<Command, RecordError> {
+        let plain = serde_json::to_vec(content).map(Zeroizing::new).ok();
+        let sealed = plain.and_then(|plain| self.keyring().seal(&label(name), &plain).ok());
+        let sealed = sealed.ok_or_else(|| RecordError::Unreadable(name.to_owned()))?;
+        Ok(Command::SetRecord {
+            name: name.to_owned(),
+            expect,
+            sealed,
+        })
+    }
+
     /// Replaces a record if it still has revision `expect`. After success or a conflict, this node's replica is
     /// current unless the quorum was lost in between.
     pub async fn set_record<T: Serialize + Sync>(
@@ -58,14 +75,7 @@ impl Node {
         expect: u64,
         content: &T,
     ) -> Result<(), RecordError> {
-        let plain = serde_json::to_vec(content).map(Zeroizing::new).ok();
-        let sealed = plain.and_then(|plain| self.keyring().seal(&label(name), &plain).ok());
-        let sealed = sealed.ok_or_else(|| RecordError::Unreadable(name.to_owned()))?;
-        let command = Command::SetRecord {
-            name: name.to_owned(),
-            expect,
-            sealed,
-        };
+        let command = self.record_command(name, expect, content)?;
         let result = match self.member().ask(command).await {
             Ok(_) => Ok(()),
             Err(AskError::Refused(Refusal::Stale { name })) => Err(RecordError::Conflict(name)),

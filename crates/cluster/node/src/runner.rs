@@ -52,7 +52,12 @@ pub(crate) async fn run(inner: Arc<Inner>, host: Host) {
     let (says, said) = mpsc::channel(limits::PROPOSALS_WAITING);
     let node = take_part(&inner).await;
     let beside = [
-        boxed::spawn(lease(Arc::clone(&inner), news.clone())),
+        boxed::spawn(lease(
+            Arc::clone(&inner),
+            news.clone(),
+            host.found().is_empty(),
+        )),
+        boxed::spawn(crate::roster::report::follow(Arc::clone(&inner))),
         boxed::spawn(say(Arc::clone(&inner), said)),
         boxed::spawn(deaths(host.clone(), news.clone())),
         boxed::spawn(introduce(Arc::clone(&inner), node)),
@@ -256,7 +261,11 @@ fn since_boot() -> Duration {
 }
 
 /// Asks a quorum again and again whether this node takes part.
-async fn lease(inner: Arc<Inner>, news: mpsc::Sender<News>) {
+async fn lease(inner: Arc<Inner>, news: mpsc::Sender<News>, is_idle: bool) {
+    // Without a lease, no role starts. Roles that already run cannot wait.
+    if is_idle && crate::roster::report::is_superseded(&inner).await {
+        return;
+    }
     let mut timer = interval(inner.timing.renew);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -330,7 +339,10 @@ async fn introduce(inner: Arc<Inner>, node: NodeId) {
         let (peers, paced) = peers(&inner, node);
         heart.set(&inner.options.listen, &peers);
         if paced != inner.sensitivity {
-            let notes = crate::home::Notes { sensitivity: paced };
+            let notes = crate::home::Notes {
+                sensitivity: paced,
+                membership: inner.membership,
+            };
             if inner.home.note(notes).is_ok() {
                 inner.stale.send_replace(true);
             }
@@ -351,6 +363,7 @@ async fn introduce(inner: Arc<Inner>, node: NodeId) {
             !same || !all
         });
         if news {
+            crate::addresses::announce(&inner, node, &hello).await;
             let _ = inner.member.ask(Command::Hello { node, hello }).await;
         }
         networks.tend(&inner, node, &heart, &peers).await;

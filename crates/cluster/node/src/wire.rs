@@ -38,6 +38,9 @@ pub struct Introduction {
     /// The cluster that it is a node of.
     #[serde(default)]
     pub cluster: Option<String>,
+    /// The host gets a new initiator name each time it joins. Earlier releases do not.
+    #[serde(default)]
+    pub unique_initiator: bool,
 }
 
 /// Takes a host in as a node or as the witness.

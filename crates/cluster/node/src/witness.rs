@@ -85,7 +85,7 @@ impl Witness {
                     let why = failure.map(|failure| failure.to_string());
                     (Some(why.unwrap_or_default()), limits::TRY_AGAIN)
                 }
-                sensitivity = other_pace(&member, &home) => match home.note(Notes { sensitivity }) {
+                sensitivity = other_pace(&member, &home) => match home.note(Notes { sensitivity, membership: None }) {
                     Ok(()) => (None, Duration::ZERO),
                     Err(error) => (Some(error.to_string()), limits::TRY_AGAIN),
                 },
@@ -179,6 +179,7 @@ impl Witness {
         };
         let notes = Notes {
             sensitivity: invitation.sensitivity,
+            membership: None,
         };
         let made = Home::create(&self.directory, &cluster, identity, notes, None)?;
         self.trust.join(invitation.membership)?;

@@ -1,6 +1,7 @@
 //! Freezes the guest of a VM on this host for a snapshot, and makes sure that it is thawed.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cluster::Place;
 use qmp::command::{QueryLines, QueryStatus};
@@ -19,12 +20,14 @@ impl From<FreezeError> for Trouble {
 
 impl Host {
     /// Polls `action` while the guest's file systems are frozen. `stays` is false once a migration has begun.
+    /// The guest may take `limit` to freeze.
     ///
     /// # Errors
     /// The guest was not frozen throughout. The action may not have started or ended.
     pub async fn while_frozen(
         &self,
         place: &Place,
+        limit: Duration,
         stays: impl FnOnce() -> bool,
         action: impl Future<Output = ()>,
     ) -> Result<(), Trouble> {
@@ -50,7 +53,7 @@ impl Host {
         if !stays() {
             return Err(Trouble::Moves);
         }
-        Ok(freezer.run(action).await?)
+        Ok(freezer.run(limit, action).await?)
     }
 
     /// Thaws the guests that an earlier run of the service left frozen.

@@ -153,6 +153,9 @@ pub struct ClusterChange {
     /// New disk timeout, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_timeout: Option<u32>,
+    /// New freeze timeout, from 1 to 600 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze_timeout: Option<u32>,
 }
 
 /// A host to add to the cluster.
@@ -345,6 +348,9 @@ pub struct ClusterView {
     /// Seconds that I/O on a cluster disk waits while no node can reach the SAN.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_timeout: Option<u32>,
+    /// Seconds that a guest may take to freeze its file systems for a snapshot or backup. Only nodes report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze_timeout: Option<u32>,
     /// Version of the cluster configuration. A change that sends it as `If-Match` is refused if the configuration has
     /// changed since.
     #[serde(default)]
@@ -410,6 +416,9 @@ pub struct NodeView {
     pub version: String,
     /// Addresses of the node.
     pub addresses: Vec<SocketAddr>,
+    /// The iSCSI initiator name. A host gets a new one each time it joins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initiator: Option<String>,
     /// Roles that the node owns.
     pub roles: Vec<String>,
     /// Capacity for VMs. Omitted until the node has reported it.

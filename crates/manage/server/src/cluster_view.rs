@@ -33,7 +33,10 @@ pub(crate) fn of_node(app: &App, node: &Node) -> ClusterView {
             node.paths(id)
         }
     };
-    of_member(app, node.member(), &paths)
+    ClusterView {
+        freeze_timeout: node.has_records().then(|| node.freeze_timeout()),
+        ..of_member(app, node.member(), &paths)
+    }
 }
 
 /// As a witness sees it: without the networks, for it has no heartbeats.
@@ -70,6 +73,7 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
                 .collect(),
             sensitivity: state.settings.sensitivity,
             disk_timeout: Some(state.settings.disk_timeout()),
+            freeze_timeout: None,
             version: state.changes,
             feature_level: state.settings.feature_level,
             told_by: app.cluster().options().name,
@@ -123,6 +127,7 @@ fn node_view(state: &State, id: NodeId, node: &Known, free: Option<&u64>) -> Nod
         state: word.to_owned(),
         version: node.version.clone(),
         addresses: node.addresses.clone(),
+        initiator: Some(node.initiator.clone()),
         roles: roles.map(|(name, _)| name.clone()).collect(),
         links_down: state.down_uplinks(id).map(ToString::to_string).collect(),
         leftovers: state.leftovers.get(&id).cloned().unwrap_or_default(),
@@ -225,6 +230,8 @@ fn role_view(
         Some(_) => stands(state, name, standing),
         None => nowhere(state, name, standing, obstacles),
     };
+    let rollback = state.check_rollback(name, "start").err();
+    let why = rollback.map(|refusal| refusal.to_string()).or(why);
     RoleView {
         name: name.to_owned(),
         state: word.to_owned(),

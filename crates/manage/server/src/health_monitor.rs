@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::health::{HealthCheck, HealthStatus};
 use changes::Admin;
 use health::{DeviceSnapshots, Protection};
 
@@ -22,7 +23,14 @@ pub async fn follow_health(app: App) {
         }),
         cluster_checks: Box::new({
             let app = app.clone();
-            move || [app.pool_monitor().checks(), vm_backups::checks(&app)].concat()
+            move || {
+                [
+                    app.pool_monitor().checks(),
+                    vm_backups::checks(&app),
+                    former_nodes(&app),
+                ]
+                .concat()
+            }
         }),
         view: Box::new(move |member| match app.cluster().node() {
             Some(node) => cluster_view::of_node(&app, &node),
@@ -33,6 +41,22 @@ pub async fn follow_health(app: App) {
         Box::pin(health::follow(monitor, sources)),
         Box::pin(pools::monitor::follow(&own))
     );
+}
+
+fn former_nodes(app: &App) -> Vec<HealthCheck> {
+    let check = |node: &String| {
+        let message =
+            format!("former node {node} still has the cluster's database from before a restore");
+        HealthCheck::new(HealthStatus::Warning, "former-node", node, message)
+            .cause("the host was switched on after `sanctum cluster restore`; it runs no roles")
+            .remedy("run `sanctum cluster forget` on that host")
+    };
+    let Some(node) = app.cluster().node() else {
+        return Vec::new();
+    };
+    let mut former = node.former_nodes();
+    former.extend(app.cluster().rosters().former_nodes(node.cluster()));
+    former.iter().map(check).collect()
 }
 
 fn protection(app: &App) -> Protection {

@@ -172,3 +172,8 @@ pub(crate) const UPLOAD_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The file name of an upload, in bytes.
 pub(crate) const UPLOAD_FILE_NAME_BYTES_MAX: usize = 255;
+
+/// How long a request between hosts may take if it freezes a guest.
+pub(crate) const FREEZE_REQUEST_TIME_MAX: Duration = Duration::from_secs(720);
+
+const _: () = assert!(FREEZE_REQUEST_TIME_MAX.as_secs() > node::limits::FREEZE_SECONDS_MAX as u64);

@@ -3,6 +3,7 @@
 mod activity;
 pub(crate) mod disk_grant;
 mod history;
+mod membership;
 mod vm_backups;
 mod vm_console;
 mod vm_snapshot;
@@ -60,6 +61,8 @@ pub(crate) fn router(machine: PeerState) -> Router {
         .route("/gateway", post(disk_grant::gateway))
         .route("/validation", post(test))
         .route("/clusters/{cluster}/activity", post(activity::activity))
+        .route("/clusters/{cluster}/roster", post(membership::roster))
+        .route("/clusters/{cluster}/addresses", post(membership::addresses))
         .route("/clusters/{cluster}/message", post(message))
         .route("/clusters/{cluster}/advance", post(disk_grant::advance))
         .route("/clusters/{cluster}/portals", post(disk_grant::portals))
@@ -94,7 +97,11 @@ pub(crate) fn router(machine: PeerState) -> Router {
 }
 
 async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {
-    let bound = limits::MACHINE_REQUEST_TIME_MAX;
+    let is_member = matches!(request.extensions().get(), Some(Caller::Member { .. }));
+    let bound = match is_member && request.uri().path().ends_with("-freeze") {
+        true => limits::FREEZE_REQUEST_TIME_MAX,
+        false => limits::MACHINE_REQUEST_TIME_MAX,
+    };
     timeout(bound, next.run(request)).await.map_err(|_| {
         let what = format!("the operation did not finish within {} s", bound.as_secs());
         Problem::new(Code::TimedOut, what)
@@ -145,18 +152,20 @@ fn member(
     Ok((member, *host))
 }
 
-/// Whether somebody belongs to a cluster. Where this host only serves disks it cannot know who was put out.
+/// Whether the caller is a current member of its cluster. A host without a vote relies on the leader's reports.
 pub(crate) fn is_member(machine: &PeerState, caller: &Caller) -> bool {
     let Caller::Member { cluster, .. } = caller else {
         return false;
     };
     let Ok((member, host)) = member(machine, caller, cluster) else {
-        return true;
+        return !machine.clustered.rosters().is_former(caller);
     };
     let host = host.to_string();
     member.voter().look(|state| {
         let mut helpers = state.helpers.values();
-        state.is_node(&host) || helpers.any(|helper| helper.host == host)
+        // A witness that a restored cluster does not use still has the old database.
+        state.is_node(&host) && !machine.clustered.rosters().is_former(caller)
+            || helpers.any(|helper| helper.host == host)
     })
 }
 

@@ -160,7 +160,7 @@ impl Group {
                     let answer = node
                         .member()
                         .links()
-                        .call(&owner, &path, self, limits::MACHINE_REQUEST_TIME_MAX)
+                        .call(&owner, &path, self, limits::FREEZE_REQUEST_TIME_MAX)
                         .await;
                     answer.unwrap_or_else(|error| Err(self.call_failed(&error)))?
                 }

@@ -1,7 +1,7 @@
 //! Whole clusters: a few seeds in which nothing may go wrong, and rules left out, of which each has to show.
 //! The long run is `simulator --clusters --seeds A..B`.
 
-use simulator::site::{Counts, Flaw, Odds, Outage, Plan, Verdict, run};
+use simulator::site::{Counts, Flaw, Odds, Outage, Plan, Verdict, replacement, run};
 use simulator::trace::Mode;
 
 /// Seeds within which a rule that is left out is missed.
@@ -24,6 +24,31 @@ fn seeds() {
     assert!(counts.placements > 50, "{counts:?}");
     assert!(counts.landings > 1000, "{counts:?}");
     assert!(counts.moved >= 10, "{counts:?}");
+}
+
+#[test]
+fn guests_of_evicted_replaced_and_restored_nodes_never_write() {
+    let seeds = std::env::var("SANCTUM_SEEDS").map_or(20, |seeds| seeds.parse().unwrap());
+    let mut counts = replacement::Counts::default();
+    for seed in 0..seeds {
+        assert_eq!(
+            replacement::run(seed, false, &mut counts),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+    eprintln!("{counts:?}");
+    assert!(
+        counts.evictions > seeds && counts.restores > seeds && counts.contested > 100 * seeds,
+        "{counts:?}"
+    );
+}
+
+#[test]
+fn a_replacement_with_the_same_initiator_name_gives_two_writers() {
+    let found = (0..20)
+        .find_map(|seed| replacement::run(seed, true, &mut replacement::Counts::default()).err());
+    assert!(found.unwrap().starts_with("two writers"));
 }
 
 fn survives(outage: Outage) {

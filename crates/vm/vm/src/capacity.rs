@@ -210,9 +210,8 @@ async fn read(monitor: &mut Monitor) -> Result<Qemu, MonitorError> {
         .partition(|one| one.alias_of.is_some());
     let mut models = BTreeMap::new();
     for Processor { name, .. } in own {
-        let features = features(monitor, &name).await?.into_values();
-        let features = features.filter(|value| *value == Value::Bool(true)).count();
-        models.insert(name, u16::try_from(features).unwrap_or(u16::MAX));
+        let rank = rank(&features(monitor, &name).await?);
+        models.insert(name, rank);
     }
     for Processor { name, alias_of, .. } in others {
         let features = alias_of.and_then(|same| models.get(&same).copied());
@@ -226,6 +225,17 @@ async fn read(monitor: &mut Monitor) -> Result<Qemu, MonitorError> {
         lacks,
         without_logins: !logs_in(monitor).await?,
     })
+}
+
+/// The number of a model's features, or half of it if kernel or microcode updates are known to remove one of them. A VM
+/// with such a model would no longer start.
+fn rank(properties: &BTreeMap<String, Value>) -> u16 {
+    let has = |name: &str| properties.get(name) == Some(&Value::Bool(true));
+    let count = properties.keys().filter(|name| has(name)).count();
+    // Linux disables XSAVES on AMD's family 17h because of erratum 1386.
+    let is_unstable = ["hle", "rtm", "mpx"].into_iter().any(has)
+        || has("xsaves") && properties.get("family") == Some(&json!(0x17));
+    u16::try_from(if is_unstable { count / 2 } else { count }).unwrap_or(u16::MAX)
 }
 
 /// What a model of processors has, and what not.
@@ -257,7 +267,15 @@ async fn lacks(
         missing.extend(model.unavailable_features.iter().map(String::as_str));
     }
     let missing = missing.into_iter().take(limits::NAMES_MAX);
-    Ok(missing.map(str::to_owned).collect())
+    let near = models.iter().filter(|model| {
+        (1..=limits::NAMED_FEATURES_MAX).contains(&model.unavailable_features.len())
+    });
+    let near =
+        near.map(|model| format!("{}:{}", model.name, model.unavailable_features.join(", ")));
+    Ok(missing
+        .map(str::to_owned)
+        .chain(near.take(limits::NAMES_MAX))
+        .collect())
 }
 
 /// Whether QEMU can log in to SANs itself. It is asked for a disk with a name to prove and nothing to prove it with: who knows how to
@@ -291,6 +309,18 @@ mod tests {
         }
     }
 
+    #[test]
+    fn models_whose_features_updates_remove_rank_lower() {
+        let rank = |family: u8, feature: &str| {
+            let properties =
+                json!({"family": family, "aes": true, "avx": true, "avx2": true, feature: true});
+            rank(&serde_json::from_value(properties).unwrap())
+        };
+        let base = rank(6, "aes");
+        assert!(rank(6, "rtm") < base && rank(0x17, "xsaves") < base);
+        assert!(rank(6, "xsaves") > base && rank(0x19, "xsaves") > base);
+    }
+
     /// Where it is installed.
     #[tokio::test]
     async fn what_qemu_says_of_itself() {
@@ -304,6 +334,10 @@ mod tests {
         assert!(qemu.models["Westmere-v1"] > qemu.models["qemu64"]);
         assert!(!qemu.models.contains_key("max") && !qemu.models.contains_key("base"));
         assert!(qemu.lacks.contains("avx512f") && qemu.lacks.contains("vmx"));
+        assert!(
+            qemu.lacks.contains("Westmere-IBRS:spec-ctrl")
+                || qemu.models.contains_key("Westmere-IBRS")
+        );
         assert!(!qemu.lacks.contains("aes") && !qemu.lacks.contains("svm"));
         assert_eq!(!qemu.without_logins, Path::new(LOGS_IN).exists());
     }

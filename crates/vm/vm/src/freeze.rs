@@ -6,9 +6,10 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use qmp::agent::{Freeze, QueryTime, Thaw};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::setup::sockets;
 use crate::{Agent, AgentError, limits};
@@ -32,8 +33,8 @@ pub enum FreezeError {
     )]
     NotThawed,
     /// The agent did not answer the freeze request.
-    #[error("the guest did not freeze within {} s", limits::FREEZE_TIME.as_secs())]
-    TimedOut,
+    #[error("the guest did not freeze within {} s (see `sanctum cluster set --freeze-timeout`)", .0.as_secs())]
+    TimedOut(Duration),
     /// The agent did not answer the thaw request.
     #[error("the guest did not confirm the thaw within {} s", limits::THAW_TIME.as_secs())]
     ThawTimedOut,
@@ -50,6 +51,8 @@ pub enum FreezeError {
 pub struct Freezer {
     agent: Agent,
     directory: PathBuf,
+    /// The marker, locked until the agent answers the freeze request.
+    marker: File,
 }
 
 impl Freezer {
@@ -63,20 +66,31 @@ impl Freezer {
             return Err(FreezeError::NotThawed);
         }
         let agent = connect(directory).await?;
-        File::create_new(directory.join(MARKER)).map_err(FreezeError::Marker)?;
+        let marker = File::create_new(directory.join(MARKER)).map_err(FreezeError::Marker)?;
+        // Without the lock, a migration only waits less long.
+        let _ = marker.lock();
         let directory = directory.to_owned();
-        Ok(Self { agent, directory })
+        Ok(Self {
+            agent,
+            directory,
+            marker,
+        })
     }
 
-    /// Freezes the guest, polls `action`, and thaws the guest when the action ends or the time is up.
+    /// Freezes the guest within `limit`, polls `action`, and thaws the guest when the action ends or the time is up.
     ///
     /// # Errors
     /// The guest was not frozen throughout. The action may not have started or ended.
-    pub async fn run(mut self, action: impl Future<Output = ()>) -> Result<(), FreezeError> {
-        let deadline = Instant::now() + limits::FROZEN_TIME_MAX;
-        let frozen = timeout(limits::FREEZE_TIME, self.agent.ask(&Freeze {})).await;
-        let frozen = frozen.map_err(|_| FreezeError::TimedOut)?;
-        let in_time = matches!(frozen, Ok(1..)) && timeout_at(deadline, action).await.is_ok();
+    pub async fn run(
+        mut self,
+        limit: Duration,
+        action: impl Future<Output = ()>,
+    ) -> Result<(), FreezeError> {
+        let frozen = timeout(limit, self.agent.ask(&Freeze {})).await;
+        drop(self.marker);
+        let frozen = frozen.map_err(|_| FreezeError::TimedOut(limit))?;
+        let in_time =
+            matches!(frozen, Ok(1..)) && timeout(limits::FROZEN_TIME_MAX, action).await.is_ok();
         let thawed = request_thaw(&mut self.agent, &self.directory).await;
         match (frozen?, thawed?) {
             (0, _) => Err(FreezeError::NoFileSystem),
@@ -114,13 +128,19 @@ pub async fn thaw(directory: &Path) -> Result<(), FreezeError> {
 /// The guest may still be frozen.
 #[boxed::future]
 pub async fn thawed(directory: &Path) -> Result<(), FreezeError> {
-    let ended = async {
-        while needs_thaw(directory) {
-            sleep(limits::THAW_INTERVAL).await;
+    let mut since = Instant::now();
+    while needs_thaw(directory) {
+        let marker = File::open(directory.join(MARKER));
+        if marker.is_ok_and(|marker| {
+            matches!(marker.try_lock_shared(), Err(fs::TryLockError::WouldBlock))
+        }) {
+            since = Instant::now();
+        } else if since.elapsed() >= limits::FROZEN_TIME_MAX + limits::AGENT_TIME {
+            return Err(FreezeError::NotThawed);
         }
-    };
-    let ended = timeout(limits::FROZEN_TIME_MAX + limits::AGENT_TIME, ended).await;
-    ended.map_err(|_| FreezeError::NotThawed)
+        sleep(limits::THAW_INTERVAL).await;
+    }
+    Ok(())
 }
 
 async fn connect(directory: &Path) -> Result<Agent, AgentError> {

@@ -57,10 +57,7 @@ pub const TRIAL_TIME: Duration = Duration::from_secs(30);
 /// How long a guest's agent may take for all that it is asked at once.
 pub const AGENT_TIME: Duration = Duration::from_secs(3);
 
-/// How long a guest may take to freeze its file systems. After that, its snapshot is crash-consistent.
-pub const FREEZE_TIME: Duration = Duration::from_secs(7);
-
-/// The longest time from a freeze request to the thaw request. Windows allows 10 seconds.
+/// The longest time from the agent's confirmation of a freeze to the thaw request. Windows allows 10 seconds.
 pub const FROZEN_TIME_MAX: Duration = Duration::from_secs(9);
 
 /// How long a guest may take to confirm a thaw, including its thaw hook. After that, its snapshot is crash-consistent.
@@ -84,8 +81,14 @@ pub const GROWTH_TIME: Duration = Duration::from_secs(2);
 /// How long a guest may take to let go of an optical disk before it is taken out.
 pub const EJECT_TIME: Duration = Duration::from_secs(2);
 
-/// How long memory may be copied without less of it being left: a guest that changes it faster than it can go does not move.
+/// A migration fails when its passes over the memory have not become smaller for this long, and for [`NO_GAIN_PASSES`].
 pub const NO_GAIN_MAX: Duration = Duration::from_secs(150);
+
+/// See [`NO_GAIN_MAX`]. Auto-converge reacts after two passes.
+pub const NO_GAIN_PASSES: u64 = 4;
+
+/// QEMU sends nothing while it scans the guest's memory for changes. The time at this rate is added to [`SILENCE_MAX`].
+pub const SCANNED_BYTES_PER_SECOND: u64 = 4 << 30;
 
 /// By how many percent a guest may be slowed down so that it can be copied.
 pub const SLOWED_MAX: u8 = 80;
@@ -148,3 +151,6 @@ pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
 /// Between two presses of the power button of a guest that is to shut down.
 pub const POWER_BUTTON_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A node names the features that it lacks for a CPU model if there are at most so many.
+pub const NAMED_FEATURES_MAX: usize = 6;

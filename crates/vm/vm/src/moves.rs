@@ -26,8 +26,8 @@ use std::path::Path;
 use cluster::guest::Way;
 use qmp::command::{Continue, QueryKvm, RunState, Stop};
 use qmp::migration::{
-    CANCELLING, Cancel, Cut, Endpoint, Instance, Proceed, Progress, QueryProgress, Receive, Send,
-    StartPostcopy, Status, Tune, WAITS,
+    CANCELLING, Cancel, Cut, Endpoint, Instance, Proceed, Progress, QueryMemory, QueryProgress,
+    Receive, Send, StartPostcopy, Status, Tune, WAITS,
 };
 use qmp::{Refusal, Version};
 use tokio::time::{Instant, sleep, timeout};
@@ -35,11 +35,13 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::limits;
 use crate::monitor::{Monitor, MonitorError};
 
+mod pace;
 mod split;
 #[cfg(test)]
 mod tests;
 mod way;
 
+use pace::Pace;
 pub use split::{Stand, followed};
 pub use way::write_key;
 use way::{agree, forget_key};
@@ -80,7 +82,7 @@ pub enum MoveError {
         refusal: Refusal,
     },
     /// Nothing goes over the connection any more.
-    #[error("no data reached the destination node for {} s: check the migration network", limits::SILENCE_MAX.as_secs())]
+    #[error("no data reached the destination node for {} s or more: check the migration network", limits::SILENCE_MAX.as_secs())]
     Cut,
     /// Nobody may read its memory on its way, and there is nothing to see to that.
     #[error(
@@ -180,10 +182,10 @@ pub async fn copied(
     way: &Way,
     mut tell: impl FnMut(&Progress),
 ) -> Result<Progress, MoveError> {
-    let (mut gone, mut last) = (0, Instant::now());
-    let (mut least, mut gained) = (u64::MAX, last);
-    let (mut standstill, mut eased) = (limits::STANDSTILL, last);
-    let (mut splits, began) = (way.post_copy, last);
+    let memory = monitor.ask(&QueryMemory {}).await?.base_memory;
+    let (mut splits, began) = (way.post_copy, Instant::now());
+    let (mut standstill, mut eased) = (limits::STANDSTILL, began);
+    let mut pace = Pace::new(memory, began);
     loop {
         let progress = monitor.ask(&QueryProgress {}).await?;
         tell(&progress);
@@ -197,19 +199,10 @@ pub async fn copied(
             monitor.ask(&StartPostcopy {}).await?;
             splits = false;
         }
-        if progress.ram.remaining < least {
-            (least, gained) = (progress.ram.remaining, Instant::now());
-        } else if gained.elapsed() >= limits::NO_GAIN_MAX {
-            return Err(MoveError::Endless);
-        }
+        pace.check(&progress, Instant::now())?;
         if eased.elapsed() >= limits::PATIENCE && standstill < limits::STANDSTILL_MAX {
             (standstill, eased) = (standstill + limits::STANDSTILL_STEP, Instant::now());
             monitor.ask(&Tune::standstill(standstill)).await?;
-        }
-        if progress.ram.transferred != gone {
-            (gone, last) = (progress.ram.transferred, Instant::now());
-        } else if last.elapsed() >= limits::SILENCE_MAX {
-            return Err(MoveError::Cut);
         }
         monitor
             .event(Instant::now() + limits::PROGRESS_PAUSE)

@@ -40,6 +40,10 @@ const DISK_PATIENCE: u32 = 600;
 pub(crate) const HYPERV: &str = ",hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,hv-time=on,\
     hv-synic=on,hv-stimer=on,hv-tlbflush=on,hv-ipi=on";
 
+/// The most memory, in MiB, that fits into QEMU's default of 40 address bits beside the PCI windows. With an AMD model,
+/// more memory starts at 1 TiB, so the largest VM needs 42 bits.
+const MEMORY_IN_40_BITS: u32 = 976 << 10;
+
 /// Places on the machine's bus, the same for ever: guests know their devices by them.
 mod places {
     pub(super) const SCREEN: u8 = 0x01;
@@ -200,8 +204,13 @@ impl Setup<'_> {
             Accelerator::Kvm if self.machine.hyperv => HYPERV,
             _ => "",
         };
+        let width = if self.machine.memory > MEMORY_IN_40_BITS {
+            ",phys-bits=42"
+        } else {
+            ""
+        };
         format!(
-            "{}{hyperv}{},enforce=on",
+            "{}{hyperv}{width}{},enforce=on",
             self.machine.model,
             features.collect::<String>()
         )
@@ -311,6 +320,46 @@ mod tests {
             for word in ["pvpanic", "disable_s3=1", "disable_s4=1", "host_uso"] {
                 assert_eq!(words.contains(word), hardware.is_some(), "{word}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn qemu_accepts_the_largest_memory_sizes() {
+        let Some(qemu) = crate::capacity::installed().await else {
+            eprintln!("skipped: QEMU is not installed");
+            return;
+        };
+        let sizes = [MEMORY_IN_40_BITS, 1000 << 10, cluster::limits::MEMORY_MAX];
+        for (memory, model) in sizes
+            .into_iter()
+            .flat_map(|size| [(size, "qemu64"), (size, "Nehalem")])
+        {
+            let machine = serde_json::from_value(json!({
+                "identity": "5f0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d", "kind": "pc-q35-7.2", "processors": 1, "model": model,
+                "memory": memory
+            }));
+            let setup = Setup {
+                name: "mail",
+                machine: &machine.unwrap(),
+                disks: &BTreeMap::new(),
+                passed: &BTreeMap::new(),
+                taps: &BTreeMap::new(),
+                uefi: None,
+                accelerator: Accelerator::Tcg,
+                arrives: false,
+            };
+            let line = format!(
+                "echo quit | {} -machine pc-q35-7.2,memory-backend=ram -cpu {} -m {memory}M -nodefaults -display none -S \
+                 -object memory-backend-ram,id=ram,size={memory}M,reserve=off -monitor stdio",
+                qemu.path.display(),
+                setup.processor()
+            );
+            let result = tokio::process::Command::new("sh")
+                .args(["-c", &line])
+                .output()
+                .await
+                .unwrap();
+            assert!(result.status.success(), "{line}: {result:?}");
         }
     }
 

@@ -38,6 +38,9 @@ pub struct Activity {
     pub running: Option<String>,
     /// The highest epoch that the host has seen.
     pub epoch: u32,
+    /// What the cluster last reported to the host. Earlier releases do not keep it.
+    #[serde(default)]
+    pub known: Option<crate::roster::Known>,
 }
 
 impl ClusterBackup {
@@ -95,7 +98,7 @@ impl ClusterBackup {
             calls.spawn(async move {
                 (
                     address,
-                    ask_cluster(&trust, &cluster, address, "activity").await,
+                    ask_cluster(&trust, &cluster, address, "activity", &()).await,
                 )
             });
         }
@@ -172,6 +175,9 @@ fn write(options: &Options, host: &Introduction, backup: ClusterBackup) -> Resul
         .seed(member, &state)
         .map_err(crate::home::HomeError::Store)?;
     trust.join(membership)?;
-    home.note(Notes { sensitivity })?;
+    home.note(Notes {
+        sensitivity,
+        membership: Some(identity.voter.into()),
+    })?;
     Ok(home)
 }

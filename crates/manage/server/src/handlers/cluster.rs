@@ -148,7 +148,7 @@ async fn elsewhere(app: &App, address: IpAddr) -> Answer<ClusterView> {
         .next("run the command on a node, the witness or a SAN of the cluster");
     for cluster in trust.memberships() {
         let place = SocketAddr::new(address, port);
-        match node::links::ask_cluster(&trust, &cluster, place, "status").await {
+        match node::links::ask_cluster(&trust, &cluster, place, "status", &()).await {
             Ok(view) => return Ok(Json(view)),
             Err(error) => {
                 trouble = Problem::new(Code::Refused, error.to_string()).next(
@@ -199,8 +199,32 @@ async fn change(
         },
         None => command,
     };
+    let command = match change.freeze_timeout {
+        Some(seconds) => with_freeze_timeout(&app, command, seconds)?,
+        None => command,
+    };
     let command = dns::with_name(command, change.dns, change.remove_dns)?;
     act(&app, &by, command, "cluster", &what).await
+}
+
+fn with_freeze_timeout(app: &App, command: Command, seconds: u32) -> Result<Command, Problem> {
+    let max = node::limits::FREEZE_SECONDS_MAX;
+    if !(1..=max).contains(&seconds) {
+        let what = format!("invalid freeze timeout of {seconds} s");
+        return Err(
+            Problem::new(Code::InvalidRequest, what).next(format!("use 1 to {max} seconds"))
+        );
+    }
+    let mut commands = match command {
+        Command::Each { commands } => commands,
+        command => vec![command],
+    };
+    commands.push(
+        app.node()?
+            .set_freeze_timeout(seconds)
+            .map_err(|error| tasks::internal(&error))?,
+    );
+    Ok(Command::Each { commands })
 }
 
 async fn upgrade(State(app): State<App>, by: By) -> Answer<ClusterView> {

@@ -45,6 +45,12 @@ pub(super) async fn activity(
         .filter(|gate| gate.id == cluster)
         .map(|gate| gate.epoch);
     let voted = witness.map_or(0, |one| one.voter().look(|state| state.epoch.0));
-    let epoch = epochs.fold(voted, u32::max);
-    Ok(Json(Activity { running, epoch }))
+    let known = host.rosters().get(&cluster);
+    let restored = known.as_ref().and_then(|known| Some(known.restore?.epoch));
+    let epoch = epochs.chain(restored).fold(voted, u32::max);
+    Ok(Json(Activity {
+        running,
+        epoch,
+        known,
+    }))
 }

@@ -427,7 +427,7 @@ pub(super) async fn advance(
     body: Bytes,
 ) -> Result<Json<()>, Failed> {
     let of_cluster = matches!(&caller, Caller::Member { cluster: shown, .. } if *shown == cluster);
-    if !of_cluster {
+    if !of_cluster || machine.clustered.rosters().is_former(&caller) {
         let what = "only members of the cluster may change the owner of a cluster disk";
         return Err(Problem::new(Code::Forbidden, what)
             .next("list the cluster's members with `sanctum cluster status`")
@@ -531,7 +531,12 @@ mod unit {
             (decision.accounts, luns.collect::<Vec<_>>())
         };
         let cluster = grant(0).membership.cluster;
-        let node = initiator_name(&cluster, "Node.1");
+        let node = initiator_name(
+            &cluster,
+            "Node.1",
+            Some(node::consensus::VoterId(7).into()),
+            None,
+        );
         assert_eq!(decided(&node), (vec![account(&cluster)], vec![0, 1]));
         for lun in 0..2 {
             let machine = machine_name(&node, "5F0C1E9A-7a3e-4b5b-9d0e-3c1f2a4b5c6d", lun);

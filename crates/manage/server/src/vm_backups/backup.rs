@@ -16,7 +16,7 @@ use user_text::size;
 use super::catalog;
 use super::definition::Definition;
 use super::remote::{BackupDisk, BackupOrder, Remote, Request};
-use crate::limits::MACHINE_REQUEST_TIME_MAX;
+use crate::limits::FREEZE_REQUEST_TIME_MAX;
 
 /// A backup that is ready to run.
 #[derive(Debug, Deserialize, Serialize)]
@@ -118,7 +118,7 @@ impl Backup {
         let answer = node
             .member()
             .links()
-            .call(&owner, &path, self, MACHINE_REQUEST_TIME_MAX)
+            .call(&owner, &path, self, FREEZE_REQUEST_TIME_MAX)
             .await;
         answer.map_err(|error| {
             Problem::new(

@@ -9,7 +9,7 @@ use cluster::model::{
     Disk, Helper, Kind, Life, Node, NodeWish, Resource, Role, Settings, Threshold,
 };
 use cluster::room::{Capacity, Qemu};
-use consensus::Member;
+use consensus::{Member, VoterId};
 use tokio::time::sleep;
 
 use super::{PACE, Site, node_of};
@@ -23,10 +23,10 @@ pub(super) const DISKS: [&str; 3] = ["files", "mail", GUEST];
 /// All roles.
 pub(super) const ROLES: [&str; 4] = ["files", "mail", "loose", GUEST];
 
-fn node(site: &Site, index: usize) -> Node {
+pub(super) fn node(index: usize, voter: VoterId) -> Node {
     Node {
         name: format!("n{}", node_of(index)),
-        voter: site.machines[index].voter,
+        voter,
         host: format!("{index:064x}"),
         certificate: format!("of {index}"),
         addresses: Vec::new(),
@@ -102,7 +102,7 @@ fn has_disk(name: &str) -> Resource {
 }
 
 /// A virtual machine and its disk, and nothing else: it moves while it runs.
-fn machine() -> Result<Box<Role>, serde_json::Error> {
+pub(super) fn machine() -> Result<Box<Role>, serde_json::Error> {
     let machine = serde_json::json!({
         "identity": "5f0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d", "kind": "pc-q35-7.2", "processors": 1, "model": "qemu64",
         "memory": 64, "drives": [{"number": 0, "on": "disk"}]
@@ -123,7 +123,7 @@ fn service(name: &str, last: u8) -> Box<Role> {
     ])
 }
 
-fn disk(name: &str) -> Disk {
+pub(super) fn disk(name: &str) -> Disk {
     Disk {
         target: "iqn.2026-12.example:san".to_owned(),
         lun: 0,
@@ -147,7 +147,7 @@ fn commands(site: &Site) -> Result<Vec<Command>, serde_json::Error> {
             feature_level: FEATURE_LEVEL,
             ..Settings::default()
         },
-        node: node(site, 0),
+        node: node(0, site.machines[0].voter),
         networks: Vec::new(),
     });
     let witness = Helper {
@@ -159,7 +159,7 @@ fn commands(site: &Site) -> Result<Vec<Command>, serde_json::Error> {
         feature_level: FEATURE_LEVEL,
     };
     let mut commands = vec![Command::Found { founding }];
-    let nodes = (1..site.plan.nodes).map(|index| Box::new(node(site, index)));
+    let nodes = (1..site.plan.nodes).map(|index| Box::new(node(index, site.machines[index].voter)));
     commands.extend(nodes.map(|node| Command::AddNode { node }));
     commands.push(Command::SetHelper { helper: witness });
     let disks = DISKS.iter().map(|name| Command::AddDisk {

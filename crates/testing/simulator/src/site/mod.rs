@@ -35,6 +35,8 @@
 //!   (`journal`).
 //! - Once all is well, every role runs once; of the virtual machine there is one QEMU, and its guest runs.
 //!
+//! [`replacement`] has runs in which nodes are evicted, replaced and restored.
+//!
 //! That the checkers notice is checked, too: each [`Flaw`] has to be found (`tests/clusters.rs`).
 //!
 //! # What can be trusted less
@@ -60,6 +62,7 @@ mod leader;
 mod machine;
 mod moves;
 mod outage;
+pub mod replacement;
 mod runner;
 mod wires;
 

@@ -139,7 +139,7 @@ async fn a_guest_that_thawed_a_file_system_itself_was_not_frozen() {
         _ => json!({"return": 1}),
     });
     let freezer = Freezer::prepare(directory.path()).await.unwrap();
-    let result = freezer.run(async {}).await;
+    let result = freezer.run(limits::THAW_TIME, async {}).await;
     assert!(matches!(result, Err(FreezeError::ThawedEarly)));
     assert!(!needs_thaw(directory.path()));
 }

@@ -27,6 +27,9 @@ pub(crate) struct Set {
     /// Seconds that I/O on cluster disks waits when no node can reach the SAN, from 10 to 86400 (initially 900)
     #[arg(long, value_name = "SECONDS")]
     pub(super) disk_timeout: Option<u32>,
+    /// Seconds that a guest may take to freeze its file systems for a snapshot or backup, from 1 to 600 (initially 120)
+    #[arg(long, value_name = "SECONDS")]
+    freeze_timeout: Option<u32>,
     /// Register the first cluster address in DNS under this fully qualified name; "" stops the registration
     #[arg(long, value_name = "NAME")]
     dns_name: Option<String>,
@@ -76,6 +79,7 @@ impl Set {
             addresses: (!self.addresses.is_empty()).then(|| addresses.collect()),
             sensitivity: self.heartbeat_timeout.map(Sensitivity::from),
             disk_timeout: self.disk_timeout,
+            freeze_timeout: self.freeze_timeout,
         };
         let view = context.client.change_cluster(&change).await?;
         let mut text = format!(
@@ -107,6 +111,7 @@ pub(super) async fn show(context: &Context) -> Result<(), Failure> {
         "dns_status": view.dns.as_ref().map(|_| dns_status(&view)),
         "sensitivity": view.sensitivity,
         "disk_timeout": view.disk_timeout,
+        "freeze_timeout": view.freeze_timeout,
         "feature_level": view.feature_level,
     });
     let mut fields = fields(&view);
@@ -138,6 +143,10 @@ fn fields(view: &ClusterView) -> Vec<(&'static str, String)> {
         heartbeat_timeout(view.sensitivity),
     ];
     fields.extend(disk_timeout.map(|text| ("disk timeout", text)));
+    fields.extend(
+        view.freeze_timeout
+            .map(|seconds| ("freeze timeout", format!("{seconds} s"))),
+    );
     fields.push(("feature level", view.feature_level.to_string()));
     if let Some(dns) = &view.dns {
         fields.extend([

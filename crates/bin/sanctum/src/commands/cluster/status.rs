@@ -176,6 +176,7 @@ pub(super) mod tests {
         NodeView {
             name: name.to_owned(),
             state: "up".to_owned(),
+            initiator: None,
             version: "0.1.0".to_owned(),
             addresses: vec![
                 ([10, 0, 1, number], 7260).into(),
@@ -211,6 +212,7 @@ pub(super) mod tests {
             addresses: vec!["10.0.0.100/24".to_owned()],
             sensitivity: Sensitivity::Normal,
             disk_timeout: None,
+            freeze_timeout: None,
             version: 0,
             feature_level: 1,
             told_by: "a".to_owned(),
