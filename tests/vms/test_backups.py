@@ -148,6 +148,7 @@ def test_long_a_vm_is_restored_on_another_cluster(context):
         assert "no backup repository is granted" in refused(node, "vm", "restore", "mail")
         shutil.move(repository, place.san.srv / "nas")
         grant_repository(place.san, REPOSITORY)
+        sanctum(place.san, "pool", "set", "main", "--other-clusters=true")
         assert f"--bridge {BRIDGE}=" in refused(node, "vm", "restore", "mail")
         assert not pool_disks(node)
         output = sanctum(node, "vm", "restore", "mail", f"--bridge={BRIDGE}=lab")

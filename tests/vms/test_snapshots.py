@@ -50,6 +50,9 @@ def test_a_rollback_returns_all_disks_and_the_hardware(place):
     after = hardware(two, "mail")
     assert after.pop("generation-id") != before.pop("generation-id")
     assert after == before
+    safety = output.split(" has the previous data")[0].split()[-1]
+    for disk in (*names, "extra"):
+        sanctum(one, "cluster", "disk", "snapshot", "delete", disk, safety)
 
     sanctum(
         place.san, "snapshot", "lock", ask(place.san, "snapshot", "list")[0]["device"], "new", "--until=1d", "--yes"
@@ -65,7 +68,7 @@ def test_a_rollback_returns_all_disks_and_the_hardware(place):
     sanctum(one, "cluster", "disk", "snapshot", "create", "extra", "monday")
     sanctum(one, "cluster", "disk", "resize", "extra", "--size=16M")
     write(extra, b"new" * 4 * MIB)
-    sanctum(two, "cluster", "disk", "snapshot", "rollback", "extra", "monday", "--yes")
+    sanctum(two, "cluster", "disk", "snapshot", "rollback", "extra", "monday", "--yes", "--no-safety-snapshot")
     assert extra.read_bytes().rstrip(b"\0") == b"old" and extra.stat().st_size == 16 * MIB
     sanctum(two, "cluster", "disk", "snapshot", "delete", "extra", "monday")
     assert ask(one, "cluster", "disk", "snapshot", "list", "extra") == []
@@ -115,7 +118,9 @@ def test_long_a_vm_does_not_start_after_an_interrupted_rollback(place, victim):
     assert (read(first), read(last)) == (b"old", b"new")
 
     wait.until("the health check", lambda: "rollback-unfinished" in failing(two) and status(two)["quorum"], 90, 1)
+    assert "unfinished" in sanctum(two, "vm", "show", "mail")
     for words in (
+        ["delete-snapshot", "mail", ask(two, "vm", "snapshots", "mail")[-1]["name"]],
         ["start", "mail"],
         ["clone", "mail", "copy"],
         ["snapshot", "mail", "x"],

@@ -5,7 +5,7 @@ import { api, client, type Schemas } from "../api/client";
 import { answerOf, once } from "../parts/act";
 import { Brief } from "../parts/details";
 import { FormDialog, type Question } from "../parts/dialog";
-import { ChecksField, ChoiceField, TextField } from "../parts/fields";
+import { CheckField, ChecksField, ChoiceField, TextField } from "../parts/fields";
 import { useForm } from "../parts/form";
 import { useDialog } from "../parts/job";
 import { Listing } from "../parts/listing";
@@ -122,7 +122,7 @@ const Disks = ({ pools }: { pools: Pool[] }) => (
 
 function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
   const known = api.useQuery("get", "/api/v1/repositories").data?.map(({ settings }) => settings.name) ?? [];
-  const before = { quota: optionalBytes(pool?.quota, ""), repositories: pool?.repositories ?? [] };
+  const before = { quota: optionalBytes(pool?.quota, ""), repositories: pool?.repositories ?? [], others: pool?.other_clusters ?? false };
   const { values, bind } = useForm({ name: "", kind: "path", location: "", ...before });
   const { name, kind, location, repositories } = values;
   const quota = diskSize(values.quota);
@@ -136,6 +136,7 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
     const body = {
       ...(values.quota !== before.quota && { quota }),
       ...(repositories !== before.repositories && { repositories }),
+      ...(values.others !== before.others && { other_clusters: values.others }),
     };
     return answerOf(client.PATCH("/api/v1/pools/{pool}", { params: { path: { pool: pool.name } }, body }));
   };
@@ -171,6 +172,7 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
       {known.length > 0 && (
         <ChecksField label="Backup repositories that the cluster may use" {...bind("repositories")} names={known} />
       )}
+      {pool && repositories.length > 0 && <CheckField label="Allow restoring the VM backups of other clusters" {...bind("others")} />}
     </FormDialog>
   );
 }

@@ -27,7 +27,7 @@ export function VmSnapshots({ role }: { role: string }) {
       notes={<VmNotes role={role} />}
       list={api.useQuery("get", "/api/v1/cluster/machines/{role}/snapshots", { params })}
       take={(name) => client.POST("/api/v1/cluster/machines/{role}/snapshots", { params, body: { name } })}
-      rollBack={(name) => client.POST("/api/v1/cluster/machines/{role}/snapshots/{snapshot}/rollback", at(name))}
+      rollBack={(name, query) => client.POST("/api/v1/cluster/machines/{role}/snapshots/{snapshot}/rollback", { params: { ...at(name).params, query } })}
       remove={(name) => client.DELETE("/api/v1/cluster/machines/{role}/snapshots/{snapshot}", at(name))}
     />
   );
@@ -64,13 +64,14 @@ export function DiskSnapshots({ disk }: { disk: string }) {
       notes={<p>The snapshot is crash-consistent.</p>}
       list={api.useQuery("get", "/api/v1/cluster/disks/{disk}/snapshots", { params })}
       take={(name) => client.POST("/api/v1/cluster/disks/{disk}/snapshots", { params, body: { name } })}
-      rollBack={(name) => client.POST("/api/v1/cluster/disks/{disk}/snapshots/{snapshot}/rollback", at(name))}
+      rollBack={(name, query) => client.POST("/api/v1/cluster/disks/{disk}/snapshots/{snapshot}/rollback", { params: { ...at(name).params, query } })}
       remove={(name) => client.DELETE("/api/v1/cluster/disks/{disk}/snapshots/{snapshot}", at(name))}
     />
   );
 }
 
-interface Props extends Record<"take" | "rollBack" | "remove", (name: string) => Asked<Task>> {
+interface Props extends Record<"take" | "remove", (name: string) => Asked<Task>> {
+  rollBack: (name: string, query: { no_safety_snapshot: boolean }) => Asked<Task>;
   subject: string;
   notes: ReactNode;
   list: UseQueryResult<Snapshot[], unknown>;
@@ -82,14 +83,14 @@ function Snapshots(props: Props) {
   const administrator = useMayAct("administrator");
   const { dialog, open, ask, onClose } = useDialog();
   const actions = ({ name, created, problem }: Snapshot) => {
-    const rollback = {
+    const rollback = (discard: boolean) => ({
       title: `Roll back to ${name}?`,
-      lost: `All changes to ${subject} since ${moment(created)} are lost. The VM or role must be stopped.`,
+      lost: `All changes to ${subject} since ${moment(created)} are ${discard ? "lost" : "undone, and kept in a safety snapshot"}. The VM or role must be stopped.`,
       act: "Roll back",
       done: `Rolled ${subject} back to ${name}`,
       type: name,
-      work: () => completed(rollBack(name)),
-    };
+      work: () => completed(rollBack(name, { no_safety_snapshot: discard })),
+    });
     const deletion = {
       title: `Delete snapshot ${name}?`,
       lost: `The snapshot is permanently deleted. The current data of ${subject} is kept.`,
@@ -98,7 +99,7 @@ function Snapshots(props: Props) {
       work: () => completed(remove(name)),
     };
     return [
-      ...(administrator ? [{ title: "Roll back", isDisabled: Boolean(problem), onClick: () => ask(rollback) }] : []),
+      ...(administrator ? ["Roll back", "Roll back without safety snapshot"].map((title, index) => ({ title, isDisabled: Boolean(problem), onClick: () => ask(rollback(index > 0)) })) : []),
       { title: "Delete", isDanger: true, onClick: () => ask(deletion) },
     ];
   };

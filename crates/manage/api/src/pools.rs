@@ -35,6 +35,9 @@ pub struct PoolChange {
     /// Backup repositories that the cluster may use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repositories: Option<Vec<String>>,
+    /// Whether the cluster may also list and restore the VM backups of other clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub other_clusters: Option<bool>,
 }
 
 /// Options for deleting a pool.
@@ -58,11 +61,14 @@ pub struct PoolView {
     pub cluster: Option<String>,
     /// Backup repositories that the cluster may use.
     pub repositories: Vec<String>,
+    /// Whether the cluster may also list and restore the VM backups of other clusters.
+    #[serde(default)]
+    pub other_clusters: bool,
     /// The quota.
     pub quota: Option<u64>,
     /// What counts against the quota: the sizes of the disks, plus `snapshots`.
     pub provisioned: u64,
-    /// Data in snapshots.
+    /// Space that snapshots use in addition to their disks.
     pub snapshots: u64,
     /// Size of the directory's file system.
     pub capacity: Option<u64>,

@@ -28,6 +28,15 @@ pub struct PoolSnapshot {
     pub problem: Option<String>,
 }
 
+/// Options for the rollback of a VM or a pool disk.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PoolRollback {
+    /// Discard the current data instead of keeping it in a safety snapshot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_safety_snapshot: bool,
+}
+
 /// A backup repository that a SAN has granted to a pool of the cluster.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct PoolRepository {
@@ -140,7 +149,8 @@ pub struct RestoreVm {
 pub struct VmSchedule {
     /// Name of the schedule: 1 to 40 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// VM names. Empty means every VM that has a pool disk, including VMs created later.
+    /// VM names. Empty means every VM that has a pool disk, including VMs created later. Each run and a health check
+    /// name the other VMs.
     #[serde(default)]
     pub vms: Vec<String>,
     /// Back up to this repository. Without it, the schedule takes snapshots.

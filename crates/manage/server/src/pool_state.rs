@@ -1,9 +1,11 @@
 //! The running work on this SAN's pools, in memory.
 
+use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use api::pools::PoolView;
+use iscsi_target::snapshot::usage::Usage;
 use parking_lot::Mutex;
 use tasks::Tasks;
 
@@ -14,6 +16,8 @@ pub(crate) struct State {
     /// Locked from measuring a pool until its new reservation is recorded.
     pub(crate) reservations: tokio::sync::Mutex<Vec<Weak<Reservation>>>,
     pub(crate) views: Mutex<Vec<PoolView>>,
+    /// The measurements of snapshots, by pool name.
+    pub(crate) usage: Mutex<HashMap<String, Arc<Mutex<Usage>>>>,
 }
 
 /// A creation of volumes that is running, or whose failure the cluster has not fetched yet.

@@ -223,3 +223,12 @@ pub(crate) async fn with_storage<T: Send + 'static>(
 
     app.call_ceph(crate::limits::CEPH_CALL_TIME_MAX, work).await
 }
+
+/// Whether a pool's cluster may read a backup in one of the pool's repositories.
+pub(crate) fn may_read(pool: &Pool, backup: &api::backup::BackupInfo) -> bool {
+    let owner = pool.cluster.as_ref().map(|owner| &owner.id);
+    backup
+        .vm
+        .as_ref()
+        .is_some_and(|vm| pool.other_clusters || Some(&vm.cluster) == owner)
+}

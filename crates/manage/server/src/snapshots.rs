@@ -162,6 +162,15 @@ impl Creation {
     }
 }
 
+/// Deletes a snapshot for a retention policy. Every expiry of a snapshot passes this function.
+pub(crate) async fn expire(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<(), Problem> {
+    if is_expiry_suspended(admin).await {
+        let what = "old snapshots are kept because the SAN's clock jumped";
+        return Err(Problem::new(Code::Refused, what).next(admin.how_to_resume_expiry()));
+    }
+    delete(admin, by, snapshot).await
+}
+
 pub(crate) async fn delete(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<(), Problem> {
     let SnapshotInfo {
         device,

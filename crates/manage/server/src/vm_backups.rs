@@ -12,6 +12,7 @@ mod remote;
 pub(crate) mod restore;
 pub(crate) mod rollback;
 pub(crate) mod san;
+mod scheduled_run;
 pub(crate) mod scheduler;
 pub(crate) mod schedules;
 pub(crate) mod snapshots;

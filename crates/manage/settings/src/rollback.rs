@@ -69,6 +69,7 @@ pub(crate) fn keep_pools(old: &mut Loaded, now: &Document) -> Option<String> {
             .find(|earlier| earlier.id == pool.id)
         {
             pool.quota = earlier.quota;
+            pool.other_clusters = earlier.other_clusters;
             pool.repositories.clone_from(&earlier.repositories);
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! The crash simulation of `lun` implements these traits in memory.
 
+mod difference;
 pub(crate) mod ioctl;
 mod local;
 pub(crate) mod local_file;
@@ -11,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
+pub use difference::Difference;
 pub use local::LocalFolder;
 
 /// An open file or block device.

@@ -16,6 +16,7 @@ mod rbd;
 mod rollback;
 mod space;
 mod tracking;
+pub mod usage;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -35,6 +35,9 @@ pub struct Pool {
     /// Backup repositories that the cluster may back up to and restore from. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<String>,
+    /// Whether the cluster may also list and restore the VM backups of other clusters. Default: false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub other_clusters: bool,
     /// Counts the changes of the pool's disks and cluster, so that an outdated document cannot undo them. Do not edit it.
     #[serde(default)]
     pub revision: u32,

@@ -70,6 +70,9 @@ pub(crate) enum Command {
         /// `none` clears it
         #[arg(long = "repository", group = "changes", value_name = "REPOSITORY")]
         repositories: Option<Vec<String>>,
+        /// Let the cluster also list and restore the VM backups that other clusters made in its repositories
+        #[arg(long, group = "changes", value_name = "BOOL")]
+        other_clusters: Option<bool>,
     },
     /// Take a pool away from its cluster; the disks are kept, and another cluster can adopt them
     #[command(after_help = "Examples:\n  sanctum pool release main")]
@@ -135,19 +138,17 @@ impl Command {
             Self::Set {
                 pool,
                 quota,
+                other_clusters,
                 repositories,
             } => {
                 let repositories = repositories
                     .map(|names| names.into_iter().filter(|name| name != "none").collect());
-                let applied = client
-                    .change_pool(
-                        &pool,
-                        &PoolChange {
-                            quota,
-                            repositories,
-                        },
-                    )
-                    .await?;
+                let change = PoolChange {
+                    quota,
+                    repositories,
+                    other_clusters,
+                };
+                let applied = client.change_pool(&pool, &change).await?;
                 warn(context, &client.pool(&pool).await?);
                 output.done(&applied, &format!("pool {pool} updated"))
             }
@@ -236,6 +237,15 @@ fn show(context: &Context, pool: &PoolView) -> Result<(), Failure> {
     fields.extend([
         ("snapshots", size::show(pool.snapshots)),
         ("repositories", listed(&pool.repositories, "none")),
+        (
+            "other clusters' backups",
+            if pool.other_clusters {
+                "readable"
+            } else {
+                "hidden"
+            }
+            .to_owned(),
+        ),
     ]);
     let disk = |disk: &PoolDevice| {
         vec![

@@ -123,6 +123,7 @@ async fn change(
             .find(|pool| pool.name == name);
         let pool = named(pool, "pool", &format!("pool {name}"))?;
         pool.quota = to.quota.or(pool.quota).filter(|quota| *quota > 0);
+        pool.other_clusters = to.other_clusters.unwrap_or(pool.other_clusters);
         if let Some(repositories) = to.repositories {
             pool.repositories = repositories;
         }

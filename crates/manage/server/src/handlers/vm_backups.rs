@@ -5,8 +5,8 @@ use api::machine::NewVmSnapshot;
 use api::operations::table::vm_backups as op;
 use api::view::Task;
 use api::vm_backups::{
-    NewVmBackup, PoolRepository, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery, VmSchedule,
-    VmScheduleView,
+    NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery,
+    VmSchedule, VmScheduleView,
 };
 use axum::Json;
 use axum::extract::State;
@@ -83,7 +83,7 @@ fn remove_snapshot(
     );
     let what = format!("delete {object}");
     let task = spawn(app, by, subject, what, |_| async move {
-        snapshot.delete(&node).await?;
+        snapshot.delete(&node, false).await?;
         Ok(format!("deleted {object}"))
     });
     Ok(Json(task?))
@@ -91,6 +91,7 @@ fn remove_snapshot(
 
 async fn roll_back_vm(
     State(app): State<App>,
+    Params(options): Params<PoolRollback>,
     Names((vm, name)): Names<(String, String)>,
     by: By,
 ) -> Answer<Task> {
@@ -99,7 +100,7 @@ async fn roll_back_vm(
         format!("roll back VM {vm} to snapshot {name}"),
     );
     let task = spawn(&app, by, &vm.clone(), what, |running| async move {
-        let mut notes = rollback::vm(&node, &vm, &name, &running).await?;
+        let mut notes = rollback::vm(&node, &vm, &name, options, &running).await?;
         notes.insert(0, format!("rolled back VM {vm} to snapshot {name}"));
         Ok(notes.join("; "))
     });
@@ -144,6 +145,7 @@ async fn remove_disk_snapshot(
 
 async fn roll_back_disk(
     State(app): State<App>,
+    Params(options): Params<PoolRollback>,
     Names((disk, name)): Names<(String, String)>,
     by: By,
 ) -> Answer<Task> {
@@ -152,8 +154,9 @@ async fn roll_back_disk(
         format!("roll back disk {disk} to snapshot {name}"),
     );
     let task = spawn(&app, by, &disk.clone(), what, |running| async move {
-        rollback::disk(&node, &disk, &name, &running).await?;
-        Ok(format!("rolled back disk {disk} to snapshot {name}"))
+        let note = rollback::disk(&node, &disk, &name, options, &running).await?;
+        let note = note.map(|note| format!("; {note}")).unwrap_or_default();
+        Ok(format!("rolled back disk {disk} to snapshot {name}{note}"))
     });
     Ok(Json(task?))
 }
@@ -252,5 +255,5 @@ async fn remove_schedule(State(app): State<App>, Names(name): Names<String>, by:
 
 async fn run_schedule(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Task> {
     let view = schedules::view(&current(&app).await?, &name)?;
-    Ok(Json(scheduler::start(&app, by, view.schedule).await?))
+    Ok(Json(scheduler::start(&app, by, view.schedule, None).await?))
 }

@@ -329,6 +329,16 @@ impl Job {
             )
             .next("restore it on the SAN with `sanctum backup restore`"));
         }
+        if !super::may_read(pool, &restore.backup) {
+            return Err(
+                Problem::new(Code::Forbidden, format!("another cluster made backup {id}")).next(
+                    format!(
+                        "run `sanctum pool set {} --other-clusters true` on the SAN",
+                        pool.name
+                    ),
+                ),
+            );
+        }
         check_fits(volume, restore.backup.size)?;
         job.restore(&restore).await.map(drop)
     }

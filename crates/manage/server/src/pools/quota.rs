@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use api::{Code, Problem};
-use iscsi_target::provision::pool::allocated;
 use san_config::pool::{Pool, volume_size};
 use san_config::{Config, Device};
 use user_text::size::show;
@@ -109,14 +108,22 @@ pub(crate) async fn reserve_snapshots(
         {
             return Err(not_granted(&pool.name));
         }
-        let data = |device: &Device| {
-            device
-                .backing
-                .path()
-                .and_then(allocated)
-                .unwrap_or_else(|| volume_size(device))
-        };
-        let bytes = with_storage(app, pool, move |_| Ok(sum(members.iter().map(data)))).await?;
+        let mut bytes = 0;
+        for device in members {
+            let size = volume_size(&device);
+            let estimate = crate::snapshots::call(app, |san| async move {
+                san.estimate_snapshot(&device.name).await
+            })
+            .await?;
+            bytes = sum([
+                bytes,
+                if pool.ceph_pool.is_some() {
+                    size
+                } else {
+                    estimate.bytes
+                },
+            ]);
+        }
         reservations.push(reserve(app, pool, Vec::new(), bytes).await?);
     }
     Ok(reservations)

@@ -1,12 +1,13 @@
 //! Measures a pool.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use api::Problem;
 use api::pools::{PoolDevice, PoolView};
 use iscsi_target::provision::pool::allocated;
 use san_config::pool::{Pool, volume_size};
-use san_config::snapshot::{SnapshotInfo, SnapshotMethod, SnapshotState};
+use san_config::snapshot::SnapshotState;
 
 use super::with_storage;
 use crate::app::App;
@@ -15,21 +16,33 @@ pub(super) fn sum(sizes: impl IntoIterator<Item = u64>) -> u64 {
     sizes.into_iter().fold(0, u64::saturating_add)
 }
 
-/// The data in the pool's complete snapshots. An RBD snapshot counts with its full size.
+/// The space that the pool's complete snapshots use in addition to their disks.
 pub(super) async fn snapshot_bytes(app: &App, pool: &Pool) -> Result<u64, Problem> {
-    let devices: HashSet<_> = pool.volumes.iter().map(|volume| &volume.device).collect();
-    let mut snapshots = app.snapshots();
-    snapshots.retain(|snapshot| {
-        snapshot.state == SnapshotState::Complete && devices.contains(&snapshot.device)
-    });
-    if snapshots.is_empty() {
+    let mut snapshots = HashMap::<_, Vec<_>>::new();
+    for snapshot in app.snapshots() {
+        if snapshot.state == SnapshotState::Complete {
+            snapshots
+                .entry(snapshot.device.clone())
+                .or_default()
+                .push(snapshot);
+        }
+    }
+    let config = &app.current()?.document.iscsi;
+    let devices = Vec::from_iter(pool.devices(config).filter_map(|(_, device)| {
+        Some((
+            device.backing.path().map(ToOwned::to_owned),
+            snapshots.remove(&device.name)?,
+        ))
+    }));
+    if devices.is_empty() {
         return Ok(0);
     }
-    let bytes = |snapshot: &SnapshotInfo| match snapshot.method {
-        SnapshotMethod::Rbd => snapshot.size,
-        _ => allocated(&snapshot.path).unwrap_or(snapshot.size),
+    let usage = {
+        let mut all = app.pools().usage.lock();
+        all.retain(|name, _| config.pool(name).is_some());
+        Arc::clone(all.entry(pool.name.clone()).or_default())
     };
-    with_storage(app, pool, move |_| Ok(sum(snapshots.iter().map(bytes)))).await
+    with_storage(app, pool, move |_| Ok(usage.lock().bytes(&devices))).await
 }
 
 /// The pool's usage. If its storage is unavailable, the view has the error and what the settings say.
@@ -52,6 +65,7 @@ pub(crate) async fn view(app: &App, pool: &Pool) -> Result<PoolView, Problem> {
         ceph_pool: pool.ceph_pool.clone(),
         cluster: pool.cluster.as_ref().map(|owner| owner.name.clone()),
         repositories: pool.repositories.clone(),
+        other_clusters: pool.other_clusters,
         quota: pool.quota,
         provisioned: sum(disks.iter().map(|disk| disk.size)),
         snapshots: 0,

@@ -86,7 +86,7 @@ async fn expire(admin: &Admin, by: &By, name: &str, running: &Running) -> Result
         if !running.step("deleting expired snapshots") {
             break;
         }
-        match snapshots::delete(admin, &by, snapshot).await {
+        match snapshots::expire(admin, &by, snapshot).await {
             // Another operation came first. The next run tries again.
             Err(problem) if matches!(problem.code, Code::NotFound | Code::InUse | Code::Busy) => {}
             deleted => result = result.and(deleted),
@@ -184,7 +184,7 @@ pub(super) async fn free_space(admin: &Admin) {
             .record(Draft::warning("snapshot-expired-early", &oldest.device, &what).cause(&why));
         let by = super::by_service(why);
         for snapshot in group {
-            if let Err(problem) = snapshots::delete(admin, &by, snapshot).await {
+            if let Err(problem) = snapshots::expire(admin, &by, snapshot).await {
                 let what = format!("Schedule {} cannot free space", schedule.name);
                 snapshots::record_failure(
                     admin,

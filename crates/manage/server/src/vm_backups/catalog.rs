@@ -1,6 +1,6 @@
 //! Finds the repositories of the cluster's pools, and the backups in them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use api::vm_backups::{PoolRepository, VmBackup};
 use api::{Code, Problem};
@@ -83,21 +83,26 @@ pub(crate) async fn list(
     node: &Node,
     repositories: &[PoolRepository],
 ) -> Result<Vec<(VmBackup, Vec<PoolRepository>)>, Problem> {
-    let (mut all, mut asked) = (Vec::new(), BTreeSet::new());
+    let mut all = BTreeMap::new();
+    // Pools differ in the backups that they may read.
     for one in repositories {
-        if asked.insert((&one.san, &one.name)) {
-            let request = Request::Backups {
-                repository: one.name.clone(),
-            };
-            let backups: Vec<VmBackup> = Remote::from(one).ask(node, request).await?;
-            let mut same = repositories.to_vec();
-            same.retain(|other| other.san == one.san && other.name == one.name);
-            all.extend(backups.into_iter().map(|backup| (backup, same.clone())));
+        let request = Request::Backups {
+            repository: one.name.clone(),
+        };
+        for backup in Remote::from(one)
+            .ask::<Vec<VmBackup>>(node, request)
+            .await?
+        {
+            let key = (backup.created, backup.id.clone(), backup.repository.clone());
+            let (_, pools) = all
+                .entry(key)
+                .or_insert((backup, Vec::<PoolRepository>::new()));
+            if pools.first().is_none_or(|first| first.san == one.san) {
+                pools.push(one.clone());
+            }
         }
     }
-    all.sort_by_key(|(backup, _)| (backup.created, backup.id.clone(), backup.repository.clone()));
-    all.dedup_by_key(|(backup, _)| (backup.id.clone(), backup.repository.clone()));
-    Ok(all)
+    Ok(all.into_values().collect())
 }
 
 fn has_id(backup: &VmBackup, id: &str) -> bool {
@@ -116,7 +121,8 @@ pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBa
     });
     let (newest, place) = all.pop().ok_or_else(|| {
         Problem::new(Code::NotFound, format!("no VM backup matches {wanted}")).next(format!(
-            "see `sanctum vm backup list`; an ID needs at least {ID_DIGITS_MIN} digits"
+            "see `sanctum vm backup list`; an ID needs at least {ID_DIGITS_MIN} digits. For the backups of another cluster, run \
+             `sanctum pool set POOL --other-clusters true` on the SAN"
         ))
     })?;
     let why = if by_id && all.iter().any(|(other, _)| other.id != newest.id) {

@@ -1,12 +1,14 @@
 //! Health checks of VM schedules and rollbacks.
 
+use std::collections::BTreeMap;
+
 use api::health::{HealthCheck, HealthStatus};
 use api::vm_backups::VmScheduleView;
 use cluster::State;
 use cluster_ops::members::look;
 use jiff::Timestamp;
 
-use super::schedules;
+use super::{scheduled_run, schedules};
 use crate::app::App;
 
 /// The failing checks, from this node's replica.
@@ -15,11 +17,24 @@ pub(crate) fn checks(app: &App) -> Vec<HealthCheck> {
         return Vec::new();
     };
     let mut checks = look(&node, rollbacks);
-    for view in schedules::views(&node)
-        .iter()
-        .flatten()
-        .filter(|view| !view.schedule.paused)
-    {
+    let views = schedules::views(&node).unwrap_or_else(|problem| {
+        let check = HealthCheck::new(
+            HealthStatus::Warning,
+            "vm-schedule-failed",
+            "schedules",
+            "no VM schedule can run".to_owned(),
+        );
+        checks.push(
+            check
+                .cause(&problem.what)
+                .remedy("run the same release on all nodes"),
+        );
+        Vec::new()
+    });
+    let mut skipped = BTreeMap::new();
+    for view in views.iter().filter(|view| !view.schedule.paused) {
+        let (_, vms) = look(&node, |state| scheduled_run::vms(state, &view.schedule));
+        skipped.extend(vms.into_iter().map(|vm| (vm, &view.schedule.name)));
         let remedy = format!(
             "fix the cause, then run `sanctum vm schedule run {}`",
             view.schedule.name
@@ -31,6 +46,11 @@ pub(crate) fn checks(app: &App) -> Vec<HealthCheck> {
                 .map(|check| check.remedy(&remedy)),
         );
     }
+    checks.extend(skipped.iter().map(|(vm, schedule)| {
+        HealthCheck::new(HealthStatus::Warning, "vm-unprotected", vm, format!("VM schedule {schedule} is for all VMs, but skips VM {vm}"))
+            .cause("its disks are not in a pool")
+            .remedy("move them with `sanctum vm disk move`, or protect them on their SAN and mute this check")
+    }));
     checks
 }
 
@@ -65,7 +85,7 @@ fn rollbacks(state: &State) -> Vec<HealthCheck> {
         let message =
             format!("the rollback of disk {name}{task} is unfinished, so its role cannot start");
         let check = HealthCheck::new(HealthStatus::Critical, "rollback-unfinished", name, message)
-            .cause("a node or the SAN failed during the rollback")
+            .cause("a node or the SAN failed, or the pool became full, during the rollback")
             .remedy("repeat `sanctum vm rollback` or `sanctum cluster disk snapshot rollback`");
         (!is_running).then_some(check)
     };

@@ -1,14 +1,16 @@
 //! A node's requests to the SAN of a pool.
 
-use api::Problem;
 use api::schedule::Retention;
 use api::view::{Task, TaskState};
+use api::{Code, Problem};
 use cluster_ops::members::look;
 use iscsi_target::Signed;
 use node::node::Node;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tasks::Running;
+
+use super::limits;
 
 /// Last segment of the requests' path.
 pub(super) const ROUTE: &str = "vm-backup";
@@ -29,10 +31,15 @@ pub(super) enum Request {
     DeleteSnapshot {
         volume: String,
         name: String,
+        /// A retention policy asks, not a user.
+        #[serde(default)]
+        expired: bool,
     },
-    /// Returns nothing, and fails while a snapshot, backup or rollback works on the volume.
+    /// Fails while a snapshot, backup or rollback works on the volume. If a rollback to `snapshot` needs space, returns the
+    /// bytes and the file system's space.
     CheckIdle {
         volume: String,
+        snapshot: Option<String>,
     },
     /// `fence` takes write access from all nodes, and is refused if the volume has a later owner.
     RollBack {
@@ -152,9 +159,19 @@ impl Remote {
         mut seen: Task,
         running: &Running,
     ) -> Result<Task, Problem> {
+        let mut answered = tasks::now();
         while seen.state == TaskState::Running {
-            let (task, cancel) = ((seen.id, seen.what), running.is_cancelled());
-            seen = self.ask(node, Request::Follow { task, cancel }).await?;
+            let (task, cancel) = ((seen.id, seen.what.clone()), running.is_cancelled());
+            match self.ask(node, Request::Follow { task, cancel }).await {
+                Err(problem)
+                    if problem.code == Code::Busy
+                        && !cancel
+                        && answered.elapsed() < limits::SAN_OUTAGE_MAX =>
+                {
+                    tokio::time::sleep(pool_ops::limits::RETRY).await;
+                }
+                answer => (seen, answered) = (answer?, tasks::now()),
+            }
             running.progress(seen.done, seen.total);
         }
         seen.problem.take().map_or(Ok(seen), Err)

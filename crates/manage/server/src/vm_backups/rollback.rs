@@ -1,9 +1,13 @@
 //! Rolls a VM or a pool disk back to a snapshot.
 //!
+//! A safety snapshot first keeps the current data.
 //! One commit marks all disks before the first of them changes, and no role starts with a marked disk. A second commit
 //! clears the marks and sets the definition. After a failure in between, the user repeats the rollback. Each disk is
 //! first fenced at the operation's epoch, so the SAN refuses the late request of an abandoned rollback.
 
+mod safety;
+
+use api::vm_backups::PoolRollback;
 use api::{Code, Problem};
 use cluster::model::Role;
 use cluster::pool::{Lock, PoolCommand};
@@ -16,13 +20,14 @@ use tasks::Running;
 
 use super::definition::{Definition, drop_missing_needs, is_iso};
 use super::remote::{Remote, Request};
-use super::snapshots::{self, Part, Snapshot};
+use super::snapshots::{self, Snapshot};
 
-/// Returns notes about disks that differ from the snapshot's.
+/// Returns notes about the safety snapshot, and about disks that differ from the snapshot's.
 pub(crate) async fn vm(
     node: &Node,
     vm: &str,
     name: &str,
+    options: PoolRollback,
     running: &Running,
 ) -> Result<Vec<String>, Problem> {
     look(node, |state| Definition::of(state, vm))?;
@@ -38,12 +43,22 @@ pub(crate) async fn vm(
             .disks()
             .any(|(on, disk)| disk == part.disk && stored.has_data(on))
     });
-    let (role, notes) = look(node, |state| redefine(state, vm, stored))?;
+    let (role, mut notes) = look(node, |state| redefine(state, vm, stored))?;
     let set = Command::SetRole {
         name: vm.to_owned(),
         role: Box::new(role),
     };
-    run(node, operation, &snapshot, Some(set), running).await?;
+    notes.extend(
+        run(
+            node,
+            operation,
+            &snapshot,
+            Some((vm, set)),
+            options,
+            running,
+        )
+        .await?,
+    );
     Ok(notes)
 }
 
@@ -51,8 +66,9 @@ pub(crate) async fn disk(
     node: &Node,
     disk: &str,
     name: &str,
+    options: PoolRollback,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<Option<String>, Problem> {
     look(node, |state| snapshots::single_volume(state, disk))?;
     let lock = look(node, |state| {
         state.roles_of_disk(disk).next().map(str::to_owned)
@@ -61,7 +77,7 @@ pub(crate) async fn disk(
     let what = format!("roll back disk {disk} to snapshot {name}");
     let operation = Operation::begin(node, &what, lock).await?;
     let snapshot = usable(snapshots::of_disk(node, disk).await?, name)?;
-    run(node, operation, &snapshot, None, running).await
+    run(node, operation, &snapshot, None, options, running).await
 }
 
 fn usable(all: Vec<Snapshot>, name: &str) -> Result<Snapshot, Problem> {
@@ -132,9 +148,11 @@ async fn run(
     node: &Node,
     operation: Operation,
     snapshot: &Snapshot,
-    set: Option<Command>,
+    vm: Option<(&str, Command)>,
+    options: PoolRollback,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<Option<String>, Problem> {
+    let (vm, set) = vm.unzip();
     let name = &snapshot.view.name;
     let mark = |name: Option<&String>| {
         Command::from(PoolCommand::MarkRollback {
@@ -156,15 +174,11 @@ async fn run(
     look(node, State::clone)
         .apply(0, &finish)
         .map_err(pool_ops::refusal)?;
-    for Part { volume, .. } in &snapshot.parts {
-        let request = Request::CheckIdle {
-            volume: volume.id.clone(),
-        };
-        Remote::of(node, &volume.pool)
-            .await
-            .ask::<()>(node, request)
-            .await?;
-    }
+    safety::check_room(node, snapshot).await?;
+    let safety = match options.no_safety_snapshot {
+        true => None,
+        false => Box::pin(safety::take(node, vm, snapshot, running)).await?,
+    };
     pool_ops::ask(node, mark(Some(name))).await?;
     // Only the marks keep the snapshot from being deleted, so check it again before any data changes.
     if let Err(problem) = check_parts(node, snapshot).await {
@@ -194,7 +208,8 @@ async fn run(
             .await
             .map_err(unfinished)?;
     }
-    pool_ops::ask(node, finish).await.map_err(unfinished)
+    pool_ops::ask(node, finish).await.map_err(unfinished)?;
+    Ok(safety.map(|name| format!("snapshot {name} has the previous data")))
 }
 
 async fn check_parts(node: &Node, snapshot: &Snapshot) -> Result<(), Problem> {

@@ -12,6 +12,7 @@ use changes::{By, errors};
 use futures_util::future::BoxFuture;
 use iscsi_target::Signed;
 use iscsi_target::snapshot::NewSnapshot;
+use iscsi_target::snapshot::usage::rollback_growth;
 use node::trust::Caller;
 use san_config::pool::Pool;
 use san_config::snapshot::Consistency;
@@ -74,20 +75,20 @@ impl Access {
             Request::Snapshot { volume, name } => {
                 json!(self.snapshot(device(&volume)?, name).await?)
             }
-            Request::DeleteSnapshot { volume, name } => {
-                snapshots::delete(
-                    app,
-                    &self.by,
-                    snapshots::find(app, &device(&volume)?, &name)?,
-                )
-                .await?;
+            Request::DeleteSnapshot {
+                volume,
+                name,
+                expired,
+            } => {
+                let snapshot = snapshots::find(app, &device(&volume)?, &name)?;
+                match expired {
+                    true => snapshots::expire(app, &self.by, snapshot).await?,
+                    false => snapshots::delete(app, &self.by, snapshot).await?,
+                }
                 Value::Null
             }
-            Request::CheckIdle { volume } => {
-                service
-                    .check_idle(&device(&volume)?, "roll back")
-                    .map_err(|error| errors::service(&error))?;
-                Value::Null
+            Request::CheckIdle { volume, snapshot } => {
+                self.check_idle(&device(&volume)?, snapshot).await?
             }
             Request::RollBack {
                 volume,
@@ -101,7 +102,9 @@ impl Access {
             }
             Request::Backups { repository } => {
                 check_granted(&self.pool, &repository)?;
-                json!(sets::complete(&app.backups().list(app, &repository).await?))
+                let mut backups = app.backups().list(app, &repository).await?;
+                backups.retain(|backup| pools::may_read(&self.pool, backup));
+                json!(sets::complete(&backups))
             }
             Request::BackUp(order) => json!(self.back_up(*order).await?),
             Request::Thawed { task, frozen } => {
@@ -124,6 +127,28 @@ impl Access {
                 json!(vm_snapshot::san::follow(app, &task.1, task.0, cancel).await?)
             }
         })
+    }
+
+    async fn check_idle(&self, device: &str, snapshot: Option<String>) -> Result<Value, Problem> {
+        let app = &self.app;
+        snapshots::service(app)?
+            .check_idle(device, "roll back")
+            .map_err(|error| errors::service(&error))?;
+        let image = app
+            .current()?
+            .document
+            .iscsi
+            .device(device)
+            .and_then(|device| device.backing.path())
+            .map(ToOwned::to_owned);
+        let Some((image, name)) = image.zip(snapshot) else {
+            return Ok(Value::Null);
+        };
+        let snapshot = snapshots::find(app, device, &name)?;
+        pools::with_storage(app, &self.pool, move |_| {
+            Ok(json!(rollback_growth(&image, &snapshot)))
+        })
+        .await
     }
 
     /// The disks of a VM can be in several pools of its cluster.
@@ -319,15 +344,18 @@ impl Access {
             repository,
             &format!("read VM backup {id}"),
             "restore-failed",
-            |_, job| {
-                Box::pin(async move { job.report_definition(&members(&job, &id).await?[0]).await })
+            |own, job| {
+                Box::pin(async move {
+                    job.report_definition(&members(&own.pool, &job, &id).await?[0])
+                        .await
+                })
             },
         )
     }
 
     fn delete_backup(&self, repository: String, id: String) -> Result<Task, Problem> {
         self.start_job(repository, &format!("delete VM backup {id}"), "repository-prune-failed", |own, job| Box::pin(async move {
-            let members = members(&job, &id).await?;
+            let members = members(&own.pool, &job, &id).await?;
             if !members.iter().all(|backup| own.own_labels(backup).is_some()) {
                 return Err(Problem::new(Code::Refused, "another cluster made the backup")
                     .next("delete it from that cluster, or with `sanctum backup prune` on the SAN"));
@@ -393,9 +421,9 @@ fn check_granted(pool: &Pool, repository: &str) -> Result<(), Problem> {
 }
 
 /// The disks in the backup of a VM; at least one.
-async fn members(job: &Job, id: &str) -> Result<Vec<BackupInfo>, Problem> {
+async fn members(pool: &Pool, job: &Job, id: &str) -> Result<Vec<BackupInfo>, Problem> {
     let mut backups = job.list().await?;
-    backups.retain(|backup| backup.vm.is_some() && backup.group.as_deref() == Some(id));
+    backups.retain(|backup| pools::may_read(pool, backup) && backup.group.as_deref() == Some(id));
     if backups.is_empty() {
         return Err(
             Problem::new(Code::NotFound, format!("VM backup {id} does not exist"))

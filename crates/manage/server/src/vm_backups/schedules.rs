@@ -36,6 +36,23 @@ pub(super) struct Run {
     pub(super) ended: Option<Timestamp>,
     pub(super) last_success: Option<Timestamp>,
     pub(super) problem: Option<String>,
+    pub(super) retry: Option<Retry>,
+}
+
+/// A further run for the VMs that failed.
+#[derive(Clone, Deserialize, Serialize)]
+pub(crate) struct Retry {
+    pub(super) vms: Vec<String>,
+    /// Counts from 1.
+    pub(super) number: u8,
+}
+
+/// The retry of a due schedule, unless its regular run is due too.
+pub(super) fn due_retry(node: &Node, schedule: &VmSchedule) -> Option<Retry> {
+    let run = node.record::<Runs>(RUNS).ok()?.1.remove(&schedule.name)?;
+    let regular =
+        tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, run.ended?)?;
+    run.retry.filter(|_| regular > Timestamp::now())
 }
 
 impl Run {
@@ -88,6 +105,11 @@ pub(crate) fn views(node: &Node) -> Result<Vec<VmScheduleView>, Problem> {
                 tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, since)
             }
         };
+        let retry = run
+            .retry
+            .as_ref()
+            .and_then(|_| since.checked_add(limits::RUN_RETRY_PAUSE).ok());
+        let next_run = next_run.into_iter().chain(retry).min();
         VmScheduleView {
             next_run: next_run.filter(|_| !schedule.paused),
             running_on: run.running_on(node),

@@ -16,6 +16,9 @@ use super::definition::Definition;
 use super::remote::{Remote, Request};
 use crate::vm_snapshot::SCHEDULE_PREFIX;
 
+/// Start of the name of the snapshot that a rollback takes first.
+pub(super) const SAFETY_PREFIX: &str = "before-rollback-";
+
 /// One disk's part of a snapshot.
 #[derive(Debug)]
 pub(super) struct Part {
@@ -89,6 +92,11 @@ impl Snapshot {
                 _ if volume_of(state, disk)?.rollback.as_ref() == Some(&info.name) => {
                     "is needed by an unfinished rollback".to_owned()
                 }
+                _ if info.name.starts_with(SAFETY_PREFIX)
+                    && volume_of(state, disk)?.rollback.is_some() =>
+                {
+                    "has the data from before an unfinished rollback".to_owned()
+                }
                 _ if info.in_use => "is in use by a task or an export on the SAN".to_owned(),
                 _ => continue,
             };
@@ -101,13 +109,15 @@ impl Snapshot {
         Ok(())
     }
 
-    pub(crate) async fn delete(&self, node: &Node) -> Result<(), Problem> {
+    /// `expired` says that a retention policy asks, not a user.
+    pub(crate) async fn delete(&self, node: &Node, expired: bool) -> Result<(), Problem> {
         look(node, |state| self.check_deletable(state))?;
         // Detached disks go first, so that the VM still lists a partly deleted snapshot.
         for part in self.parts.iter().rev() {
             let request = Request::DeleteSnapshot {
                 volume: part.volume.id.clone(),
                 name: part.info.name.clone(),
+                expired,
             };
             Remote::of(node, &part.volume.pool)
                 .await

@@ -57,3 +57,36 @@ pub(crate) fn count_extents(file: BorrowedFd<'_>) -> Option<u64> {
     unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, _>::new(&mut map)) }.ok()?;
     Some(map.mapped.into())
 }
+
+/// `struct fiemap_extent` of `linux/fiemap.h`.
+#[derive(Clone, Copy, Default)]
+#[repr(C)]
+pub(super) struct Extent {
+    pub(super) logical: u64,
+    pub(super) physical: u64,
+    pub(super) len: u64,
+    reserved: [u64; 2],
+    pub(super) flags: u32,
+    padding: [u32; 3],
+}
+
+/// The next extents that end after `start`. Empty at the end of the file.
+pub(super) fn extents(file: BorrowedFd<'_>, start: u64) -> io::Result<Vec<Extent>> {
+    const CAPACITY: u32 = 256;
+    #[repr(C)]
+    struct Request(ExtentMap, [Extent; CAPACITY as usize]);
+    let header = ExtentMap {
+        start,
+        len: u64::MAX - start,
+        capacity: CAPACITY,
+        ..ExtentMap::default()
+    };
+    let mut request = Request(header, [Extent::default(); CAPACITY as usize]);
+    // SAFETY: `Request` is the header of this opcode, followed by as many extents as the header allows.
+    unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, _>::new(&mut request)) }?;
+    Ok(request
+        .1
+        .into_iter()
+        .take(request.0.mapped as usize)
+        .collect())
+}

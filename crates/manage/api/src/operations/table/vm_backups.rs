@@ -4,8 +4,8 @@ use super::{Delete, Operation, Post, Put, get, govern, operate, operations};
 use crate::machine::NewVmSnapshot;
 use crate::view::Task;
 use crate::vm_backups::{
-    NewVmBackup, PoolRepository, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery, VmSchedule,
-    VmScheduleView,
+    NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery,
+    VmSchedule, VmScheduleView,
 };
 
 operations! {
@@ -14,8 +14,8 @@ operations! {
     /// Delete a snapshot of a VM
     remove_vm_snapshot(role: &str, snapshot: &str) -> Task
         = operate(Delete, "/cluster/machines/{role}/snapshots/{snapshot}");
-    /// Roll the disks and hardware of a stopped VM back to a snapshot; the current data is lost
-    roll_back_vm(role: &str, snapshot: &str) -> Task
+    /// Roll the disks and hardware of a stopped VM back to a snapshot; a safety snapshot is taken first
+    roll_back_vm(role: &str, snapshot: &str) query(PoolRollback) -> Task
         = govern(Post, "/cluster/machines/{role}/snapshots/{snapshot}/rollback");
     /// List the snapshots of a pool disk, oldest first
     disk_snapshots(disk: &str) -> Vec<PoolSnapshot> = get("/cluster/disks/{disk}/snapshots");
@@ -24,8 +24,8 @@ operations! {
     /// Delete a snapshot of a pool disk
     remove_disk_snapshot(disk: &str, snapshot: &str) -> Task
         = operate(Delete, "/cluster/disks/{disk}/snapshots/{snapshot}");
-    /// Roll a pool disk back to a snapshot; its role must be stopped, and the current data is lost
-    roll_back_disk(disk: &str, snapshot: &str) -> Task
+    /// Roll a pool disk back to a snapshot; its role must be stopped, and a safety snapshot is taken first
+    roll_back_disk(disk: &str, snapshot: &str) query(PoolRollback) -> Task
         = govern(Post, "/cluster/disks/{disk}/snapshots/{snapshot}/rollback");
     /// List the backup repositories of the cluster's pools
     pool_repositories() -> Vec<PoolRepository> = get("/cluster/repositories");

@@ -1,7 +1,7 @@
 //! `sanctum vm snapshots`, `vm rollback`, `vm delete-snapshot` and `cluster disk snapshot`.
 
 use api::machine::NewVmSnapshot;
-use api::vm_backups::PoolSnapshot;
+use api::vm_backups::{PoolRollback, PoolSnapshot};
 use clap::{Args, Subcommand};
 
 use crate::cli::Context;
@@ -21,7 +21,7 @@ pub(crate) enum VmSnapshot {
     },
     /// Roll the disks and hardware of a stopped VM back to a snapshot
     ///
-    /// The current data and any saved memory are lost. All snapshots are kept.
+    /// The current data is first saved in a safety snapshot. Any saved memory is lost. All snapshots are kept.
     #[command(after_help = "Examples:\n  sanctum vm rollback mail before-upgrade")]
     Rollback {
         /// VM name
@@ -29,7 +29,7 @@ pub(crate) enum VmSnapshot {
         /// Snapshot name
         name: String,
         #[command(flatten)]
-        consent: Consent,
+        flags: RollbackFlags,
     },
     /// Delete a snapshot of a VM
     #[command(after_help = "Examples:\n  sanctum vm delete-snapshot mail before-upgrade")]
@@ -52,13 +52,13 @@ pub(crate) enum DiskSnapshot {
     /// Take a crash-consistent snapshot of a pool disk
     #[command(after_help = "Examples:\n  sanctum cluster disk snapshot create data monday")]
     Create(Name),
-    /// Roll a pool disk back to a snapshot; its role must be stopped, and the current data is lost
+    /// Roll a pool disk back to a snapshot; its role must be stopped, and a safety snapshot is taken first
     #[command(after_help = "Examples:\n  sanctum cluster disk snapshot rollback data monday")]
     Rollback {
         #[command(flatten)]
         snapshot: Name,
         #[command(flatten)]
-        consent: Consent,
+        flags: RollbackFlags,
     },
     /// Delete a snapshot of a pool disk
     #[command(after_help = "Examples:\n  sanctum cluster disk snapshot delete data monday")]
@@ -79,11 +79,11 @@ impl VmSnapshot {
         let task = match self {
             Self::Snapshots { vm } => return list(context, &client.vm_snapshots(&vm).await?),
             Self::DeleteSnapshot { vm, name } => client.remove_vm_snapshot(&vm, &name).await?,
-            Self::Rollback { vm, name, consent } => {
-                if !confirm(consent, &format!("VM {vm}"), &name)? {
+            Self::Rollback { vm, name, flags } => {
+                if !flags.confirm(&format!("VM {vm}"), &name)? {
                     return nothing_done(context);
                 }
-                client.roll_back_vm(&vm, &name).await?
+                client.roll_back_vm(&vm, &name, &flags.options()).await?
             }
         };
         progress::report(context, task).await
@@ -103,23 +103,45 @@ impl DiskSnapshot {
             Self::Delete(Name { disk, name }) => client.remove_disk_snapshot(&disk, &name).await?,
             Self::Rollback {
                 snapshot: Name { disk, name },
-                consent,
+                flags,
             } => {
-                if !confirm(consent, &format!("disk {disk}"), &name)? {
+                if !flags.confirm(&format!("disk {disk}"), &name)? {
                     return nothing_done(context);
                 }
-                client.roll_back_disk(&disk, &name).await?
+                client
+                    .roll_back_disk(&disk, &name, &flags.options())
+                    .await?
             }
         };
         progress::report(context, task).await
     }
 }
 
-fn confirm(consent: Consent, object: &str, name: &str) -> Result<bool, Failure> {
-    let what = format!(
-        "This discards all changes to {object} since snapshot {name}. To keep them, take a snapshot first."
-    );
-    consent.given(&what, "Roll back?")
+#[derive(Args, Debug)]
+pub(crate) struct RollbackFlags {
+    /// Discard the current data, for example if the pool has no room for a safety snapshot
+    #[arg(long)]
+    no_safety_snapshot: bool,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+impl RollbackFlags {
+    const fn options(&self) -> PoolRollback {
+        PoolRollback {
+            no_safety_snapshot: self.no_safety_snapshot,
+        }
+    }
+
+    fn confirm(&self, object: &str, name: &str) -> Result<bool, Failure> {
+        let what = match self.no_safety_snapshot {
+            true => format!("This discards all changes to {object} since snapshot {name}."),
+            false => format!(
+                "This rolls {object} back to snapshot {name}. A safety snapshot keeps the current data."
+            ),
+        };
+        self.consent.given(&what, "Roll back?")
+    }
 }
 
 fn list(context: &Context, all: &[PoolSnapshot]) -> Result<(), Failure> {
