@@ -135,9 +135,14 @@ impl Get {
         let mut target = Target::of(file)?;
         let bar = progress::bytes(&target.file.display().to_string());
         let mut total = Figures::default();
-        let mut tries = 0;
+        let (mut tries, mut furthest) = (0, 0);
         let received = loop {
-            match self.receive(way, &mut target, &bar, &mut total).await {
+            let attempt = self.receive(way, &mut target, &bar, &mut total).await;
+            // Only failures without progress count, so a long download survives any number of interruptions.
+            if bar.position() > furthest {
+                (tries, furthest) = (0, bar.position());
+            }
+            match attempt {
                 Ok(true) => break Ok(()),
                 // Servers may send less than was asked for.
                 Ok(false) => {}
