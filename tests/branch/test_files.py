@@ -171,3 +171,42 @@ def test_servers_that_give_no_parts(context: Context) -> None:
     origin.lies.data = lambda _: lie
     expect_equal(client.fetch("/big").status, 0, "a content that does not fit its hashes")
     same(client.fetch("/big"), lie, "what the server says it is, the second time")
+
+
+class Unsteady(Service):
+    """Refuses every second request, and otherwise sends a tenth of the file."""
+
+    data = sample(10_000)
+    refuses = True
+
+    def answer(self, call: Call) -> None:
+        """The next part, or status 503."""
+        self.refuses = not self.refuses
+        start = int(call.headers.get("range", "0").removeprefix("bytes=").partition("-")[0])
+        part = self.data[start : start + 1001]
+        sent = {"ETag": TAG, "Content-Range": f"bytes {start}-{start + len(part) - 1}/{len(self.data)}"}
+        if self.refuses:
+            call.respond(503)
+        else:
+            call.respond(206, part, sent)
+
+
+@case(seconds=60)
+def test_get_retries_while_it_makes_progress(context: Context) -> None:
+    """The limit of eight retries counts only failures in a row."""
+    server = context.cleanup.enter_context(Unsteady())
+    file = context.directory / "got"
+    done = sanctum(context, "get", f"{server.url}/a", "--file", str(file))
+    expect_equal(done.returncode, 0, f"exit code: {done.stderr}")
+    expect(file.read_bytes() == server.data, "the content")
+
+
+@case(seconds=60)
+def test_several_ranges_do_not_fetch_the_whole_file(context: Context) -> None:
+    """If a content server responds to several ranges with the whole file, the client uses its cache."""
+    data, ranges = sample(SIZE), {"Range": "bytes=0-99,500000-500099"}
+    origin = context.cleanup.enter_context(Origin({"/big": data}))
+    client = Client(context, origin.url)
+    same(client.fetch("/big"), data, "the first download")
+    same(client.fetch("/big", ranges), data, "the response to two ranges")
+    expect_equal(client.figures()["not_shared"], 0, "bytes that bypassed the cache")

@@ -131,12 +131,13 @@ def watch_folder(client: Client, scratch: Path) -> None:
     """Keeps a window on the share `scratch` open while a publisher replaces a file in its directory."""
     client.connect("scratch")
     path = put(scratch / uuid.uuid4().hex, b"first")
+    upload = put(scratch.parent / path.name, b"second")
     with client.open("", access=_LIST) as folder, client.open(path.name, lease=3) as file:
         idle = client.pending(messages.notify(folder.id, room=32))
         idle.cancel()
         _expect([client.receive(idle)], "CANCELLED")
         watch = client.pending(messages.notify(folder.id))
-        put(path, b"second")
+        upload.rename(path)
         change = client.receive(watch)
         assert change.status == "NOTIFY_ENUM_DIR" or utf16(path.name) in change.check().output
         broken = client.lease_break()

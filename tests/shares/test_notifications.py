@@ -6,7 +6,7 @@ import pytest
 
 from shares import messages
 from shares.client import Client, chain
-from shares.server import Sanctum, content, put
+from shares.server import Sanctum, content
 
 ADDED, REMOVED, MODIFIED, OLD_NAME, NEW_NAME = range(1, 6)
 LIST_AGAIN = "NOTIFY_ENUM_DIR"
@@ -44,12 +44,23 @@ def files(tmp_path):
 
 
 @pytest.fixture
+def put(tmp_path):
+    """Moves a finished file into the share, which causes exactly one event."""
+
+    def move_in(path, data):
+        (tmp_path / "new").write_bytes(data)
+        return (tmp_path / "new").rename(path)
+
+    return move_in
+
+
+@pytest.fixture
 def client(tmp_path, files):
     with Sanctum(tmp_path, content(files), content(files / "staff", "staff")) as server, Client(server.port) as client:
         yield client
 
 
-def test_each_kind_of_change_is_reported(files, client):
+def test_each_kind_of_change_is_reported(files, client, put):
     (files / "folder").mkdir()
     watch = Watch(client)
     put(files / "folder/below", b"not watched")
@@ -64,7 +75,7 @@ def test_each_kind_of_change_is_reported(files, client):
     watch.expect((REMOVED, "b"))
 
 
-def test_a_tree_watch_follows_new_and_moved_folders(tmp_path, files, client):
+def test_a_tree_watch_follows_new_and_moved_folders(tmp_path, files, client, put):
     (files / "a/b").mkdir(parents=True)
     watch = Watch(client, recursive=True)
     (files / "a/b/c").mkdir()
@@ -81,19 +92,19 @@ def test_a_tree_watch_follows_new_and_moved_folders(tmp_path, files, client):
     watch.expect((REMOVED, "z"), (ADDED, "last"))
 
 
-def test_hidden_names_are_not_reported(tmp_path, files, client):
+def test_hidden_names_are_not_reported(tmp_path, files, client, put):
     (files / "private").touch(0o600)
     (files / "up").symlink_to("..")
     watch = Watch(client, recursive=True)
     (files / "new-private").touch(0o600)
-    for path in [files / "private", files / "new-private", files / ".dot", files / "staff/file", tmp_path / "outside"]:
+    for path in [files / "private", files / "new-private", files / "staff/file", tmp_path / "outside"]:
         path.write_bytes(b"data")
         path.unlink()
-    put(files / "last", b"")
-    watch.expect((ADDED, "last"))
+    put(files / ".last", b"")
+    watch.expect((ADDED, ".last"))
 
 
-def test_a_watch_survives_more_changes_than_it_can_report(files, client):
+def test_a_watch_survives_more_changes_than_it_can_report(files, client, put):
     watch = Watch(client, recursive=True)
     for number in range(1000):
         (files / f"folder-{number}").mkdir()

@@ -44,11 +44,9 @@ def test_dots_links_and_stream_names_cannot_leave_the_share(tmp_path, client):
 
 def test_the_files_that_http_hides_are_hidden(tmp_path, client):
     files = tmp_path / "files"
-    put(files / ".unlisted", b"dot")
     put(files / "private", b"owner only").chmod(0o600)
     os.mkfifo(files / "pipe")
     assert client.names() == client.names("", "private") == client.names("", "pipe") == []
-    assert client.read(".unlisted") == b"dot"
     assert status_of(client.open, "private") == status_of(client.open, "PRIVATE") == "ACCESS_DENIED"
     assert status_of(client.open, "pipe") == "OBJECT_NAME_NOT_FOUND"
 

@@ -258,7 +258,7 @@ def test_pending_requests_are_limited_and_all_completed(raw):
 def test_locks(raw):
     shared, exclusive, unlock = 1, 2, 4
     file = raw.open("small")
-    assert raw.call(lock(file, 0, 4, exclusive)).status == "ACCESS_DENIED"
+    assert raw.call(lock(file, 0, 4, exclusive)).status == raw.call(lock(file, 0, 4, unlock)).status == OK
     assert raw.call(lock(file, 2**64 - 1, 2, shared)).status == INVALID_LOCK_RANGE
     assert repeat(raw, lock(file, 0, 4, shared), 128) == {OK}
     assert raw.call(lock(file, 0, 4, shared)).status == NO_RESOURCES

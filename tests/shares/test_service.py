@@ -62,6 +62,11 @@ def test_a_missing_directory_is_reported_until_it_returns(tmp_path):
         until("the problem has cleared", lambda: not problems(server), 60, 0.2)
 
 
+def test_a_missing_directory_without_a_share_is_reported(tmp_path):
+    with Sanctum(tmp_path, {"path": "/web", "directory": str(tmp_path / "missing")}) as server:
+        until("the content is reported", lambda: problems(server) == ["content /web is unavailable"], 60, 0.2)
+
+
 def test_hashing_ahead_covers_shares_and_savings_are_counted(tmp_path):
     put(tmp_path / "files/file", os.urandom(500_000))
     with Sanctum(tmp_path, publish={}) as server, Client(server.port) as client:
@@ -106,10 +111,17 @@ def test_wrong_passwords_block_one_user(tmp_path):
     shared = content(tmp_path / "files")
     shared["account"].append({"user": "second", "secret": "second-password"})
     with Sanctum(tmp_path, shared) as server, Client(server.port) as client:
-        for user in ["reader", "READER"] * 5:
+        for user in ["reader", "READER"] * 45:
             assert status_of(Client, server.port, user=user, password="wrong") == "LOGON_FAILURE"
-        assert server.status()["smb"]["failed_logons"] == 10
-        assert status_of(Client, server.port) == "LOGON_FAILURE"
+        assert server.status()["smb"]["failed_logons"] == 90
+        assert status_of(Client, server.port) == "SUCCESS"
+
+        def blocks():
+            assert status_of(Client, server.port, password="wrong") == "LOGON_FAILURE"
+            return status_of(Client, server.port) == "LOGON_FAILURE"
+
+        # The limit is 100, and one failure is forgotten every six seconds.
+        assert any(blocks() for _ in range(40))
         assert status_of(Client, server.port, user="second", password="second-password") == "SUCCESS"
         assert client.names() == []
 

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import shlex
 import shutil
 import socket
@@ -221,3 +222,23 @@ def test_effects_on_other_content_are_reported(service):
     output = service.cli.table("branch", "content", "set", "/", "--share=outer", f"--group={GROUP}")
     assert "can no longer be read anonymously" in output
     assert "inner is hidden in the new share" in output
+
+
+def test_restricted_files_are_counted_and_can_be_served(service):
+    os.setxattr(put(service.files / "salaries", b"secret"), "user.NTACL", b"an unknown format")
+    count = "content /files withholds 1 file that an ACL restricts"
+    password = put(service.data.with_name("password"), PASSWORD.encode())
+
+    def text(line):
+        return service.cli.table(*shlex.split(line))
+
+    assert f"warning: {count}" in text(service.serve(f"--user {USER} --password-file {password}"))
+    until("health has the count", lambda: count in service.api("GET", "/health"), 60, 0.2)
+    assert "serves 1 file" in text("branch content set files --ignore-acls")
+    service.run("branch content set files --hash-tag")
+    assert "ignored" in text("branch content list")
+    with Client(service.port) as client:
+        file = client.open("salaries")
+        assert file.read_all() == b"secret"
+        assert count in text("branch content set files --ignore-acls false")
+        assert status_of(file.read_all) == status_of(client.open, "salaries") == "ACCESS_DENIED"

@@ -454,6 +454,7 @@ mod tests {
             hashes: Hashed::All,
             tagged: Vec::new(),
             ignore_case: false,
+            ignore_acls: false,
             networks: Vec::new(),
             accounts: Vec::new(),
             share: None,

@@ -412,6 +412,9 @@ pub struct Content {
     /// Ignore letter case and Unicode normalization in file names, as a Windows server does. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignore_case: bool,
+    /// Serve files that an ACL restricts to every reader of this content. Default: false, which withholds them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_acls: bool,
     /// Client networks that are allowed access, at most 64. Default: all networks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]

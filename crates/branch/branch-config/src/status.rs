@@ -35,6 +35,9 @@ pub struct Status {
     /// Status of the SMB server. Absent unless it has a listen address or a keytab.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smb: Option<SmbStatus>,
+    /// Published directories that have files restricted by an ACL, or that are still being checked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restricted: Vec<Restricted>,
 }
 
 impl Status {
@@ -52,6 +55,66 @@ impl Status {
             next_step:
                 "free space on the disk, or set `branch.cache.directory` to a directory on another disk"
                     .to_owned(),
+        })
+    }
+}
+
+/// The files of one content that an ACL restricts.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[schemars(rename = "RestrictedContent")]
+pub struct Restricted {
+    /// URL path of the content.
+    pub path: String,
+    /// Number of restricted files, including those in restricted directories that the service can list.
+    pub files: u64,
+    /// Number of restricted directories.
+    pub directories: u64,
+    /// Path of one restricted file or directory.
+    pub example: Option<String>,
+    /// Whether the files are served nevertheless, because the content has `ignore_acls`.
+    pub served: bool,
+    /// Whether the first count is unfinished, so that the numbers can still rise.
+    pub counting: bool,
+}
+
+impl Restricted {
+    /// The count as a sentence.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let counted = |count, one, many| match count {
+            0 => None,
+            1 => Some(format!("1 {one}")),
+            _ => Some(format!("{count} {many}")),
+        };
+        let counts = [
+            counted(self.files, "file", "files"),
+            counted(self.directories, "directory", "directories"),
+        ];
+        let counts = Vec::from_iter(counts.into_iter().flatten()).join(" and ");
+        let verb = if self.served { "serves" } else { "withholds" };
+        let path = &self.path;
+        match (counts.is_empty(), self.counting) {
+            (true, _) => format!(
+                "content {path} {verb} any files that an ACL restricts; they have not been counted yet"
+            ),
+            (_, true) => format!("content {path} {verb} at least {counts} that an ACL restricts"),
+            (_, false) => format!("content {path} {verb} {counts} that an ACL restricts"),
+        }
+    }
+
+    /// The problem to report, if files are withheld.
+    #[must_use]
+    pub fn trouble(&self) -> Option<Trouble> {
+        let example = self.example.as_ref().filter(|_| !self.served)?;
+        Some(Trouble {
+            what: self.summary(),
+            cause: format!(
+                "for example, the ACL of {example:?} does not let everyone read it, or cannot be decoded"
+            ),
+            next_step: format!(
+                "move the files or change their ACLs; to serve them to every reader of the content, run `sanctum branch content set {} --ignore-acls`",
+                self.path
+            ),
         })
     }
 }

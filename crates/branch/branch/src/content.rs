@@ -18,6 +18,7 @@
 //! - Two versions of a file never go into one answer, and never share an ETag. What changes while it is sent ends the
 //!   connection; so a file that is written to all the time is not for here.
 
+mod acl;
 mod ahead;
 pub(crate) mod conditions;
 mod files;
@@ -26,6 +27,7 @@ mod hashing;
 mod inline;
 mod listing;
 mod missing;
+mod multipart;
 mod negotiation;
 mod package;
 mod proxied;
@@ -34,8 +36,10 @@ mod sending;
 mod site;
 mod smb;
 mod state;
+mod survey;
 mod tally;
 mod tree;
+mod upload;
 mod workshop;
 
 use std::path::PathBuf;
@@ -56,6 +60,7 @@ use self::inline::Deliveries;
 pub(crate) use self::package::import_package;
 use self::proxied::Ways;
 use self::site::{Site, Source};
+use self::survey::Survey;
 use self::tally::Tally;
 use self::workshop::{Making, Workshop};
 use crate::config::Config;
@@ -97,6 +102,7 @@ struct Shared {
     /// The deepest first.
     sites: RwLock<Arc<[Site]>>,
     troubles: RwLock<Vec<Trouble>>,
+    surveys: RwLock<Vec<Arc<Survey>>>,
     smb: smb::Shares,
 }
 
@@ -139,6 +145,7 @@ impl Server {
             clock: setup.clock,
             sites: RwLock::new(Arc::new([])),
             troubles: RwLock::default(),
+            surveys: RwLock::default(),
         }))
     }
 
@@ -174,6 +181,18 @@ impl Server {
         *shared.sites.write() = sites;
         troubles.extend(shared.smb.apply(&config.smb, &published, secret_of));
         *shared.troubles.write() = troubles;
+        let surveys = published
+            .iter()
+            .filter_map(|(site, content)| Survey::of(site, content, &shared.surveys.read()));
+        let surveys = Vec::from_iter(surveys);
+        shared.surveys.write().clone_from(&surveys);
+        join_all(surveys.iter().map(Survey::start)).await;
+    }
+
+    /// Starts the background checks of the published directories. The status shows the results.
+    pub(crate) fn probe(&self) {
+        self.probe_shares();
+        self.0.surveys.read().iter().for_each(Survey::refresh);
     }
 
     /// Why a directory must not be published: the service's own files lie in it, the key among them.
@@ -234,6 +253,9 @@ impl Server {
             .problems
             .extend(shared.troubles.read().iter().cloned());
         shared.smb.status(status);
+        for survey in &*shared.surveys.read() {
+            survey.status(status);
+        }
     }
 }
 

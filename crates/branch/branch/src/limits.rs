@@ -208,6 +208,16 @@ pub const DISK_PLACES: usize = 32;
 pub const DISK_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long it may take to see where a directory is that the settings name.
 pub const LOOK_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a change of the settings waits for the count of files that an ACL restricts.
+pub const ACL_COUNT_WAIT: Duration = Duration::from_secs(2);
+/// The pause between two such counts is this many times the duration of the first.
+pub const ACL_COUNT_PAUSE_FACTOR: u32 = 100;
+/// The longest pause between two counts.
+pub const ACL_COUNT_PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Time without a write after which a file that Samba has open is served, unless it has holes.
+pub const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// Ranges in one response. A request for more gets the whole file.
+pub const RANGES_MAX: usize = 4096;
 /// Entries of a directory that is listed.
 pub const LISTED_MAX: usize = 100_000;
 /// Directories below a published one that are listed at once; they take few of its [`DISK_PLACES`].

@@ -172,6 +172,7 @@ impl Proxy {
         }
         match self.unshared(&parts, &body).await {
             Some(reason) => self.plain(&parts, passed(body), reason).await,
+            None if joined(&parts.headers, header::RANGE).contains(',') => self.ranges(parts).await,
             None => self.shared(&parts).await,
         }
     }
@@ -277,9 +278,6 @@ impl Proxy {
                 "the server's authentication is not Basic or Bearer, so credentials cannot be reused for block requests",
             );
         }
-        if joined(&parts.headers, header::RANGE).contains(',') {
-            return Some("requests for multiple ranges are not cached");
-        }
         let near = settings.latency > Duration::ZERO && self.is_near(&parts.uri, &settings).await;
         near.then_some(NEAR)
     }
@@ -339,6 +337,26 @@ impl Proxy {
             Ok(answer) => self.pass(parts, answer, reason),
             Err(problem) => problem,
         }
+    }
+
+    /// Passes on a request for several ranges. If a content server sends the whole file instead, the cache supplies it.
+    async fn ranges(&self, mut parts: Parts) -> Answer {
+        let answer = match self.ask(&parts, whole("")).await {
+            Ok(answer) => answer,
+            Err(problem) => return problem,
+        };
+        let varies = joined(answer.headers(), header::VARY).to_ascii_lowercase();
+        if answer.status() != StatusCode::OK || !varies.contains(http::HEADER) {
+            return self.pass(
+                &parts,
+                answer,
+                "requests for multiple ranges are not cached",
+            );
+        }
+        drop(answer);
+        parts.headers.remove(header::RANGE);
+        parts.headers.remove(header::IF_RANGE);
+        Box::pin(self.shared(&parts)).await
     }
 
     fn pass(&self, parts: &Parts, answer: Response<Incoming>, reason: &str) -> Answer {

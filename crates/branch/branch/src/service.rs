@@ -250,6 +250,7 @@ impl Service {
             peers: shown.peers,
             problems: shown.problems,
             smb: shown.smb,
+            restricted: Vec::new(),
         };
         self.0.parts.content.status(&mut status);
         status.problems.extend(status.full());

@@ -54,6 +54,11 @@ pub trait Host {
         handle: Handle,
     ) -> Result<Opened<Self::File>, Status>;
 
+    /// Fails if the data of a file that was just opened cannot be read now. Not called for an open of only its metadata.
+    fn check_readable(&mut self, _file: &Self::File) -> Result<(), Status> {
+        Ok(())
+    }
+
     /// The current metadata of an open file or directory.
     fn metadata(&mut self, file: &Self::File) -> Result<Metadata, Status>;
 
@@ -157,6 +162,8 @@ pub struct Metadata {
     pub id: u64,
     /// Whether it is a directory.
     pub is_directory: bool,
+    /// Whether it has the hidden attribute.
+    pub is_hidden: bool,
     /// The size in bytes; ignored for a directory.
     pub size: u64,
     /// The creation time.

@@ -23,11 +23,13 @@ impl Metadata {
     fn attributes(&self) -> u32 {
         const DIRECTORY: u32 = 0x10;
         const ARCHIVE: u32 = 0x20;
-        if self.is_directory {
+        const HIDDEN: u32 = 2;
+        let kind = if self.is_directory {
             DIRECTORY
         } else {
             ARCHIVE
-        }
+        };
+        if self.is_hidden { kind | HIDDEN } else { kind }
     }
 
     fn end_of_file(&self) -> u64 {

@@ -1,4 +1,7 @@
-//! The byte-range locks of an open (3.3.5.14). Only shared locks exist, so none can conflict or wait.
+//! The byte-range locks of an open (3.3.5.14).
+//!
+//! SQLite, compound files and macOS take exclusive locks in order to read. No client can write, so a lock has nothing to
+//! exclude: locks never conflict or wait, and one reader cannot block another.
 
 use crate::limits;
 use crate::status::{Status, require};
@@ -28,13 +31,12 @@ impl Locks {
                     let held = self.0.iter().position(|held| *held == (offset, length));
                     self.0.swap_remove(held.ok_or(Status::RANGE_NOT_LOCKED)?);
                 }
-                (SHARED, false) => {
+                (SHARED | EXCLUSIVE, false) => {
                     offset
                         .checked_add(length.saturating_sub(1))
                         .ok_or(Status::INVALID_LOCK_RANGE)?;
                     added.push((offset, length));
                 }
-                (EXCLUSIVE, false) => return Err(Status::ACCESS_DENIED),
                 _ => return Err(Status::INVALID_PARAMETER),
             }
         }

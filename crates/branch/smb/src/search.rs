@@ -46,7 +46,10 @@ impl Search {
         Ok(Self {
             text,
             pattern,
-            directory: host.metadata(directory)?,
+            directory: Metadata {
+                is_hidden: false,
+                ..host.metadata(directory)?
+            },
             dots,
             entries,
             position: 0,

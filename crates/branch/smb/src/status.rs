@@ -30,6 +30,7 @@ impl Status {
     pub const BUFFER_TOO_SMALL: Self = Self(0xC000_0023);
     pub const OBJECT_NAME_INVALID: Self = Self(0xC000_0033);
     pub const OBJECT_NAME_NOT_FOUND: Self = Self(0xC000_0034);
+    pub const OBJECT_NAME_COLLISION: Self = Self(0xC000_0035);
     pub const OBJECT_PATH_NOT_FOUND: Self = Self(0xC000_003A);
     pub const OBJECT_PATH_SYNTAX_BAD: Self = Self(0xC000_003B);
     pub const SHARING_VIOLATION: Self = Self(0xC000_0043);

@@ -14,8 +14,8 @@ pub use branch_config::config::{
 };
 pub use branch_config::limits::{HOSTED_PORT, HOSTED_TLS_PORT, LATENCY_MS_MAX, SMB_PORT};
 pub use branch_config::status::{
-    Brought, CacheStatus, Fetched, Figures, HostedCacheStatus, Listens, Purpose, SegmentStatus,
-    SmbStatus, Status, Trouble,
+    Brought, CacheStatus, Fetched, Figures, HostedCacheStatus, Listens, Purpose, Restricted,
+    SegmentStatus, SmbStatus, Status, Trouble,
 };
 
 use crate::Secret;
@@ -49,6 +49,9 @@ pub struct NewContent {
     /// Ignore letter case and Unicode normalization in names, as a Windows server does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_case: bool,
+    /// Serve files that an ACL restricts to every reader of this content, instead of withholding them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_acls: bool,
     /// Allowed client networks. Default: all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]

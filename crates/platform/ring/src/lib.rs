@@ -88,7 +88,7 @@
 //!
 //! # Where the `unsafe` is
 //!
-//! In five places, each with its reasons: aligned memory ([`buffer`], [`chunk`]), the block device ioctls
+//! In six places, each with its reasons: file leases (`lease.rs`), aligned memory ([`buffer`], [`chunk`]), the block device ioctls
 //! (`driver/blocking.rs`), and what io_uring and asynchronous I/O are given pointers to (`driver/uring.rs`,
 //! `driver/aio.rs`, whose module comments state what lives how long).
 
@@ -99,6 +99,7 @@ mod driver;
 mod error;
 mod files;
 mod io;
+mod lease;
 pub mod limits;
 mod load;
 pub mod op;
@@ -113,6 +114,7 @@ pub use driver::DriverKind;
 pub use error::RingError;
 pub use files::{Doing, Files};
 pub use io::{Io, Run};
+pub use lease::has_writer;
 pub use load::DiskLoad;
 pub use op::{AllocateMode, Completion, Fd, Op, Outcome, Part, SendList, shutdown};
 pub use probe::{Probe, probe};

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::Server;
 use super::files::{Hashing, below, hashable};
-use super::hashes::Known;
+use super::hashes::{Key, Known};
 use super::hashing::HashError;
 use super::site::{Site, Source};
 use super::state::{Rest, State, at_rest};
@@ -44,6 +44,7 @@ pub(super) struct Failed {
 
 /// A file and its hashes.
 struct Hashed {
+    key: Key,
     file: Arc<File>,
     known: Arc<Known>,
     /// Those that it had before were of something else.
@@ -51,8 +52,9 @@ struct Hashed {
 }
 
 impl Hashed {
-    fn new(file: &Arc<File>, known: &Arc<Known>, before: Option<&Known>) -> Self {
+    fn new(key: Key, file: &Arc<File>, known: &Arc<Known>, before: Option<&Known>) -> Self {
         Self {
+            key,
             file: Arc::clone(file),
             known: Arc::clone(known),
             wrong: before.is_some_and(|before| before.wire != known.wire),
@@ -123,11 +125,14 @@ impl Server {
         let each = items
             .into_iter()
             .map(|item| self.publish_one(item, anew, &done));
-        let (mut failures, mut wrong) = (Vec::new(), Vec::new());
+        let (mut failures, mut wrong, mut keys) = (Vec::new(), Vec::new(), Vec::new());
         let work = stream::iter(each).buffer_unordered(at_once);
         let work = work.for_each(|made| {
             match made {
-                Ok(found) => wrong.extend(found),
+                Ok((stale, made)) => {
+                    wrong.extend(stale);
+                    keys.push(made);
+                }
                 Err(error) => failures.push(error),
             }
             std::future::ready(())
@@ -135,7 +140,14 @@ impl Server {
         reported(report, progress, work).await;
         report(progress());
         let many = failures.len();
+        let hashes = self.0.workshop.hashes();
+        keys.retain(|keys| !keys.iter().all(|key| hashes.is_stored(key)));
         match failures.into_iter().next() {
+            None if !keys.is_empty() => Err(Refused {
+                what: format!("cannot store the hashes of {} of {files} files in {}", keys.len(), hashes.directory().display()),
+                next_step: "check that the directory is writable and has free space, or enlarge the hash cache with `sanctum branch set --hash-size SIZE`".to_owned(),
+                source: None,
+            }),
             None => Ok((progress(), wrong)),
             Some(first) => Err(Refused {
                 what: format!("cannot hash {many} of {files} files"),
@@ -146,18 +158,20 @@ impl Server {
         }
     }
 
-    /// The file, where it had hashes of something else.
+    /// The file, where it had hashes of something else, and the keys of its hashes.
     async fn publish_one(
         &self,
         item: Item,
         anew: bool,
         done: &AtomicU64,
-    ) -> Result<Option<PathBuf>, Failed> {
-        let mut wrong = false;
+    ) -> Result<(Option<PathBuf>, Vec<Key>), Failed> {
+        let (mut wrong, mut keys) = (false, Vec::with_capacity(2));
         for version in [Version::V2, Version::V1] {
-            wrong |= self.hashed(&item, version, anew, done).await?.wrong;
+            let hashed = self.hashed(&item, version, anew, done).await?;
+            wrong |= hashed.wrong;
+            keys.push(hashed.key);
         }
-        Ok(wrong.then_some(item.path))
+        Ok((wrong.then_some(item.path), keys))
     }
 
     /// A file that is at rest, and its hashes. They are made where they are missing; the bytes that
@@ -196,13 +210,14 @@ impl Server {
             old: true,
             secrets: &secrets,
         };
-        let before = shared.workshop.find(hashing.key(version)).await;
+        let key = hashing.key(version);
+        let before = shared.workshop.find(key).await;
         match &before {
-            Some(known) if !anew => {
+            Some(known) if !anew && shared.workshop.hashes().is_stored(&key) => {
                 done.fetch_add(item.size, Ordering::Relaxed);
-                return Ok(Hashed::new(&file, known, None));
+                return Ok(Hashed::new(key, &file, known, None));
             }
-            Some(_) => shared.workshop.forget(hashing.key(version)).await,
+            Some(_) => shared.workshop.forget(key).await,
             None => {}
         }
         let making = hashing.begin(shared, version);
@@ -217,7 +232,7 @@ impl Server {
             done.fetch_add(now.saturating_sub(counted), Ordering::Relaxed);
             counted = counted.max(now);
             if let Some(outcome) = outcome {
-                let found = outcome.map(|known| Hashed::new(&file, &known, before.as_deref()));
+                let found = outcome.map(|known| Hashed::new(key, &file, &known, before.as_deref()));
                 return found.map_err(failed);
             }
         }
@@ -315,9 +330,19 @@ async fn gather(site: &Site, tree: &Tree, begin: PathBuf, items: &mut Vec<Item>)
         let state = tree.run(move |_| State::of(&file)).await?;
         return take(begin, state.size);
     }
-    let mut directories = vec![begin];
+    let (mut directories, mut unreadable) = (vec![begin], Vec::new());
     while let Some(directory) = directories.pop() {
-        for entry in tree.list(directory.clone()).await? {
+        let entries = match tree.list(directory.clone()).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && tree.place().await.is_ok() => {
+                continue;
+            }
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                unreadable.push(directory.join("."));
+                continue;
+            }
+            entries => entries?,
+        };
+        for entry in entries {
             let path = directory.join(&entry.name);
             match entry {
                 entry if entry.is_link => {}
@@ -326,5 +351,11 @@ async fn gather(site: &Site, tree: &Tree, begin: PathBuf, items: &mut Vec<Item>)
             }
         }
     }
+    // As an item, an unreadable directory is reported without stopping the other items.
+    items.extend(unreadable.into_iter().map(|path| Item {
+        tree: tree.clone(),
+        path,
+        size: 0,
+    }));
     Ok(())
 }

@@ -9,13 +9,17 @@ use headers::{
 };
 use hyper::{StatusCode, header};
 
+use crate::limits;
+
 /// Which bytes are asked for.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Part {
-    /// All. So are several ranges answered, as everybody has to understand.
+    /// All.
     Whole,
     /// One range.
     Range(Range<u64>),
+    /// Two or more ranges, together no longer than the content.
+    Several(Vec<Range<u64>>),
     /// A range that the content does not have.
     Outside,
 }
@@ -59,13 +63,32 @@ pub(crate) fn part(headers: &HeaderMap, etag: Option<&ETag>, length: u64) -> Par
             return Part::Whole;
         }
     }
-    let range = range.to_str().ok().and_then(|range| one(range, length));
+    let range = range.to_str().ok().and_then(|range| parse(range, length));
     range.unwrap_or(Part::Whole)
 }
 
-/// A single range; `None` for several, or what is none.
-fn one(range: &str, length: u64) -> Option<Part> {
-    let (unit, range) = range.split_once('=')?;
+/// Parses a `Range` header; `None` if it is invalid or excessive. Ranges outside the content are dropped.
+fn parse(header: &str, length: u64) -> Option<Part> {
+    let (unit, list) = header.split_once('=')?;
+    let items = list.split(',').filter(|item| !item.trim().is_empty());
+    let mut ranges: Vec<_> = items.map(|item| one(item, length)).collect::<Option<_>>()?;
+    if !unit.eq_ignore_ascii_case("bytes") || !(1..=limits::RANGES_MAX).contains(&ranges.len()) {
+        return None;
+    }
+    ranges.retain(|range| !range.is_empty());
+    // Overlapping ranges must not multiply the response.
+    ranges.iter().try_fold(length, |left, range| {
+        left.checked_sub(range.end - range.start)
+    })?;
+    Some(match ranges.as_slice() {
+        [] => Part::Outside,
+        [range] => Part::Range(range.clone()),
+        _ => Part::Several(ranges),
+    })
+}
+
+/// Parses one range. The result is empty if it lies outside the content.
+fn one(range: &str, length: u64) -> Option<Range<u64>> {
     let (first, last) = range.trim().split_once('-')?;
     let number = |digits: &str| {
         let plain = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
@@ -73,7 +96,6 @@ fn one(range: &str, length: u64) -> Option<Part> {
         plain.then(|| digits.parse().unwrap_or(u64::MAX))
     };
     let range = match (first, last) {
-        _ if !unit.eq_ignore_ascii_case("bytes") => return None,
         ("", last) => length.saturating_sub(number(last)?)..length,
         (first, "") => number(first)?..length,
         (first, last) => {
@@ -84,10 +106,7 @@ fn one(range: &str, length: u64) -> Option<Part> {
             first..last.saturating_add(1).min(length)
         }
     };
-    Some(match range.is_empty() {
-        true => Part::Outside,
-        false => Part::Range(range),
-    })
+    Some(range)
 }
 
 #[cfg(test)]
@@ -95,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn single_ranges_are_understood_and_all_else_means_everything() {
+    fn ranges_are_understood_and_all_else_means_everything() {
         let whole = Some(Part::Range(0..100));
         for (range, part) in [
             ("bytes=0-", whole.clone()),
@@ -109,14 +128,21 @@ mod tests {
             ("bytes=100-200", Some(Part::Outside)),
             ("bytes=-0", Some(Part::Outside)),
             ("bytes=2-1", None),
-            ("bytes=0-1,3-4", None),
+            ("bytes=3-4, ,0-1", Some(Part::Several(vec![3..5, 0..2]))),
+            ("bytes=0-1,200-", Some(Part::Range(0..2))),
+            ("bytes=100-,200-", Some(Part::Outside)),
+            ("bytes=0-,1-", None),
+            ("bytes=0-1,x", None),
+            ("bytes=", None),
             ("bytes=+1-4", None),
             ("bytes=-", None),
             ("bytes", None),
             ("lines=1-2", None),
         ] {
-            assert_eq!(one(range, 100), part, "{range}");
+            assert_eq!(parse(range, 100), part, "{range}");
         }
-        assert_eq!(one("bytes=0-", 0), Some(Part::Outside));
+        assert_eq!(parse("bytes=0-", 0), Some(Part::Outside));
+        let many = |count| parse(&format!("bytes={}", "0-0,".repeat(count)), 1 << 20);
+        assert!(many(limits::RANGES_MAX).is_some() && many(limits::RANGES_MAX + 1).is_none());
     }
 }

@@ -32,7 +32,7 @@ use super::sending::Sending;
 use super::site::Policy;
 use super::state::{Rest, State, at_rest};
 use super::tree::{Found, Tree};
-use super::{Shared, listing};
+use super::{Shared, listing, multipart, upload};
 use crate::limits;
 use crate::web::{Answer, Caller, text, whole};
 
@@ -99,6 +99,10 @@ pub(crate) async fn answer(
             Err(error) => return refused(&error),
         }
     }
+    being_modified()
+}
+
+fn being_modified() -> Answer {
     text(
         StatusCode::SERVICE_UNAVAILABLE,
         "the file is being modified; try again later",
@@ -144,8 +148,9 @@ pub(super) fn refused(error: &io::Error) -> Answer {
         // Links that lead out of the directory, or nowhere.
         Some(Errno::XDEV | Errno::LOOP) => {}
         None if error.kind() == io::ErrorKind::NotFound => {}
+        Some(Errno::AGAIN) => return being_modified(),
         Some(Errno::ACCESS | Errno::PERM) => {
-            let own = "permission denied: the file must be readable by the service and by users other than its owner";
+            let own = "permission denied: the file must be readable by the service and by users other than its owner, and no ACL may restrict it";
             return text(StatusCode::FORBIDDEN, own);
         }
         _ => {
@@ -201,6 +206,10 @@ impl Given<'_> {
     /// The answer; none where the file has changed meanwhile.
     async fn answer(&self, file: Arc<File>) -> io::Result<Option<Answer>> {
         let (state, rest) = at_rest(self.tree, &file, &self.shared.clock).await?;
+        let (opened, now) = (Arc::clone(&file), (self.shared.clock)());
+        self.tree
+            .run(move |_| upload::require_complete(&opened, now))
+            .await?;
         let etag = match rest {
             Rest::None => None,
             Rest::Old | Rest::Young => state.etag(),
@@ -216,7 +225,20 @@ impl Given<'_> {
         let decided = decided(&self.request.headers, seen.etag.as_ref(), seen.modified);
         let range = match decided {
             Some(status) => Err(status),
-            None => self.part(&mut head, &seen),
+            None => match self.part(&mut head, &seen) {
+                Part::Whole => Ok(0..seen.state.size),
+                Part::Range(range) => Ok(range),
+                Part::Outside => Err(StatusCode::RANGE_NOT_SATISFIABLE),
+                Part::Several(ranges) => {
+                    let sending = self.sending(&seen, &self.shared.secrets(), false);
+                    return Ok(Some(multipart::answer(
+                        head,
+                        self.kind.as_ref(),
+                        sending,
+                        ranges,
+                    )));
+                }
+            },
         };
         let range = match range {
             Ok(range) => range,
@@ -239,7 +261,7 @@ impl Given<'_> {
             Turn::Content(head) => head,
         };
         let missing = told.wish == Wish::MissingData;
-        let body = self.sending(&seen, &secrets, missing).body(range);
+        let body = Arc::new(self.sending(&seen, &secrets, missing)).body(range);
         Ok(Some(Answer::from_parts(head, body)))
     }
 
@@ -265,28 +287,27 @@ impl Given<'_> {
         head
     }
 
-    /// The bytes that are asked for; a status where there are none.
-    fn part(&self, head: &mut response::Parts, seen: &Seen) -> Result<Range<u64>, StatusCode> {
+    /// The bytes that are asked for. Sets the `Content-Range` of `head`.
+    fn part(&self, head: &mut response::Parts, seen: &Seen) -> Part {
         let size = seen.state.size;
         let part = match self.request.method == Method::GET {
             true => part(&self.request.headers, seen.etag.as_ref(), size),
             false => Part::Whole,
         };
-        match part {
-            Part::Whole => Ok(0..size),
+        match &part {
+            Part::Whole | Part::Several(_) => {}
             Part::Range(range) => {
                 head.status = StatusCode::PARTIAL_CONTENT;
                 if let Ok(told) = ContentRange::bytes(range.clone(), size) {
                     head.headers.typed_insert(told);
                 }
-                Ok(range)
             }
             Part::Outside => {
                 head.headers
                     .typed_insert(ContentRange::unsatisfied_bytes(size));
-                Err(StatusCode::RANGE_NOT_SATISFIABLE)
             }
         }
+        part
     }
 
     /// Puts hashes in place of the content, where the client takes them and they are there in time.
@@ -301,7 +322,7 @@ impl Given<'_> {
         let Wish::Information { version, .. } = told.wish else {
             return Turn::Content(head);
         };
-        // Several ranges are answered with everything, which is more than was asked for.
+        // Content information describes one range, so a request for several gets none.
         let several = joined(&self.request.headers, "range").contains(',');
         let hashable = self.hashed && seen.etag.is_some() && hashable(seen.state.size);
         if several || !hashable {
@@ -328,7 +349,7 @@ impl Given<'_> {
                 let content = |blocks| {
                     let mut sending = self.sending(seen, secrets, true);
                     sending.proof = Some(Arc::clone(&known)).into();
-                    Some(sending.body(blocks))
+                    Some(Arc::new(sending).body(blocks))
                 };
                 let part = Some(range.clone());
                 match told.in_place(head, &known, part, &self.shared.tally) {

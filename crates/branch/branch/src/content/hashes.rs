@@ -261,6 +261,11 @@ impl Hashes {
         kept.recent.get(key).cloned()
     }
 
+    /// Whether these hashes are in the hash cache's directory. Answers at once.
+    pub(crate) fn is_stored(&self, key: &Key) -> bool {
+        self.0.state.lock().files.contains(key)
+    }
+
     /// The hashes of a content, where there are some.
     pub(crate) fn find(&self, key: &Key) -> Option<Arc<Known>> {
         if let Some(known) = self.at_hand(key) {

@@ -25,7 +25,7 @@ use super::files::{not_guessed, refused};
 use super::negotiation::joined;
 use super::state::last_modified;
 use super::tally::Tally;
-use super::tree::{Entry, Tree};
+use super::tree::{Entry, Tree, is_hidden};
 use crate::limits;
 use crate::web::{Answer, text, whole};
 
@@ -105,7 +105,8 @@ impl Wanted {
     async fn make(self, tree: &Tree, tally: &Tally) -> Outcome {
         let _place = tree.listings().places.acquire().await;
         let began = Instant::now();
-        let entries = tree.list(self.path).await?;
+        let mut entries = tree.list(self.path).await?;
+        entries.retain(|entry| !is_hidden(&entry.name));
         let made = boxed::spawn_blocking(move || {
             let body = match self.for_programs {
                 true => json(&entries),

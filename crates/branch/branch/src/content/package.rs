@@ -277,6 +277,8 @@ enum PackageError {
     Damaged(String),
     #[error("the package is truncated")]
     Truncated,
+    #[error("the cache is too small for the package, and has already dropped some of its blocks")]
+    Evicted,
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -311,7 +313,7 @@ pub(crate) async fn import_package(
             from.display()
         ),
         next_step: match error {
-            PackageError::Store(_) => "check the cache's disk, or enlarge the cache with `sanctum branch set --cache-size SIZE`, then import again".to_owned(),
+            PackageError::Store(_) | PackageError::Evicted => "check the cache's disk, or enlarge the cache with `sanctum branch set --cache-size SIZE`, then import again".to_owned(),
             _ => "check that the service can read the file, or copy it again from the content server; imported blocks \
              stay in the cache".to_owned(),
         },
@@ -327,7 +329,7 @@ fn take(store: &Store, from: &Path, taken: &AtomicU64, told: &Told) -> Result<()
     if first != Some(true) {
         return Err(PackageError::Other);
     }
-    let mut whole = false;
+    let (mut whole, mut segments) = (false, Vec::new());
     for entry in entries {
         let mut entry = entry?;
         let name = entry.path()?.to_string_lossy().into_owned();
@@ -353,11 +355,15 @@ fn take(store: &Store, from: &Path, taken: &AtomicU64, told: &Told) -> Result<()
             data: hyper::body::Bytes::from(data).slice(VECTOR_BYTES..),
         };
         store.put(&id, &shape, index, &sealed)?;
+        if index == 0 && segments.len() < limits::PACKAGED_REMEMBERED {
+            segments.push(id);
+        }
         taken.fetch_add(1, Ordering::Relaxed);
         told.more(size as u64)?;
     }
     store.sync()?;
     match whole {
+        true if !segments.iter().all(|id| store.has(id, 0)) => Err(PackageError::Evicted),
         true => Ok(()),
         false => Err(PackageError::Truncated),
     }

@@ -428,12 +428,12 @@ impl Asked<'_> {
         let tag = resource.tag()?;
         let etag = resource.headers.typed_get::<ETag>();
         let range = match part(headers, etag.as_ref(), resource.length()) {
-            Part::Whole if joined(headers, "range").contains(',') => return None,
+            _ if joined(headers, "range").contains(',') => return None,
             Part::Whole => None,
             Part::Range(range) if range.end - range.start >= limits::CONTENT_BYTES_MIN => {
                 Some(range)
             }
-            Part::Range(_) | Part::Outside => return None,
+            Part::Range(_) | Part::Several(_) | Part::Outside => return None,
         };
         let key = resource.key(&place, &self.shared.secrets(), version);
         let known = self.shared.workshop.find(key).await?;

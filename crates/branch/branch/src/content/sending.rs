@@ -38,10 +38,9 @@ pub(crate) struct Sending {
 
 impl Sending {
     /// These bytes of it.
-    pub(crate) fn body(self, range: Range<u64>) -> Body {
-        let sending = Arc::new(self);
+    pub(crate) fn body(self: Arc<Self>, range: Range<u64>) -> Body {
         pieces(stream::try_unfold(range, move |range| {
-            let sending = Arc::clone(&sending);
+            let sending = Arc::clone(&self);
             async move {
                 if range.is_empty() {
                     return Ok(None);

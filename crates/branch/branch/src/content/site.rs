@@ -16,6 +16,7 @@ use peerdist::{Algorithm, Digest};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use wildmatch::WildMatch;
 
+use super::acl::Acls;
 use super::proxied::Remote;
 use super::tree::Tree;
 use crate::config::{Content, Hashed};
@@ -99,8 +100,14 @@ impl Site {
                 next_step: next_step.to_owned(),
             });
         };
+        // A share has no guests, so its content is never anonymous.
+        let authenticated = !content.accounts.is_empty() || content.share.is_some();
+        let acls = Acls {
+            ignored: content.ignore_acls,
+            authenticated,
+        };
         let source = match (&content.directory, &content.origin) {
-            (Some(directory), None) => Source::Directory(Tree::new(directory)),
+            (Some(directory), None) => Source::Directory(Tree::new(directory).with_acls(acls)),
             (None, Some(origin)) => match origin.parse::<Uri>() {
                 Ok(uri) if uri.scheme().is_some() && uri.query().is_none() => {
                     let here = content.path.trim_end_matches('/');
@@ -143,8 +150,7 @@ impl Site {
                     .collect(),
             },
             networks: content.networks.clone(),
-            // A share has no guests, so its content is never anonymous.
-            accounts: (!content.accounts.is_empty() || content.share.is_some()).then_some(accounts),
+            accounts: authenticated.then_some(accounts),
             encrypt: content.share.as_ref().is_some_and(|share| share.encrypt),
         })
     }

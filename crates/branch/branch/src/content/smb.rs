@@ -27,6 +27,7 @@ use rustix::process::{Resource, getrlimit};
 
 use self::admission::Connections;
 use self::catalog::Catalog;
+pub(super) use self::disk::Disk;
 use self::hashes::HeldHashes;
 use self::logon::Logons;
 use self::names::Names;
@@ -124,7 +125,7 @@ impl Shares {
 
 impl Server {
     /// Starts a check of each share's directory. The status shows the results.
-    pub(crate) fn probe_shares(&self) {
+    pub(super) fn probe_shares(&self) {
         for share in self.0.smb.catalog().shares() {
             share.disk.probe(share.tree.root());
         }

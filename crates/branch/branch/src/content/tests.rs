@@ -1,5 +1,6 @@
 //! The running server, asked over HTTP.
 
+mod acls;
 mod ahead;
 mod changes;
 mod guard;
@@ -126,6 +127,7 @@ pub(super) fn everything(directory: &Path) -> Content {
         hashes: crate::config::Hashed::All,
         tagged: Vec::new(),
         ignore_case: false,
+        ignore_acls: false,
         share: None,
         networks: Vec::new(),
         accounts: Vec::new(),

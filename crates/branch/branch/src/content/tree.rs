@@ -3,6 +3,7 @@
 //! Everything here waits for the disk, on threads of which each directory has a number of its own: one whose disk does
 //! not answer keeps no other waiting.
 
+use std::cell::RefCell;
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
 use std::io;
@@ -20,6 +21,7 @@ use rustix::io::Errno;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::acl::{Acls, Object};
 use super::listing::Listings;
 use crate::limits;
 
@@ -27,6 +29,7 @@ use crate::limits;
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     root: Arc<Path>,
+    pub(super) acls: Acls,
     places: Arc<Semaphore>,
     hashed: Arc<Semaphore>,
     listings: Arc<Listings>,
@@ -59,12 +62,17 @@ impl Tree {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
             root: root.into(),
+            acls: Acls::default(),
             places: Arc::new(Semaphore::new(limits::DISK_PLACES)),
             // As many read while others compute.
             hashed: Arc::new(Semaphore::new(cores * 2)),
             listings: Arc::default(),
             guarded: Arc::default(),
         }
+    }
+
+    pub(super) fn with_acls(self, acls: Acls) -> Self {
+        Self { acls, ..self }
     }
 
     /// Leaves to other contents what lies in these directories, as they are called without links.
@@ -137,23 +145,33 @@ impl Tree {
     /// Opens the directory for blocking calls.
     pub(crate) fn enter(&self) -> io::Result<Root> {
         let fd = opened(&self.root)?;
-        let mut guarded = Vec::new();
-        if !self.guarded.read().is_empty() {
-            // A directory that is published from inside a guarded one stays published.
-            let own = place_of(&fd)?;
-            let is_below = |other: &&PathBuf| other.starts_with(&own) && **other != own;
-            guarded.extend(self.guarded.read().iter().filter(is_below).cloned());
-        }
-        Ok(Root { fd, guarded })
+        let place = place_of(&fd)?;
+        // A directory that is published from inside a guarded one stays published.
+        let is_below = |other: &&PathBuf| other.starts_with(&place) && **other != place;
+        let guarded = self
+            .guarded
+            .read()
+            .iter()
+            .filter(is_below)
+            .cloned()
+            .collect();
+        Ok(Root {
+            fd,
+            place,
+            guarded,
+            acls: self.acls,
+            checked: RefCell::default(),
+        })
     }
 
     /// Returns the path as it is spelled on disk, ignoring letter case and Unicode normal form. An exact match has priority.
     pub(crate) async fn spelling(&self, path: PathBuf) -> io::Result<PathBuf> {
-        self.run(move |root| {
-            let root = opened(root)?;
+        let tree = self.clone();
+        self.run(move |_| {
+            let root = tree.enter()?;
             let mut found = PathBuf::new();
             for name in &path {
-                match beneath(&root, &found.join(name), OFlags::PATH) {
+                match beneath(&root.fd, &found.join(name), OFlags::PATH) {
                     Err(Errno::NOENT) => found.push(similar(&root, &found, name)?),
                     _ => found.push(name),
                 }
@@ -163,8 +181,7 @@ impl Tree {
         .await
     }
 
-    /// What is in a directory, by name, but for what begins with a dot: that is there for who knows of it. What cannot be
-    /// had here is not there at all: links that lead out, and what is neither file nor directory.
+    /// What is in a directory, sorted by name, without the entries that are not published.
     pub(crate) async fn list(&self, path: PathBuf) -> io::Result<Vec<Entry>> {
         let tree = self.clone();
         self.run(move |_| list(&tree.enter()?, &path)).await
@@ -177,19 +194,93 @@ pub(crate) struct Root {
     fd: OwnedFd,
     /// Subdirectories that belong to other contents with restricted access.
     guarded: Vec<PathBuf>,
+    /// The absolute path, without links.
+    pub(super) place: PathBuf,
+    acls: Acls,
+    /// The last directory that passed [`Self::check_directories`]. A `Root` lasts for one request.
+    checked: RefCell<PathBuf>,
 }
 
 impl Root {
     /// Opens a published file or directory for reading.
     pub(crate) fn open(&self, path: &Path) -> io::Result<(File, Metadata)> {
-        let how = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
-        let file = File::from(beneath(&self.fd, path, how)?);
-        self.admit(&file).map(|metadata| (file, metadata))
+        self.reach(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY)
     }
 
     /// The metadata of a published file or directory.
     pub(crate) fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.admit(&beneath(&self.fd, path, OFlags::PATH)?.into())
+        Ok(self.reach(path, OFlags::PATH)?.1)
+    }
+
+    fn reach(&self, path: &Path, how: OFlags) -> io::Result<(File, Metadata)> {
+        let (fd, place) = match strictly_beneath(&self.fd, path, how, ResolveFlags::NO_SYMLINKS) {
+            Ok(fd) => (fd, self.place.join(path)),
+            Err(_) => {
+                self.check_route(path)?;
+                let fd = beneath(&self.fd, path, how)?;
+                let place = place_of(&fd)?;
+                (fd, place)
+            }
+        };
+        let file = File::from(fd);
+        let found = self.admit(&file)?;
+        self.check_acls(&file, &place, found.is_dir())?;
+        Ok((file, found))
+    }
+
+    /// Checks the directories that `path` names. A restricted directory reveals neither its links nor which names exist.
+    fn check_route(&self, path: &Path) -> io::Result<()> {
+        let mut route = PathBuf::new();
+        for name in path {
+            let Ok(directory) = beneath(&self.fd, &route, OFlags::PATH | OFlags::DIRECTORY) else {
+                break;
+            };
+            self.check_directories(&place_of(&directory)?)?;
+            route.push(name);
+        }
+        Ok(())
+    }
+
+    /// Fails if the directory at the absolute path `place`, or a directory above it, is restricted.
+    fn check_directories(&self, place: &Path) -> io::Result<()> {
+        let mut checked = self.checked.borrow_mut();
+        let is_due = |directory: &&Path| !self.acls.ignored && !checked.starts_with(directory);
+        for directory in place.ancestors().take_while(is_due) {
+            let is_inside = directory.starts_with(&self.place);
+            let object = if is_inside {
+                Object::Directory
+            } else {
+                Object::Ancestor
+            };
+            let is_owner_only =
+                is_inside && directory != self.place && directory.metadata()?.mode() & 0o011 == 0;
+            if is_owner_only || self.acls.restrict(directory, object)? {
+                return Err(Errno::ACCESS.into());
+            }
+        }
+        place.clone_into(&mut checked);
+        Ok(())
+    }
+
+    fn check_acls(&self, file: &File, place: &Path, is_directory: bool) -> io::Result<()> {
+        if is_directory {
+            return self.check_directories(place);
+        }
+        // By descriptor, because another file may have taken the name.
+        if !self.acls.ignored && self.acls.restrict(&link_to(file), Object::File)? {
+            return Err(Errno::ACCESS.into());
+        }
+        self.check_directories(place.parent().unwrap_or(place))
+    }
+
+    /// Fails if an ACL has come to restrict a file that is already open.
+    pub(crate) fn recheck_acls(&self, file: &File) -> io::Result<()> {
+        self.check_acls(file, &place_of(file)?, false)
+    }
+
+    /// Whether the absolute path `place` belongs to another content with restricted access.
+    pub(super) fn is_guarded(&self, place: &Path) -> bool {
+        self.guarded.iter().any(|other| place.starts_with(other))
     }
 
     /// Like [`Self::metadata`], with `None` if the path is missing or not published.
@@ -204,13 +295,10 @@ impl Root {
             })
     }
 
-    /// Checks that a file that was opened below this directory is published.
+    /// Checks that a file that was opened below this directory is published, apart from its ACLs.
     pub(crate) fn admit(&self, file: &File) -> io::Result<Metadata> {
-        if !self.guarded.is_empty() {
-            let place = place_of(file)?;
-            if self.guarded.iter().any(|other| place.starts_with(other)) {
-                return Err(Errno::ACCESS.into());
-            }
+        if !self.guarded.is_empty() && self.is_guarded(&place_of(file)?) {
+            return Err(Errno::ACCESS.into());
         }
         match file.metadata()? {
             found if found.is_dir() => Ok(found),
@@ -226,7 +314,8 @@ impl Root {
         path: &Path,
         convert: impl Fn(OsString, FileType, &Metadata) -> T,
     ) -> io::Result<Vec<T>> {
-        let directory = beneath(&self.fd, path, OFlags::RDONLY | OFlags::DIRECTORY)?;
+        // Resolving `.` needs search permission. Without it, the directory would seem empty.
+        let (directory, _) = self.open(&path.join("."))?;
         let mut entries = Vec::new();
         for entry in Dir::new(directory)? {
             let entry = entry?;
@@ -246,8 +335,13 @@ impl Root {
     }
 }
 
-/// Whether listings omit this name.
+/// Whether all listings omit this name.
 pub(crate) fn is_unlisted(name: &OsStr) -> bool {
+    name == "." || name == ".."
+}
+
+/// Whether a name starts with a dot. SMB marks such entries as hidden, and HTTP listings omit them.
+pub(crate) fn is_hidden(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(b".")
 }
 
@@ -259,9 +353,9 @@ pub(crate) fn folded(name: &str) -> String {
 }
 
 /// Finds the entry that differs from `name` only in letter case or normal form: of several, the first in byte order.
-fn similar(root: &OwnedFd, directory: &Path, name: &OsStr) -> io::Result<String> {
+fn similar(root: &Root, directory: &Path, name: &OsStr) -> io::Result<String> {
+    let (directory, _) = root.open(directory)?;
     let wanted = folded(name.to_str().ok_or(Errno::NOENT)?);
-    let directory = beneath(root, directory, OFlags::RDONLY | OFlags::DIRECTORY)?;
     let mut matches = Vec::new();
     for entry in Dir::read_from(&directory)?.take(limits::LISTED_MAX) {
         if let Ok(name) = entry?.file_name().to_str()
@@ -309,11 +403,10 @@ fn opened(root: &Path) -> io::Result<OwnedFd> {
 
 /// Opens something below a directory, wherever links on the way lead, unless that is outside.
 fn beneath(root: &OwnedFd, path: &Path, how: OFlags) -> rustix::io::Result<OwnedFd> {
-    match strictly_beneath(root, path, how) {
+    let open = |path: &Path| strictly_beneath(root, path, how, ResolveFlags::NO_MAGICLINKS);
+    match open(path) {
         // The kernel refuses every absolute link, also one whose target is inside.
-        Err(Errno::XDEV) => {
-            strictly_beneath(root, &without_links(root, path).ok_or(Errno::XDEV)?, how)
-        }
+        Err(Errno::XDEV) => open(&without_links(root, path).ok_or(Errno::XDEV)?),
         opened => opened,
     }
 }
@@ -325,12 +418,17 @@ fn without_links(root: &OwnedFd, path: &Path) -> Option<PathBuf> {
     Some(target.strip_prefix(root).ok()?.to_owned())
 }
 
-fn strictly_beneath(root: &OwnedFd, path: &Path, how: OFlags) -> rustix::io::Result<OwnedFd> {
+fn strictly_beneath(
+    root: &OwnedFd,
+    path: &Path,
+    how: OFlags,
+    links: ResolveFlags,
+) -> rustix::io::Result<OwnedFd> {
     let path = match path.as_os_str().is_empty() {
         true => Path::new("."),
         false => path,
     };
-    let within = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    let within = ResolveFlags::BENEATH | links;
     for _ in 0..limits::LOOKS {
         match openat2(root, path, how | OFlags::CLOEXEC, Mode::empty(), within) {
             // Something was renamed meanwhile, and the kernel cannot tell where the path leads.

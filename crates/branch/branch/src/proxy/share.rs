@@ -128,7 +128,7 @@ async fn file(
     let etag: Option<ETag> = answer.headers().typed_get();
     let rest = match conditions::part(&parts.headers, etag.as_ref(), size) {
         Part::Outside => return Ok(text(StatusCode::RANGE_NOT_SATISFIABLE, "")),
-        Part::Whole => 0..size,
+        Part::Whole | Part::Several(_) => 0..size,
         Part::Range(range) => {
             *answer.status_mut() = StatusCode::PARTIAL_CONTENT;
             if let Ok(sent) = ContentRange::bytes(range.clone(), size) {

@@ -76,6 +76,7 @@ impl Inner {
         self.settle_branch(&config, &mut running, &mut problems);
         let wanted = wanted(&config);
         running.end(|known| !wanted.contains(known)).await;
+        self.parts.content.probe();
         self.settle_smb(&config, &mut running, &mut problems).await;
         match config.hosted.listen.is_empty() && config.hosted.listen_tls.is_empty() {
             true => running.hosted = None,
@@ -123,7 +124,6 @@ impl Inner {
         running: &mut Running,
         problems: &mut Vec<Trouble>,
     ) {
-        self.parts.content.probe_shares();
         let wanted = &config.smb.listen;
         let ended = running
             .smb

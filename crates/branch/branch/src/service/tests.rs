@@ -65,6 +65,7 @@ fn content(path: &str) -> Content {
         hashes: Hashed::All,
         tagged: Vec::new(),
         ignore_case: false,
+        ignore_acls: false,
         share: None,
         networks: Vec::new(),
         accounts: Vec::new(),

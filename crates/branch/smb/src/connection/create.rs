@@ -15,7 +15,9 @@ const OPLOCK_NONE: u8 = 0;
 const OPLOCK_LEASE: u8 = 0xFF;
 const IMPERSONATION_MAX: u32 = 3;
 const FILE_OPEN: u32 = 1;
+const FILE_CREATE: u32 = 2;
 const FILE_OPEN_IF: u32 = 3;
+const FILE_OVERWRITE: u32 = 4;
 const DISPOSITION_MAX: u32 = 5;
 const FILE_OPENED: u32 = 1;
 
@@ -87,25 +89,33 @@ impl Create {
         self.options & option != 0
     }
 
+    /// Returns the open and its rights. The name is looked up first, because programs treat a missing file differently
+    /// from a denied one.
     fn open<H: Host>(
         &self,
         host: &mut H,
         tree: &H::Tree,
         handle: Handle,
-    ) -> Result<Opened<H::File>, Status> {
-        let only_opens = matches!(self.disposition, FILE_OPEN | FILE_OPEN_IF);
-        require(
-            only_opens && !self.has(DELETE_ON_CLOSE),
-            Status::ACCESS_DENIED,
-        )?;
-        let refuse_creation = |status| match (status, self.disposition) {
-            (Status::OBJECT_NAME_NOT_FOUND, FILE_OPEN_IF) => Status::ACCESS_DENIED,
+    ) -> Result<(Opened<H::File>, u32), Status> {
+        let creates = !matches!(self.disposition, FILE_OPEN | FILE_OVERWRITE);
+        let refuse_creation = |status| match status {
+            Status::OBJECT_NAME_NOT_FOUND if creates => Status::ACCESS_DENIED,
             _ => status,
         };
         let path = name::parse(&self.name).map_err(refuse_creation)?;
         let opened = host
             .open(tree, &path.text, handle)
             .map_err(refuse_creation)?;
+        require(
+            self.disposition != FILE_CREATE,
+            Status::OBJECT_NAME_COLLISION,
+        )?;
+        let only_opens = matches!(self.disposition, FILE_OPEN | FILE_OPEN_IF);
+        require(
+            only_opens && !self.has(DELETE_ON_CLOSE),
+            Status::ACCESS_DENIED,
+        )?;
+        let access = access::grant(self.access)?;
         let is_directory = opened.metadata.is_directory;
         let (conflicting, error) = match is_directory {
             true => (NON_DIRECTORY_FILE, Status::FILE_IS_A_DIRECTORY),
@@ -115,7 +125,10 @@ impl Create {
             !self.has(conflicting) && path.is_directory != Some(!is_directory),
             error,
         )?;
-        Ok(opened)
+        if access & (access::READ_DATA | access::EXECUTE) != 0 {
+            host.check_readable(&opened.file)?;
+        }
+        Ok((opened, access))
     }
 }
 
@@ -166,8 +179,7 @@ impl<H: Host> Connection<H> {
         let (tree, handle) = (request.tree(&self.trees)?, self.opens.next_handle());
         let mut response = Response::default();
         let (access, path, object) = if let Some(disk) = &tree.disk {
-            let access = access::grant(create.access)?;
-            let mut opened = create.open(&mut self.host, disk, handle)?;
+            let (mut opened, access) = create.open(&mut self.host, disk, handle)?;
             let id = opened.metadata.id;
             response.metadata = opened.metadata;
             if create.wants_maximal_access {

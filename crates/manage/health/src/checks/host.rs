@@ -120,7 +120,11 @@ pub(crate) fn branch_cache(status: &api::branch::Status, findings: &mut Findings
         .iter()
         .filter(|problem| Some(*problem) != full.as_ref())
     {
-        let check = HealthCheck::new(Warning, "branch-cache", &problem.what, problem.what.clone());
+        // A changing count must not make a new check.
+        let mut counts = status.restricted.iter();
+        let counted = counts.find(|count| count.summary() == problem.what);
+        let subject = counted.map_or(&problem.what, |count| &count.path);
+        let check = HealthCheck::new(Warning, "branch-cache", subject, problem.what.clone());
         findings
             .checks
             .push(check.cause(&problem.cause).remedy(&problem.next_step));

@@ -145,6 +145,7 @@ directory = "/srv/images"
 hashes = "all"
 tagged = ["*.iso"]
 ignore_case = false
+ignore_acls = true
 networks = ["10.0.0.0/8"]
 [[branch.content.account]]
 user = "anna"

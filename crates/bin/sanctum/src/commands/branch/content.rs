@@ -34,7 +34,7 @@ pub(crate) enum Command {
         sanctum branch content add /srv/updates --path /updates --tag '*.iso' --network 10.0.0.0/8\n  \
         sanctum branch content add /srv/software --share software --smb-at 10.0.0.5 --user reader")]
     Add(Box<Serve>),
-    /// Change the accounts, networks or SMB share of published content
+    /// Change the accounts, networks, ACL handling or SMB share of published content
     #[command(after_help = "Examples:\n  \
         sanctum branch content set /images --share images --smb-at 10.0.0.5 --user reader\n  \
         sanctum branch content set software --group S-1-5-21-1-2-3-1104 --remove-user reader\n  \
@@ -114,6 +114,9 @@ pub(crate) struct Serve {
     /// Ignore letter case and Unicode normalization in file names, as a Windows server does
     #[arg(long)]
     ignore_case: bool,
+    /// Serve files that an ACL restricts to every reader of this content (default: withhold them)
+    #[arg(long)]
+    ignore_acls: bool,
     /// Allow clients only from this network, such as 10.0.0.0/8; repeatable (default: all networks)
     #[arg(long = "network", value_name = "NETWORK", value_parser = user_text::address::network)]
     networks: Vec<IpNet>,
@@ -232,7 +235,7 @@ impl Serve {
         }
         let applied = context.client.add_branch_content(&new).await?;
         let sentence = format!("published {} at {}", self.source, new.path);
-        context.output.done(&applied, &sentence)
+        smb_server::report(context, &applied, sentence).await
     }
 
     fn content(&self, accounts: Vec<NewVisitor>) -> Result<NewContent, Failure> {
@@ -263,6 +266,7 @@ impl Serve {
             hashes,
             tagged: self.tags.clone(),
             ignore_case: self.ignore_case,
+            ignore_acls: self.ignore_acls,
             networks: self.networks.clone(),
             accounts,
             listen: self.listen.clone(),
@@ -290,6 +294,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
         .smb
         .hash_publication;
     let has_shares = contents.iter().any(|content| content.share.is_some());
+    let ignores_acls = contents.iter().any(|content| content.ignore_acls);
     let rows = contents.iter().map(|content| {
         let hashes = match content.hashes {
             Hashed::All => "all".to_owned(),
@@ -324,12 +329,16 @@ async fn list(context: &Context) -> Result<(), Failure> {
             );
             row.extend([share.name, options.join(", "), share.groups.join(", ")]);
         }
+        if ignores_acls {
+            row.push(if content.ignore_acls { "ignored" } else { "" }.to_owned());
+        }
         row
     });
     let mut header = vec!["path", "source", "hashes", "networks", "users"];
     if has_shares {
         header.extend(["share", "smb", "groups"]);
     }
+    header.extend(ignores_acls.then_some("acls"));
     context.output.list(&contents, &header, rows.collect())
 }
 

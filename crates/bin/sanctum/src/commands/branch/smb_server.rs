@@ -113,7 +113,11 @@ pub(super) async fn report(
     mut text: String,
 ) -> Result<(), Failure> {
     // The change is already made, so a failed status request must not fail the command.
-    for problem in context.client.branch().await.unwrap_or_default().problems {
+    let status = context.client.branch().await.unwrap_or_default();
+    for note in super::status::acl_notes(&status) {
+        text += &format!("\nnote: {note}");
+    }
+    for problem in status.problems {
         text += &format!(
             "\nwarning: {}: {}; {}",
             problem.what, problem.cause, problem.next_step

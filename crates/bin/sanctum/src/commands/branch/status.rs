@@ -173,6 +173,7 @@ fn attention(status: &Status, contents: &[Content]) -> Vec<String> {
     let mut lines: Vec<String> = problems
         .map(|problem| format!("{}: {}; {}", problem.what, problem.cause, problem.next_step))
         .collect();
+    lines.extend(acl_notes(status));
     let has_cache = status
         .listening
         .iter()
@@ -187,6 +188,14 @@ fn attention(status: &Status, contents: &[Content]) -> Vec<String> {
         );
     }
     lines
+}
+
+/// The counts of restricted files that are not among the problems.
+pub(super) fn acl_notes(status: &Status) -> impl Iterator<Item = String> {
+    let counts = status.restricted.iter();
+    counts
+        .filter(|count| count.trouble().is_none())
+        .map(api::branch::Restricted::summary)
 }
 
 #[cfg(test)]
@@ -290,6 +299,7 @@ mod tests {
             hashes: api::branch::Hashed::All,
             tagged: Vec::new(),
             ignore_case: false,
+            ignore_acls: false,
             networks: Vec::new(),
             accounts: Vec::new(),
             share: None,

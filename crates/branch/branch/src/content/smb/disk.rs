@@ -14,7 +14,7 @@ use super::watcher::{Listener, Subscription, Watcher};
 use crate::status::Trouble;
 
 #[derive(Default)]
-pub(super) struct Disk {
+pub(crate) struct Disk {
     calls: Mutex<Calls>,
     returned: Condvar,
     watcher: Mutex<Weak<Watcher>>,
@@ -85,7 +85,7 @@ impl Disk {
     }
 
     /// Checks in the background that `directory` can be read, unless the previous check is still running.
-    pub(super) fn probe(self: &Arc<Self>, directory: &Path) {
+    pub(crate) fn probe(self: &Arc<Self>, directory: &Path) {
         let mut probe = self.probe.lock();
         if probe.running_since.is_some() {
             return;
@@ -104,7 +104,7 @@ impl Disk {
         probe.running_since = started.is_ok().then(Instant::now);
     }
 
-    fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         let probe = self.probe.lock();
         let is_late = |since: Instant| since.elapsed() > limits::DISK_QUEUE_TIMEOUT;
         match self.calls.lock().hung || probe.running_since.is_some_and(is_late) {

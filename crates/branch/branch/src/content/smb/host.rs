@@ -1,6 +1,6 @@
 //! Serves the engine's calls for one connection.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,17 +11,20 @@ use std::sync::Arc;
 use rustix::io::Errno;
 use smb::{Caching, Entry, Event, FileTime, Handle, Metadata, Opened, Status, Step, Volume};
 use smb_auth::Acceptor;
+use tokio::time::Instant;
 
 use super::admission::Client;
 use super::catalog::Share;
 use super::file::OpenFile;
 use super::hashes::{Subject, Transfer};
 use super::lease::FileWatch;
+use super::limits;
 use super::logon::{User, file_time, now};
 use super::names::{is_missing, wire_name, wire_path};
 use super::notify::{DirectoryWatch, Scope};
 use super::quota::Permit;
-use crate::content::Shared;
+use crate::content::tree::is_hidden;
+use crate::content::{Shared, upload};
 
 /// The length of a NetBIOS name.
 const NAME_LENGTH: usize = 15;
@@ -45,6 +48,8 @@ pub(super) struct Connected {
 pub(super) struct Open {
     /// The revision of the share under which the open was last checked.
     share: RefCell<Arc<Share>>,
+    /// When the file's ACLs were last checked; `None` forces a check.
+    acls_checked: Cell<Option<Instant>>,
     device: u64,
     handle: Handle,
     path: PathBuf,
@@ -128,7 +133,7 @@ impl<'a> Host<'a> {
         const OTHER_CONTENT: &str =
             "it belongs to another share or restricted content, and is readable only there";
         const PERMISSIONS: &str = "it must be readable by the service and by users other than its owner, \
-            and must not lead into another share or restricted content";
+            must not be restricted by an ACL, and must not lead into another share or restricted content";
         let status = match Errno::from_io_error(error) {
             // Includes links that lead out of the share or nowhere, and sockets.
             Some(Errno::NOENT | Errno::NAMETOOLONG | Errno::XDEV | Errno::LOOP | Errno::NXIO) => {
@@ -138,7 +143,7 @@ impl<'a> Host<'a> {
             Some(Errno::STALE) => return Status::FILE_INVALID,
             Some(Errno::ACCESS | Errno::PERM) => Status::ACCESS_DENIED,
             Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Status::INSUFFICIENT_RESOURCES,
-            // Another program, such as Samba, holds a kernel lease on the file.
+            // Another program, such as Samba, is uploading the file or holds a kernel lease on it.
             Some(Errno::AGAIN) => Status::SHARING_VIOLATION,
             _ if error.kind() == io::ErrorKind::TimedOut => Status::IO_TIMEOUT,
             _ => Status::UNEXPECTED_IO_ERROR,
@@ -146,6 +151,7 @@ impl<'a> Host<'a> {
         let cause = match status {
             Status::ACCESS_DENIED if share.tree.is_in_other_content(path) => OTHER_CONTENT,
             Status::ACCESS_DENIED => PERMISSIONS,
+            Status::SHARING_VIOLATION => "another program is writing to it",
             _ => &error.to_string(),
         };
         let (path, name) = (share.tree.root().join(path), &share.name);
@@ -153,7 +159,7 @@ impl<'a> Host<'a> {
         status
     }
 
-    /// Like [`Self::on_disk`]. After a change of the settings, it first checks that an open file is still published.
+    /// Like [`Self::on_disk`]. It first checks that an open file is still published.
     fn on_open<T>(
         &self,
         open: &Open,
@@ -166,6 +172,23 @@ impl<'a> Host<'a> {
             {
                 share.tree.enter()?.admit(&file.file)?;
                 open.share.replace(Arc::clone(share));
+                open.acls_checked.set(None);
+            }
+            if let Some(file) = &open.file
+                && open
+                    .acls_checked
+                    .get()
+                    .is_none_or(|at| at.elapsed() > limits::ACL_CHECK)
+            {
+                match share
+                    .tree
+                    .enter()
+                    .and_then(|root| root.recheck_acls(&file.file))
+                {
+                    // An open file outlives the removal of its directory.
+                    Err(error) if !is_missing(&error) => return Err(error),
+                    _ => open.acls_checked.set(Some(Instant::now())),
+                }
             }
             work(share)
         })
@@ -301,12 +324,13 @@ impl smb::Host for Host<'_> {
                 true => None,
                 false => Some(OpenFile::new(file, &mut found, clock, watch)?),
             };
-            let metadata = describe(&found, tree.device);
+            let metadata = describe(&path, &found, tree.device);
             Ok(Opened {
                 path: wire_path(&path),
                 metadata,
                 file: Open {
                     share: RefCell::new(Arc::clone(share)),
+                    acls_checked: Cell::new(Some(Instant::now())),
                     device: tree.device,
                     handle,
                     path,
@@ -317,6 +341,15 @@ impl smb::Host for Host<'_> {
                     _permit: permit,
                 },
             })
+        })
+    }
+
+    fn check_readable(&mut self, open: &Open) -> Result<(), Status> {
+        let Some(file) = &open.file else {
+            return Ok(());
+        };
+        self.on_open(open, |_| {
+            upload::require_complete(&file.file, (self.shared.clock)())
         })
     }
 
@@ -332,7 +365,9 @@ impl smb::Host for Host<'_> {
                     .visible(&open.path)?
                     .filter(std::fs::Metadata::is_dir),
             };
-            Ok(current.map_or(open.metadata, |found| describe(&found, open.device)))
+            Ok(current.map_or(open.metadata, |found| {
+                describe(&open.path, &found, open.device)
+            }))
         })
     }
 
@@ -356,7 +391,7 @@ impl smb::Host for Host<'_> {
                 .enter()?
                 .list(&open.path, |name, _, found| Entry {
                     name: wire_name(&name),
-                    metadata: describe(found, open.device),
+                    metadata: describe(Path::new(&name), found, open.device),
                 })
         })?;
         let bytes = entries
@@ -385,7 +420,7 @@ impl smb::Host for Host<'_> {
                     .resolve(&root, &open.path, name, (self.shared.clock)())?;
             Ok(root.visible(&path)?.map(|found| Entry {
                 name: wire_name(path.file_name().unwrap_or_default()),
-                metadata: describe(&found, open.device),
+                metadata: describe(&path, &found, open.device),
             }))
         });
         match found {
@@ -411,6 +446,8 @@ impl smb::Host for Host<'_> {
 
     fn hashes(&mut self, open: &Open, request: &[u8], room: u32) -> Result<Vec<u8>, Status> {
         let file = open.file.as_ref().ok_or(Status::INVALID_DEVICE_REQUEST)?;
+        // Hashes are the keys to the whole file in the branch's caches.
+        open.acls_checked.set(None);
         let response = self.on_open(open, |share| {
             let subject = Subject {
                 shared: self.shared,
@@ -461,12 +498,13 @@ impl smb::Host for Host<'_> {
 }
 
 /// Converts the metadata of a file in a share whose directory is on `device`.
-fn describe(found: &std::fs::Metadata, device: u64) -> Metadata {
+fn describe(path: &Path, found: &std::fs::Metadata, device: u64) -> Metadata {
     let modified = FileTime::from_unix(found.mtime(), found.mtime_nsec());
     Metadata {
         // File systems that are mounted inside a share repeat its inode numbers.
         id: found.ino() ^ (found.dev() ^ device).reverse_bits(),
         is_directory: found.is_dir(),
+        is_hidden: path.file_name().is_some_and(is_hidden),
         size: found.len(),
         created: found.created().map_or(modified, file_time),
         modified,

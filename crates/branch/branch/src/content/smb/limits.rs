@@ -21,8 +21,11 @@ pub(super) const KEEPALIVE: Duration = Duration::from_secs(20);
 
 /// The period in which failed logons and log lines are counted.
 pub(super) const RATE_PERIOD: Duration = Duration::from_secs(60);
-/// Wrong passwords for one user from one source in a period.
-pub(super) const FAILURES_PER_USER: u32 = 10;
+/// Wrong passwords for one user from one source before logons are throttled. Windows repeats a wrong password dozens
+/// of times, and NTLMv2 does not reveal that the passwords are the same.
+pub(super) const FAILURES_PER_USER: u32 = 100;
+/// One of those failures is forgotten in this time, which sets the sustained rate of guesses.
+pub(super) const FAILURE_DECAY: Duration = Duration::from_secs(6);
 /// User names with a failed logon from one source in a period.
 pub(super) const FAILURES_PER_SOURCE: u32 = 100;
 /// Sources and users whose failures are remembered.
@@ -48,6 +51,8 @@ pub(super) const SEND_BATCH_BYTES: usize = 128 << 10;
 /// Response buffers that are kept for reuse.
 pub(super) const SPARE_BUFFERS: usize = 8;
 
+/// How long reads of an open file rely on the last check of its ACLs.
+pub(super) const ACL_CHECK: Duration = Duration::from_secs(1);
 /// How often leased files are compared with the disk.
 pub(super) const LEASE_CHECK: Duration = Duration::from_secs(2);
 /// The pause after reading inotify events, in which the kernel merges repeated ones.

@@ -9,6 +9,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use smb::{FileTime, Step};
 use smb_auth::{Acceptor, Context, Credentials, Failure, Identity, ReplayCache};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::limits;
@@ -20,10 +21,35 @@ pub(super) struct Logons {
     clock: Clock,
     replays: ReplayCache,
     /// Wrong passwords by source and upper-case user name; without a name, the names that failed from the source.
-    failures: Mutex<LruCache<(u64, Option<String>), Rate>>,
+    failures: Mutex<LruCache<(u64, Option<String>), Failures>>,
     failed: AtomicU64,
     /// Each session holds a reference.
     sessions: Arc<()>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Failures {
+    recent: Rate,
+    /// When all failures will be forgotten.
+    forgotten: Option<Instant>,
+}
+
+impl Failures {
+    fn backlog(&self) -> Duration {
+        self.forgotten.map_or(Duration::ZERO, |at| {
+            at.saturating_duration_since(Instant::now())
+        })
+    }
+
+    fn allows_guess(&self) -> bool {
+        self.backlog() <= limits::FAILURE_DECAY * (limits::FAILURES_PER_USER - 1)
+    }
+
+    /// Counts a failure, and returns the number in the current period.
+    fn add(&mut self) -> u32 {
+        self.forgotten = Some(Instant::now() + self.backlog() + limits::FAILURE_DECAY);
+        self.recent.add()
+    }
 }
 
 /// The user of a session.
@@ -58,8 +84,8 @@ impl Logons {
             now: now(&self.clock),
             may_try: &|user| {
                 tried.set(Some(user.to_owned()));
-                self.failures(source, None) < limits::FAILURES_PER_SOURCE
-                    && self.failures(source, Some(user.to_owned())) < limits::FAILURES_PER_USER
+                self.failures(source, None).recent.count() < limits::FAILURES_PER_SOURCE
+                    && self.failures(source, Some(user.to_owned())).allows_guess()
             },
         };
         match acceptor.step(token, &context) {
@@ -84,11 +110,12 @@ impl Logons {
         }
     }
 
-    fn failures(&self, source: u64, user: Option<String>) -> u32 {
+    fn failures(&self, source: u64, user: Option<String>) -> Failures {
         self.failures
             .lock()
             .get(&(source, user))
-            .map_or(0, Rate::count)
+            .copied()
+            .unwrap_or_default()
     }
 
     fn count_failure(&self, source: u64, user: Option<String>) -> u32 {
@@ -97,7 +124,7 @@ impl Logons {
             failures.pop_lru();
         }
         failures
-            .get_or_insert_mut((source, user), Rate::default)
+            .get_or_insert_mut((source, user), Failures::default)
             .add()
     }
 
@@ -122,4 +149,19 @@ pub(super) fn file_time(time: SystemTime) -> FileTime {
         since.as_secs().try_into().unwrap_or(i64::MAX),
         since.subsec_nanos().into(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_burst_ten_guesses_a_minute_are_allowed() {
+        let mut failures = Failures::default();
+        let mut guesses =
+            || std::iter::from_fn(|| failures.allows_guess().then(|| failures.add())).count();
+        assert_eq!(guesses(), 100);
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert_eq!(guesses(), 10);
+    }
 }

@@ -42,9 +42,6 @@ struct Queue {
 
 impl Listener for Queue {
     fn notice(&self, notice: &Notice) {
-        if notice.name.as_deref().is_some_and(is_unlisted) {
-            return;
-        }
         let (notices, lost) = &mut *self.pending.lock();
         if notice.flags.contains(ReadFlags::QUEUE_OVERFLOW)
             || notices.len() >= limits::QUEUED_CHANGES

@@ -78,7 +78,7 @@ impl Drop for Permit {
 }
 
 /// Counts events within [`limits::RATE_PERIOD`] of the first.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Rate(Option<(Instant, u32)>);
 
 impl Rate {

@@ -183,3 +183,42 @@ async fn a_package_that_nobody_wants_any_more_leaves_nothing() {
         .map(|entry| entry.unwrap().file_name());
     assert_eq!(left.collect::<Vec<_>>(), ["hashes"]);
 }
+
+#[tokio::test]
+async fn hashing_fails_if_the_hashes_cannot_be_stored() {
+    let site = Site::new().await;
+    site.put(".disk/one", &sample(1_000_000, 1));
+    let mut config = publishing(vec![everything(&site.published)]);
+    config.hashes.bytes = Some(100);
+    site.server.apply(&config, &no_secrets).await;
+    let refused = site.server.publish(None, &|_| true).await.unwrap_err();
+    assert!(
+        refused.what.contains("store the hashes of 1 of 1"),
+        "{refused}"
+    );
+    site.apply(config.contents).await;
+    site.server.publish(None, &|_| true).await.unwrap();
+    assert_eq!(site.status().hashes.entries, 2);
+}
+
+#[tokio::test]
+async fn an_import_fails_if_the_package_exceeds_the_cache() {
+    let site = Site::new().await;
+    site.put("one", &sample(2_000_000, 1));
+    let package = site.own.join("package.tar");
+    let export = site
+        .server
+        .export_package(None, Version::V2, package.clone(), &|_| true);
+    export.await.unwrap();
+    let store = store(&site);
+    let quota = Quota {
+        bytes: Some(1_000_000),
+        percent: 0,
+        age: u64::MAX,
+    };
+    store.set_quota(quota).unwrap();
+    let refused = import_package(&store, package, &|_| true)
+        .await
+        .unwrap_err();
+    assert!(refused.source.unwrap().to_string().contains("too small"));
+}

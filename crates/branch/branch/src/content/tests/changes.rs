@@ -238,3 +238,15 @@ async fn missing_blocks_are_proven_before_they_leave() {
     );
     site.server.verify(None, &|_| true).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_padded_file_is_served_only_after_its_writer_has_closed_it() {
+    let site = Site::new().await;
+    let writer = File::create(site.published.join("file")).unwrap();
+    writer.set_len(200_000).unwrap();
+    for headers in [&ASKING[..], &[]] {
+        assert_eq!(site.get("/file", headers).await.status, 503);
+    }
+    drop(writer);
+    site.get("/file", &[]).await.is_content(&vec![0; 200_000]);
+}

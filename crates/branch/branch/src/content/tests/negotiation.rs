@@ -150,8 +150,20 @@ async fn multirange_identity() {
     let (site, data) = site().await;
     let several = asking_but(&[("range", "bytes=0-99999,150000-299999")]);
     let reply = site.get("/big.bin", &several).await;
-    assert_eq!(reply.status, StatusCode::OK);
-    reply.is_content(&data);
+    assert_eq!(reply.status, StatusCode::PARTIAL_CONTENT);
+    let boundary = reply
+        .header("content-type")
+        .strip_prefix("multipart/byteranges; boundary=")
+        .unwrap();
+    let mut expected = Vec::new();
+    for (first, last) in [(0, 99_999), (150_000, 299_999)] {
+        let range = format!("Content-Range: bytes {first}-{last}/{}", data.len());
+        let kind = "Content-Type: application/octet-stream";
+        expected.extend(format!("\r\n--{boundary}\r\n{kind}\r\n{range}\r\n\r\n").bytes());
+        expected.extend(&data[first..=last]);
+    }
+    expected.extend(format!("\r\n--{boundary}--\r\n").bytes());
+    reply.is_content(&expected);
 }
 
 #[tokio::test]

@@ -126,6 +126,7 @@ async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) ->
             hashes: new.hashes,
             tagged: new.tagged,
             ignore_case: new.ignore_case,
+            ignore_acls: new.ignore_acls,
             networks: new.networks,
             accounts,
             share,
@@ -162,8 +163,13 @@ fn description(new: &NewContent) -> String {
             share.groups.len()
         )
     });
+    let acls = if new.ignore_acls {
+        ", ignoring ACLs"
+    } else {
+        ""
+    };
     format!(
-        "publish {source} at {}{}",
+        "publish {source} at {}{}{acls}",
         new.path,
         share.unwrap_or_default()
     )

@@ -56,6 +56,9 @@ pub(crate) struct Set {
     /// Require SMB encryption, and refuse plain HTTP for this content
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", group = "change")]
     encrypt: Option<bool>,
+    /// Serve files that an ACL restricts to every reader of this content
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", group = "change")]
+    ignore_acls: Option<bool>,
 }
 
 impl Set {
@@ -125,6 +128,7 @@ impl Set {
             hashes: before.hashes,
             tagged: before.tagged,
             ignore_case: before.ignore_case,
+            ignore_acls: self.ignore_acls.unwrap_or(before.ignore_acls),
             networks: if keeps_networks {
                 before.networks
             } else {
