@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from pathlib import Path
@@ -14,6 +15,7 @@ from console.site import PASSWORD, SAN, Site, site
 from console.test_pages import BRANCH_PAGES, faults_of
 from console.window import Window, desk
 from harness.runner import Context, Skip, case, expect, expect_equal
+from harness.wait import until
 from shares.sample_keytab import GROUP, write_keytab
 
 DESK = "10.44.0.2"
@@ -320,6 +322,9 @@ def test_long_smb_share(context: Context) -> None:
         expect("content server (HTTP)" not in there.here("branch", "status"), "HTTP stays off")
         listing = there.desk.run(["smbclient", f"//{SAN}/software", "-U", f"reader%{PASSWORD}", "-c", "ls"])
         expect("disk.iso" in listing.stdout, "the share lists its file")
+        os.setxattr(there.directory / "files/disk.iso", "user.NTACL", b"an unknown format")
+        until("the file is counted", lambda: "withholds" in there.here("branch", "status"), 60)
+        window.sees("1 file withheld")
 
         window.press("Import keytab")
         window.page.locator("input[type=file]").set_input_files(there.directory / "files/disk.iso")
@@ -338,11 +343,13 @@ def test_long_smb_share(context: Context) -> None:
         window.act("/software", "Edit")
         _refuses(window, "Allowed domain groups", "Staff", "Enter SIDs", GROUP, "Save")
         window.field("Require encryption").check()
+        window.field("Ignore ACLs").check()
         window.field("Tag for hash publication").check()
         window.press("Save")
         window.done()
         window.sees("software (tagged, encrypted)")
         window.sees(GROUP)
+        window.sees("1 file served (ACLs ignored)")
         expect_equal(window.barriers(), [], "barriers in the page")
 
         window.act("/software", "Edit")

@@ -22,6 +22,7 @@ interface Values {
   hashes: Schemas["Hashed"];
   tagged: string;
   ignoreCase: boolean;
+  ignoreAcls: boolean;
   networks: string;
   /** Without a password: the one that they have. */
   accounts: { user: string; password: string }[];
@@ -38,6 +39,7 @@ const valuesOf = (content?: Content): Values => ({
   hashes: content?.hashes ?? "all",
   tagged: content?.tagged?.join(", ") ?? "",
   ignoreCase: content?.ignore_case ?? false,
+  ignoreAcls: content?.ignore_acls ?? false,
   networks: content?.networks?.join(", ") ?? "",
   accounts: (content?.account ?? []).map(({ user }) => ({ user, password: "" })),
   listen: "",
@@ -97,6 +99,7 @@ const requestOf = (values: Values): Schemas["NewContent"] => ({
     ? {
         directory: values.directory.trim(),
         ...(values.ignoreCase && { ignore_case: true }),
+        ...(values.ignoreAcls && { ignore_acls: true }),
         account: values.accounts.map(({ user, password }) => ({ user, ...(password && { password }) })),
       }
     : { origin: values.origin }),
@@ -291,6 +294,14 @@ function Fields({ values, onChange, wrong, known, share }: FieldsProps) {
           value={values.ignoreCase}
           onChange={(ignoreCase) => change({ ignoreCase })}
           help="For Windows clients, and for files copied from a Windows server."
+        />
+      )}
+      {values.from === "directory" && (
+        <CheckField
+          label="Ignore ACLs"
+          value={values.ignoreAcls}
+          onChange={(ignoreAcls) => change({ ignoreAcls })}
+          help="Serve files that a Windows or POSIX ACL restricts to every reader of this content. By default, they are withheld."
         />
       )}
       {values.from === "directory" && (

@@ -91,6 +91,16 @@ function shareLabel(
   return notes ? `${name} (${notes})` : name;
 }
 
+function aclLabel({ path, origin, ignore_acls }: Content, status?: Schemas["BranchStatus"]) {
+  if (origin) return "Not applicable";
+  if (!status) return "Unknown";
+  const found = status.restricted?.find((count) => count.path === path);
+  if (!found) return ignore_acls ? "None (ACLs ignored)" : "None";
+  const files = `${found.files} ${found.files === 1 ? "file" : "files"}`;
+  const folders = found.directories ? `, ${found.directories} ${found.directories === 1 ? "folder" : "folders"}` : "";
+  return `${files}${folders} ${found.served ? "served (ACLs ignored)" : "withheld"}${found.counting ? ", still counting" : ""}`;
+}
+
 /** With the last content its addresses go, too. */
 const removal = ({ path, directory, share }: Content, isLast: boolean): Question => ({
   title: `Remove content ${path}?`,
@@ -109,6 +119,7 @@ function Contents({ contents, smb }: { contents: Content[]; smb?: Schemas["Branc
   const operator = useMay("operator");
   const administrator = useMay("administrator");
   const act = useAct();
+  const status = api.useQuery("get", "/api/v1/branch", {}, { refetchInterval: 5000 });
   const [changing, setChanging] = useState<Content>();
   const [question, setQuestion] = useState<Question>();
   const hash = ({ path }: Content) =>
@@ -135,6 +146,7 @@ function Contents({ contents, smb }: { contents: Content[]; smb?: Schemas["Branc
                 : [...account.map(({ user }) => user), ...(share?.groups ?? [])].join(", ") || "Anyone",
           },
           { title: "Allowed networks", cell: ({ networks }) => networks?.join(", ") || "Any" },
+          { title: "Restricted by ACL", cell: (content) => aclLabel(content, status.data) },
         ]}
         actions={(content) => [
           ...(operator && content.hashes !== "none"
