@@ -72,6 +72,31 @@ def test_each_destination_gets_its_format_and_secrets_stay_hidden(context):
         assert "hush" not in (host.data / "secrets/secrets.toml").read_text()
 
 
+@case(seconds=240)
+def test_a_refused_recipient_does_not_stop_the_others(context):
+    with site(context) as host:
+        inbox = Inbox(host.desk, DESK, context.directory)
+        (context.directory / "gone@alerts.test").write_text("550 no such user")
+        full = context.directory / "full@alerts.test"
+        full.write_text("452 mailbox full")
+
+        def received(user, text):
+            mails = [mail for mail in inbox.messages("mail") if f"{user}@alerts.test" in mail["recipients"]]
+            return sum(text in mail["body"] for mail in mails)
+
+        others = "--to=gone@alerts.test,full@alerts.test"
+        host.here("alert", "create", "mail", others, *inbox.mail, "--severity=info", "--codes=settings-changed")
+        assert "recipient gone@alerts.test" in refusal(host, "test", "mail")
+        assert received("admin", "Test of alert") == 1
+        wait.until("the valid recipient has the event", lambda: received("admin", "create alert"), 60)
+        full.unlink()
+        wait.until("the repaired mailbox has the event", lambda: received("full", "create alert"), 60)
+        wait.until("health names the recipient", lambda: "gone@" in host.here("health", check=False), 60, 1)
+        assert [received(user, "create alert") for user in ("admin", "full", "gone")] == [1, 1, 0]
+        host.here("alert", "set", "mail", "--to=admin@alerts.test")
+        wait.until("the check clears", lambda: "gone@" not in host.here("health", check=False), 30, 1)
+
+
 @case(seconds=120)
 def test_bad_input_changes_nothing(context):
     with site(context) as host:

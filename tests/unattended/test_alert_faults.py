@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster.clustered import add_disk, ask, peek, sanctum, token
+from cluster.clustered import add_disk, ask, peek, role, sanctum, token
 from cluster.site import CLUSTER, ISCSI_PORT, MACHINE_PORT, NETS, PRIVATE, PUBLIC, STORAGE, site
 from console.dashboard import clears_check, shows_check
 from console.site import PASSWORD
@@ -207,7 +207,11 @@ def test_each_fault_alerts_once_and_clears(context):
         cluster.clear(*faults)
         for choose in (cluster.leader_down, cluster.follower_down):
             fault = choose()
+            owner = wait.until("the role has an owner", lambda: role(cluster.observer, "app").get("node"), 60, 0.5)
             cluster.start(fault)
+            message = cluster.inbox.events("/hook")[-1]["message"]
+            assert "it owned" in message
+            assert owner != fault.subject or "app" in message
             cluster.clear(fault)
         for node in cluster.nodes:
             assert len(ask(node, "event", "list", "--code=node-lost")) == 2, node.label
@@ -278,7 +282,7 @@ def test_long_the_cluster_sends_what_the_alerts_of_its_san_do_not(context):
         cluster.create_alerts()
         san, inbox = cluster.place.san, cluster.inbox
         # The SAN has no route to the sink.
-        sanctum(san, "alert", "create", "own", "--type=webhook", f"--url={inbox.url}/own", "--severity=critical")
+        sanctum(san, "alert", "create", "own", "--type=webhook", f"--url={inbox.url}/hook", "--severity=critical")
         cluster.start(cluster.space_used(90))
         cluster.clear(cluster.space_used(90))
         sanctum(san, "alert", "set", "own", "--severity=warning")

@@ -11,6 +11,7 @@ from harness import wait
 from harness.model import MIB
 from harness.runner import case
 from unattended.health_client import checks, expect_checks, request
+from unattended.inbox import Inbox
 
 
 def everywhere(context, hosts, *wanted):
@@ -42,6 +43,34 @@ def test_nodes_report_their_san_and_networks(context):
         place.mend()
         place.san.kill_service()
         everywhere(context, nodes, "overcommitted warning", "witness-lost warning")
+
+
+@case(seconds=300)
+def test_alerts_and_mutes_of_a_cluster_and_its_san(context):
+    with site(context) as place:
+        start(place)
+        nodes, san = place.nodes, place.san
+        inbox = Inbox(nodes[0], place.address(nodes[0], STORAGE), context.directory)
+
+        def reports(path):
+            return [(one["subject"], one["state"]) for one in inbox.events(path) if one["code"] == "health-overcommitted"]
+
+        for host, name in ((san, "log"), (san, "both"), (nodes[0], "both"), (nodes[0], "admins")):
+            sanctum(host, "alert", "create", name, "--type=webhook", f"--url={inbox.url}/{name}")
+        mute = ("--until=1h", "--reason=disks ordered", "--force")
+        sanctum(san, "health", "mute", "overcommitted", "/mnt/a", *mute)
+        sanctum(nodes[0], "health", "mute", "overcommitted", "/mnt/b", *mute)
+        for name in "abc":
+            san.run(["sh", "-c", f"mkdir /mnt/{name} && mount -t tmpfs -o size=8M small /mnt/{name}"])
+            sanctum(san, "device", "create", "image", name, "--size=1G", f"--path=/mnt/{name}/big.img")
+        assert everywhere(context, nodes, "overcommitted warning")[0]["subject"] == "/mnt/c"
+        assert wait.until("the cluster alerts", lambda: reports("/admins"), 60) == [("/mnt/c", "firing")]
+
+        sanctum(nodes[1], "health", "unmute", "overcommitted", "/mnt/b")
+        paths = ("/admins", "/both", "/log")
+        wait.until("all have both problems", lambda: all(len(reports(path)) >= 2 for path in paths), 60)
+        for path in paths:
+            assert sorted(reports(path)) == [("/mnt/b", "firing"), ("/mnt/c", "firing")], path
 
 
 @case(seconds=900)

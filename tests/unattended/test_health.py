@@ -201,6 +201,8 @@ def test_certificate_expiry(context):
     expect_checks(cli, "certificate-expiry warning")
     issue(2)
     expect_checks(cli, "certificate-expiry critical")
+    certificate.unlink()
+    expect_checks(cli, "certificate-expiry critical", "certificate-unreadable warning")
     issue(90)
     expect_checks(cli)
 
@@ -221,6 +223,47 @@ def test_smart(context):
     server.command = lambda: ["unshare", "--mount", "sh", "-c", script, *words]
     server.start()
     expect_checks(server.cli, "disk-health critical", "disk-health warning")
+
+    server.stop()
+    (context.directory / "tools/good.json").write_text("")
+    script = script.replace("shift;", "touch -d yesterday /run/sanctum-smart/report.json; shift;")
+    server.start()
+    unknown = ["disk-health-unknown warning"] * 2
+    found = expect_checks(server.cli, "disk-health critical", "disk-health warning", *unknown)
+    assert [one["subject"] for one in found[2:]] == ["/mock/good", "disks"]
+    assert "out of date" in found[3]["cause"]
+
+
+@case(seconds=120, needs=("sanctum",))
+def test_a_mute_survives_a_restart_but_not_an_escalation_or_its_end(context):
+    place = small(context, 100 * MIB)
+    server = service(context).server
+    cli, mute = server.cli, ("health", "mute", "file-system-space")
+    cli.create_device(Device("data", 16 * MIB, path=place / "data.img"))
+    fill(place, 10 * MIB)
+    expect_checks(cli, "file-system-space warning")
+    for line, reason in {
+        "--until=1d": "--reason",
+        "--until=1d --reason=": "reason is empty",
+        "--until=2020-01-01 --reason=x": "in the past",
+        "--until=2y --reason=x": "more than a year",
+        "/mistyped --until=1d --reason=x": "no such check",
+    }.items():
+        assert reason in sanctum(cli, *mute, *line.split()).stderr, line
+    cli.run(*mute, str(place), "--until=1y", "--reason=Größere Platte")
+    assert sanctum(cli, "health", "--nagios").stdout.startswith("SANCTUM OK - 1 muted problem")
+    assert 'sanctum_health_check_muted{check="file-system-space"' in request(cli, "metrics")
+    server.stop()
+    server.start()
+    assert "Größere Platte" in cli.table("health")
+    fill(place, 0)
+    expect_checks(cli, "file-system-space critical")
+    cli.run(*mute, "--until=1h", "--reason=x")
+    assert cli.run("health")["status"] == "ok"
+    assert len(cli.run("health", "unmute", "file-system-space")) == 2
+    assert "no such mute" in sanctum(cli, "health", "unmute", "file-system-space").stderr
+    cli.run(*mute, "--until=6s", "--reason=x")
+    expect_checks(cli, "file-system-space critical")
 
 
 def test_promtool_accepts_the_rules_and_they_fire(tmp_path):

@@ -109,8 +109,93 @@ impl HealthCheck {
 pub struct Health {
     /// The highest severity of `checks`.
     pub status: HealthStatus,
-    /// The failing checks, most severe first.
+    /// The failing checks that are not muted, most severe first.
     pub checks: Vec<HealthCheck>,
+    /// The failing checks that are muted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub muted: Vec<HealthCheck>,
+    /// The active mutes, whether or not their checks fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mutes: Vec<HealthMute>,
+}
+
+/// Keeps a failing check out of the health status and the alerts for a time.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub struct HealthMute {
+    /// Name of the check.
+    pub check: String,
+    /// The muted subject and host.
+    #[serde(flatten)]
+    pub filter: MuteFilter,
+    /// Where the mute is stored: on this host, in the cluster, or on the member `host`.
+    pub scope: CheckScope,
+    /// The highest severity that is muted.
+    pub severity: HealthStatus,
+    /// Why the check is muted.
+    pub reason: String,
+    /// End of the mute.
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub until: Timestamp,
+    /// The user who muted the check.
+    pub by: String,
+}
+
+impl HealthMute {
+    /// Whether the mute applies to `check`.
+    pub fn covers(&self, check: &HealthCheck) -> bool {
+        self.check == check.name
+            && check.severity <= self.severity
+            && (self.filter).selects(Some(&check.subject), check.host.as_ref())
+    }
+}
+
+impl fmt::Display for HealthMute {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = self.filter.subject.as_deref().unwrap_or("all subjects");
+        write!(f, "{} for {subject}", self.check)?;
+        (self.filter.host.iter()).try_for_each(|host| write!(f, " on {host}"))
+    }
+}
+
+/// Selects some of the problems, or mutes, of one check.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct MuteFilter {
+    /// The affected object. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The affected host. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+}
+
+impl MuteFilter {
+    /// Whether the filter includes this subject and host.
+    pub fn selects(&self, subject: Option<&String>, host: Option<&String>) -> bool {
+        (self.subject.is_none() || self.subject.as_ref() == subject)
+            && (self.host.is_none() || self.host.as_ref() == host)
+    }
+}
+
+/// A request to mute a check. It replaces a mute with the same check, subject and host.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewMute {
+    /// Name of the check, such as `disk-health`.
+    pub check: String,
+    /// The affected object. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The affected host. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// Why the check is muted.
+    pub reason: String,
+    /// End of the mute, at most a year from now.
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub until: Timestamp,
+    /// Mute the check even if it does not fail yet, or becomes critical later.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// Space of a host's storage. On a node, it includes the cluster's other hosts.
@@ -140,6 +225,9 @@ pub struct FileSystemSpace {
     /// The part of `provisioned` that thin images have not allocated yet.
     #[serde(default)]
     pub unallocated: u64,
+    /// The part of `used` that only snapshots hold.
+    #[serde(default)]
+    pub snapshot_bytes: u64,
     /// Severity of the file system's usage.
     #[serde(default)]
     pub status: HealthStatus,
@@ -170,6 +258,12 @@ pub struct DeviceSpace {
     pub used: u64,
     /// Space that the device can still allocate, limited by its file system.
     pub free: u64,
+    /// Number of snapshots.
+    #[serde(default)]
+    pub snapshots: usize,
+    /// Space that the snapshots hold in addition to `used`. Absent if it has not been measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_bytes: Option<u64>,
     /// Estimated days until the device's file system is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub days_until_full: Option<f64>,

@@ -112,7 +112,7 @@ impl Storage<'_> {
                     provisioned: image.size,
                     used: usage.allocated.min(image.size),
                     free: image.add_to(space, usage.allocated).min(space.free),
-                    days_until_full: None,
+                    ..DeviceSpace::default()
                 };
                 measured.insert(name, device);
             }

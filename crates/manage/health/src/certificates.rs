@@ -1,6 +1,7 @@
 //! Expiry of the certificates that an administrator has installed. Generated certificates last for centuries.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use api::health::{HealthCheck, HealthStatus};
@@ -9,6 +10,7 @@ use jiff::Timestamp;
 use x509_parser::pem::Pem;
 
 use crate::monitor::Monitor;
+use crate::tracker::Group;
 use crate::{limits, probe};
 
 const CONSOLE: &str = "renew the files named by service.certificate and service.certificate_key";
@@ -27,22 +29,45 @@ pub(crate) async fn follow(monitor: Arc<Monitor>, admin: Admin) {
             .branch_cache()
             .is_ok()
             .then(|| admin.data_dir().path().join("branch/certificate.pem"));
-        let mut checks = Vec::new();
+        let (mut checks, mut unobserved) = (Vec::new(), Vec::new());
         for (subject, file, remedy) in [
             ("console", console, CONSOLE),
             ("branch cache", branch, BRANCH),
         ] {
             let Some(file) = file else { continue };
-            let end = probe::read(file).await.and_then(|bytes| expiry(&bytes));
+            let end = probe::read(file.clone())
+                .await
+                .and_then(|bytes| expiry(&bytes));
+            // A branch cache has no file until a certificate is installed.
+            if end.is_none() && subject == "console" {
+                unobserved.push(Group::subject("certificate-expiry", subject));
+                checks.push(unreadable(subject, &file));
+            }
             expiries.extend(end.map(|end| (subject, end)));
             let found = expiries
                 .get(subject)
                 .and_then(|end| check(subject, *end, Timestamp::now()));
             checks.extend(found.map(|check| check.remedy(remedy)));
         }
+        monitor.unobserved.lock().insert("certificates", unobserved);
         monitor.report("certificates", checks);
         ticks.tick().await;
     }
+}
+
+fn unreadable(subject: &str, file: &Path) -> HealthCheck {
+    let message = format!("cannot read the TLS certificate of the {subject}");
+    HealthCheck::new(
+        HealthStatus::Warning,
+        "certificate-unreadable",
+        subject,
+        message,
+    )
+    .cause(format!(
+        "{} is missing, not readable by the service, or not a PEM certificate",
+        file.display()
+    ))
+    .remedy("fix the file named by service.certificate")
 }
 
 /// The end of validity of the first certificate in a PEM file.

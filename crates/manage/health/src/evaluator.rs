@@ -1,13 +1,15 @@
 //! The loop that gathers facts, runs the checks and publishes the results.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
 use api::cluster::{ClusterView, Kind, Reached};
-use api::health::{CheckScope, FileSystemSpace, HealthCheck, HealthStatus, StorageCapacity};
+use api::health::{
+    CheckScope, FileSystemSpace, HealthCheck, HealthMute, HealthStatus, StorageCapacity,
+};
 use boxed::JoinSet;
 use changes::Admin;
 use cluster_ops::{ClusterHost, Error};
@@ -22,11 +24,12 @@ use crate::checks::devices::Devices;
 use crate::checks::protection::Protection;
 use crate::checks::{gateways, host};
 use crate::monitor::{Monitor, Snapshot};
+use crate::mutes::{self, Mutes};
 use crate::peers::{HostReport, Peer, Probes};
 use crate::probe::Sweeper;
 use crate::tracker::{Findings, Group, Tracker};
 use crate::trend::{self, Trends};
-use crate::{certificates, limits, smart};
+use crate::{certificates, limits, smart, snapshot_usage};
 
 /// The parts of the service that the checks read.
 pub struct Sources {
@@ -113,6 +116,8 @@ pub async fn follow(monitor: Arc<Monitor>, sources: Sources) {
     ));
     background.spawn(certificates::follow(Arc::clone(&monitor), admin.clone()));
     background.spawn(smart::follow(Arc::clone(&monitor)));
+    background.spawn(snapshot_usage::follow(Arc::clone(&monitor), admin.clone()));
+    monitor.load_mutes(&admin).await;
     let mut sweeper = Sweeper::default();
     let mut evaluator = Evaluator {
         monitor: Arc::clone(&monitor),
@@ -171,6 +176,11 @@ impl Evaluator {
         self.estimate(&mut capacity, time);
         self.check_services(&mut findings);
         let protection = (self.sources.protection)();
+        snapshot_usage::add(
+            &mut capacity,
+            &protection,
+            &self.monitor.snapshot_usage.lock(),
+        );
         let failing = protection.check(&capacity.devices, &self.previous.report.checks, time);
         findings.checks.extend(failing);
         findings
@@ -183,42 +193,54 @@ impl Evaluator {
         {
             check.host = Some(self.name.clone());
         }
-        let unknown = self.tracker.update(findings, now, time);
-        let health = Arc::new(self.tracker.health());
-        let own = health
-            .checks
+        let mut unknown = self.tracker.update(findings, now, time);
+        unknown.extend(self.monitor.unobserved.lock().values().flatten().cloned());
+        let checks = self.tracker.health().checks;
+        let own = checks
             .iter()
             .filter(|check| check.scope == CheckScope::Host);
-        let settings = self.sources.admin.current();
-        let alerts = settings.iter().flat_map(|current| &current.document.alerts);
-        let thresholds = alerts
-            .filter(|alert| alert.sends_all_problems())
-            .map(|alert| match alert.sends_warnings() {
-                true => HealthStatus::Warning,
-                false => HealthStatus::Critical,
-            });
         let report = HostReport {
             clock: 0,
             complete: now - self.started >= limits::WARM_UP,
-            alerts_from: thresholds.min(),
+            alert_routes: self.monitor.alert_routes.lock().clone(),
             checks: own.take(limits::REPORT_ENTRIES_MAX).cloned().collect(),
+            unknown: by_name(&unknown),
+            mutes: self.monitor.mutes.lock().mutes.clone(),
             file_systems: capacity.file_systems.clone(),
             lost_portals: self.probes.lost_portals(),
         };
         add_members(&mut capacity.file_systems, &peers);
-        let alerting = peers
-            .into_iter()
-            .filter_map(|(name, peer)| Some((name, peer.report.alerts_from?)));
         Snapshot {
-            health,
+            health: Arc::new(mutes::apply(&checks, self.mutes(&peers), time)),
             capacity,
             protection,
             revision,
             report,
             unknown,
-            alerting_members: alerting.collect(),
+            members: peers
+                .into_iter()
+                .map(|(name, peer)| (name, peer.report))
+                .collect(),
+            evaluated: Some(now),
             duration: now.elapsed(),
         }
+    }
+
+    /// The mutes of this host, of its cluster, and of each other host for that host's own checks.
+    fn mutes(&self, peers: &[(String, Peer)]) -> Vec<HealthMute> {
+        let mut all = self.monitor.mutes.lock().mutes.clone();
+        let node = self.sources.host.node();
+        let record = node.and_then(|node| node.record::<Mutes>(Mutes::RECORD).ok());
+        all.extend(record.unwrap_or_default().1.mutes);
+        for (name, peer) in peers {
+            for mut mute in peer.report.mutes.iter().cloned() {
+                if mute.filter.host.get_or_insert_with(|| name.clone()) == name {
+                    mute.scope = CheckScope::Member;
+                    all.push(mute);
+                }
+            }
+        }
+        all
     }
 
     /// Returns the other hosts of the cluster.
@@ -256,7 +278,7 @@ impl Evaluator {
                     state,
                     peers: &peers,
                     lost_portals: node.is_some().then_some(&lost_portals),
-                    previous: &self.previous.health,
+                    previous: &self.tracker.health(),
                     now: node::clock(),
                 };
                 cluster.check(findings);
@@ -380,6 +402,16 @@ impl Evaluator {
             .checks
             .extend(admin.events().health().fault.map(host::event_log));
     }
+}
+
+/// The groups that another host can apply to this host's checks.
+fn by_name(groups: &BTreeSet<Group>) -> Vec<(String, Option<String>)> {
+    let named = groups.iter().cloned().filter_map(|group| match group {
+        Group::Name(name) => Some((name, None)),
+        Group::Subject(name, subject) => Some((name, Some(subject))),
+        Group::Scope(_) | Group::Member(_) => None,
+    });
+    named.take(limits::REPORT_ENTRIES_MAX).collect()
 }
 
 /// Appends the file systems of the other hosts that answer.

@@ -12,13 +12,16 @@ mod checks;
 mod evaluator;
 pub mod limits;
 mod monitor;
+mod mutes;
 mod peers;
 mod probe;
 mod smart;
+mod snapshot_usage;
 mod tracker;
 mod trend;
 
 pub use checks::protection::{DeviceSnapshots, Protection};
 pub use evaluator::{Sources, follow};
 pub use monitor::{Monitor, Snapshot};
-pub use peers::HostReport;
+pub use mutes::Mutes;
+pub use peers::{AlertRoute, HostReport};

@@ -8,6 +8,15 @@ pub const INTERVAL: Duration = Duration::from_secs(2);
 pub const WARM_UP: Duration = Duration::from_secs(15);
 /// How long a request waits for an evaluation of the active settings.
 pub const REFRESH_TIME: Duration = Duration::from_secs(5);
+/// Age of the last evaluation from which the health is unknown.
+pub const EVALUATION_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// Mutes of a host, and of a cluster.
+pub const MUTES_MAX: usize = 64;
+/// Longest duration of a mute, in whole days.
+pub const MUTE_DAYS_MAX: i64 = 366;
+/// Size of a mute's check, subject, host and reason together.
+pub const MUTE_BYTES_MAX: usize = 1024;
 
 /// How long an evaluation is postponed for fresh measurements of the disks.
 pub const SWEEP_TIME: Duration = Duration::from_millis(250);
@@ -32,6 +41,13 @@ pub const SPACE_WARNING: u8 = 80;
 pub const SPACE_CRITICAL: u8 = 98;
 /// Percentage points by which usage must fall below a threshold to clear it.
 pub const SPACE_HYSTERESIS: u8 = 2;
+
+/// Shortest pause between two measurements of the space of snapshots.
+pub const SNAPSHOT_USAGE_PAUSE: Duration = Duration::from_secs(2);
+/// The pause is at least this many times as long as the last measurement took.
+pub const SNAPSHOT_USAGE_PAUSE_FACTOR: u32 = 100;
+/// Longest pause between those measurements.
+pub const SNAPSHOT_USAGE_PAUSE_MAX: Duration = Duration::from_hours(6);
 
 /// A scheduled snapshot or backup may be late by one interval of its schedule, but at most by this time.
 pub const SCHEDULE_GRACE_MAX: Duration = Duration::from_secs(86_400);
@@ -71,6 +87,10 @@ pub const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// Time between reads of SMART data.
 pub const SMART_INTERVAL: Duration = Duration::from_secs(300);
+/// Age from which the SMART report is out of date: three runs of `sanctum-smart.timer`.
+pub const SMART_AGE_MAX: Duration = Duration::from_mins(30);
+/// Used endurance of an SSD that is a warning, in percent.
+pub const SMART_WEAR_WARNING: u64 = 90;
 /// Disks that `smartctl` is run for.
 pub const SMART_DISKS_MAX: usize = 256;
 /// Limits of one run of `smartctl`.
@@ -93,7 +113,7 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "attachment-down" | "file-system-error" | "clock-skew" | "role-blocked" => (5, 3),
         "role-failed" => (5, 9),
         "ceph-slow" | "lun-unavailable" => (11, 3),
-        "gateway-unlinked" | "gateway-settings" => (7, 3),
+        "certificate-unreadable" | "gateway-unlinked" | "gateway-settings" => (7, 3),
         "ceph-unreachable" | "gateway-down" => (3, 3),
         "node-down" | "witness-lost" | "device-failed" | "portal-down" | "address-unusable"
         | "branch-cache" => (1, 3),

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::config::Device;
-use api::health::{FileSystemSpace, Health, HealthCheck, HealthStatus, StorageCapacity};
+use api::health::{CheckScope, FileSystemSpace, Health, HealthCheck, StorageCapacity};
 use api::{Code, Problem};
 use changes::Admin;
 use parking_lot::Mutex;
@@ -16,9 +16,13 @@ use tokio::time::timeout;
 use crate::capacity::{self, Image};
 use crate::checks::protection::Protection;
 use crate::limits;
-use crate::peers::HostReport;
+use crate::mutes::Mutes;
+use crate::peers::{AlertRoute, HostReport};
 use crate::probe::{self, Measurements, Usage};
 use crate::tracker::{self, Group};
+
+/// The bytes of each device's snapshots, and the mount point of their file system.
+pub(crate) type SnapshotUsage = HashMap<String, (u64, String)>;
 
 /// The results of one evaluation.
 #[derive(Debug, Default)]
@@ -35,7 +39,38 @@ pub struct Snapshot {
     pub(crate) revision: u64,
     pub(crate) report: HostReport,
     pub(crate) unknown: BTreeSet<Group>,
-    pub(crate) alerting_members: BTreeMap<String, HealthStatus>,
+    /// The last reports of the cluster's other hosts.
+    pub(crate) members: BTreeMap<String, Arc<HostReport>>,
+    pub(crate) evaluated: Option<Instant>,
+}
+
+impl Snapshot {
+    /// Whether `check` may still fail although `health` lacks it, for example because its host is unreachable.
+    pub fn is_unknown(&self, check: &HealthCheck) -> bool {
+        let host = check
+            .host
+            .as_ref()
+            .filter(|_| check.scope == CheckScope::Member);
+        let report = host.and_then(|host| self.members.get(host));
+        let mut unknown = report.into_iter().flat_map(|report| &report.unknown);
+        tracker::covers(&self.unknown, check)
+            || unknown.any(|(name, subject)| {
+                *name == check.name && subject.as_ref().is_none_or(|one| *one == check.subject)
+            })
+    }
+
+    /// The destinations of each other host's own alerts.
+    pub fn alert_routes(&self) -> BTreeMap<&str, &[AlertRoute]> {
+        let members = self.members.iter();
+        members
+            .map(|(name, report)| (name.as_str(), report.alert_routes.as_slice()))
+            .collect()
+    }
+
+    fn is_recent(&self) -> bool {
+        self.evaluated
+            .is_some_and(|at| tasks::now() - at < limits::EVALUATION_AGE_MAX)
+    }
 }
 
 /// The latest evaluation, and the checks that other parts of the service report.
@@ -46,6 +81,13 @@ pub struct Monitor {
     pub(crate) refresh: Notify,
     pub(crate) reported: Mutex<BTreeMap<&'static str, Vec<HealthCheck>>>,
     pub(crate) measured: Arc<Mutex<Measurements>>,
+    /// By source: checks without a result since the service started. An earlier run may have reported them.
+    pub(crate) unobserved: Mutex<BTreeMap<&'static str, Vec<Group>>>,
+    pub(crate) snapshot_usage: Mutex<SnapshotUsage>,
+    pub(crate) alert_routes: Mutex<Vec<AlertRoute>>,
+    /// Never locked during I/O.
+    pub(crate) mutes: Mutex<Mutes>,
+    pub(crate) saving_mutes: Mutex<()>,
 }
 
 impl Monitor {
@@ -54,9 +96,20 @@ impl Monitor {
     }
 
     /// The latest evaluation. `None` for [`limits::WARM_UP`] after a start, while checks may still be missing.
-    pub fn latest(&self) -> Option<Arc<Health>> {
-        let snapshot = self.last().filter(|snapshot| snapshot.report.complete)?;
-        Some(Arc::clone(&snapshot.health))
+    pub fn latest(&self) -> Option<Arc<Snapshot>> {
+        self.last().filter(|snapshot| snapshot.report.complete)
+    }
+
+    /// Waits briefly for an evaluation that starts after this call.
+    #[boxed::future]
+    pub async fn evaluate_now(&self) {
+        let (now, mut snapshots) = (tasks::now(), self.snapshot.subscribe());
+        self.refresh.notify_one();
+        let evaluated = snapshots.wait_for(|last| {
+            last.as_ref()
+                .is_some_and(|last| last.evaluated >= Some(now))
+        });
+        let _ = timeout(limits::REFRESH_TIME, evaluated).await;
     }
 
     /// The latest evaluation, repeated first if the settings have changed since.
@@ -64,23 +117,18 @@ impl Monitor {
     pub async fn current(&self, admin: &Admin) -> Result<Arc<Snapshot>, Problem> {
         let revision = admin.current()?.generation.number;
         let is_current = |last: &Option<Arc<Snapshot>>| {
-            last.as_ref().is_some_and(|last| last.revision >= revision)
+            last.as_ref()
+                .is_some_and(|last| last.revision >= revision && last.is_recent())
         };
         if !is_current(&self.last()) {
             self.refresh.notify_one();
             let mut snapshots = self.snapshot.subscribe();
             let _ = timeout(limits::REFRESH_TIME, snapshots.wait_for(is_current)).await;
         }
-        self.last().ok_or_else(|| {
-            Problem::new(Code::Busy, "the health checks have not run yet")
+        self.last().filter(|last| last.is_recent()).ok_or_else(|| {
+            Problem::new(Code::Busy, "the health checks have no current result")
                 .next("try again in a few seconds")
         })
-    }
-
-    /// Whether `check` may still fail although [`Self::latest`] lacks it, for example because its host is unreachable.
-    pub fn is_unknown(&self, check: &HealthCheck) -> bool {
-        self.last()
-            .is_none_or(|last| tracker::covers(&last.unknown, check))
     }
 
     /// Replaces the failing checks of `source`. The next evaluation includes them, and sets `host` and `since`.
@@ -88,9 +136,9 @@ impl Monitor {
         self.reported.lock().insert(source, checks);
     }
 
-    /// The lowest severity that another host of the cluster sends through its own alerts.
-    pub fn member_alerts_from(&self, host: &str) -> Option<HealthStatus> {
-        self.last()?.alerting_members.get(host).copied()
+    /// Replaces the destinations that this host's alerts deliver to. Its cluster does not send them the same problems.
+    pub fn report_alert_routes(&self, routes: Vec<AlertRoute>) {
+        *self.alert_routes.lock() = routes;
     }
 
     /// This host's answer to a node of its cluster.
@@ -155,6 +203,50 @@ impl Monitor {
         }
         Ok((space, usage.allocated))
     }
+
+    /// Reads this host's mutes before the first evaluation. An unreadable file mutes nothing.
+    pub(crate) async fn load_mutes(&self, admin: &Admin) {
+        if let Ok(Some(bytes)) = timeout(limits::REFRESH_TIME, probe::read(mutes_file(admin))).await
+        {
+            match serde_json::from_slice(&bytes) {
+                Ok(mutes) => *self.mutes.lock() = mutes,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read health-mutes.json; no check is muted")
+                }
+            }
+        }
+    }
+
+    /// Changes and saves this host's mutes. Waits for the disk.
+    pub fn edit_mutes(
+        &self,
+        admin: &Admin,
+        edit: &dyn Fn(&mut Mutes) -> Result<(), Problem>,
+    ) -> Result<(), Problem> {
+        let _saving = self
+            .saving_mutes
+            .try_lock_for(limits::REFRESH_TIME)
+            .ok_or_else(|| {
+                Problem::new(
+                    Code::Busy,
+                    "an earlier change of the mutes is still being saved",
+                )
+                .next("check the disk of the data directory")
+            })?;
+        let mut mutes = self.mutes.lock().clone();
+        edit(&mut mutes)?;
+        let bytes = serde_json::to_vec(&mutes).map_err(|error| tasks::internal(&error))?;
+        atomic_file::write(&mutes_file(admin), &bytes).map_err(|error| {
+            Problem::new(Code::Refused, format!("cannot save the mutes: {error}"))
+                .next("check the disk of the data directory and its free space")
+        })?;
+        *self.mutes.lock() = mutes;
+        Ok(())
+    }
+}
+
+fn mutes_file(admin: &Admin) -> PathBuf {
+    admin.data_dir().path().join("health-mutes.json")
 }
 
 async fn measure_now(path: PathBuf) -> Result<Usage, Problem> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::health::{FileSystemSpace, HealthCheck, HealthStatus};
+use api::health::{FileSystemSpace, HealthCheck, HealthMute, HealthStatus};
 use cluster::State;
 use node::links::{CallError, Links, Place};
 use node::node::Node;
@@ -15,6 +15,17 @@ use tokio::time::sleep;
 
 use crate::limits;
 
+/// A destination that a host delivers its own problems to.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct AlertRoute {
+    /// Hash of the mail address, URL or syslog server.
+    pub destination: u64,
+    /// The lowest severity that is sent.
+    pub severity: HealthStatus,
+    /// The codes that are sent. Empty means all.
+    pub codes: Vec<String>,
+}
+
 /// What a host tells the nodes of its cluster.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -23,9 +34,13 @@ pub struct HostReport {
     pub(crate) clock: u64,
     /// False while `checks` may be incomplete after a start.
     pub(crate) complete: bool,
-    /// The lowest severity that the host sends through its own alerts.
-    pub(crate) alerts_from: Option<HealthStatus>,
+    pub(crate) alert_routes: Vec<AlertRoute>,
+    /// Includes muted checks.
     pub(crate) checks: Vec<HealthCheck>,
+    /// The name, and the subject unless it is any, of the checks whose result the host does not know.
+    pub(crate) unknown: Vec<(String, Option<String>)>,
+    /// The mutes that are stored on the host.
+    pub(crate) mutes: Vec<HealthMute>,
     pub(crate) file_systems: Vec<FileSystemSpace>,
     /// Portals of cluster disks that accept no connection from the host.
     pub(crate) lost_portals: BTreeSet<SocketAddr>,
@@ -141,6 +156,14 @@ async fn poll_host(trust: Trust, cluster: String, place: Place, peer: watch::Sen
                 }
                 report.checks.truncate(limits::REPORT_ENTRIES_MAX);
                 report.file_systems.truncate(limits::REPORT_ENTRIES_MAX);
+                report.alert_routes.truncate(limits::REPORT_ENTRIES_MAX);
+                report.unknown.truncate(limits::REPORT_ENTRIES_MAX);
+                report.mutes.truncate(limits::MUTES_MAX);
+                // The checks of a restarting host keep their last result, and must not alert meanwhile.
+                if !report.complete {
+                    report.alert_routes.clone_from(&peer.report.alert_routes);
+                    report.mutes.clone_from(&peer.report.mutes);
+                }
                 (peer.report, peer.error) = (Arc::new(report), None);
             }
             // A host of the first release has no health checks.

@@ -145,7 +145,11 @@ impl Tracker {
             .first()
             .map(|check| check.severity)
             .unwrap_or_default();
-        Health { status, checks }
+        Health {
+            status,
+            checks,
+            ..Health::default()
+        }
     }
 }
 

@@ -10,9 +10,11 @@
 
 mod checkpoints;
 mod delivery;
+mod destination;
 mod edit;
 mod filter;
 mod ledger;
+mod mail;
 mod message;
 mod problems;
 mod rules;
@@ -30,7 +32,7 @@ use api::alerts::AlertScope;
 use api::health::{CheckScope, HealthCheck};
 use changes::Admin;
 use cluster_ops::ClusterHost;
-use health::Monitor;
+use health::{Monitor, Snapshot};
 use node::node::Node;
 
 use self::checkpoints::Checkpoints;
@@ -101,16 +103,10 @@ impl Engine {
             .is_some_and(|since| since.elapsed() >= limits::ALERT_START_DELAY);
         let rules = rules::active(&self.admin, &current.document, node.as_ref());
         let (admin, monitor) = (self.admin.clone(), Arc::clone(&self.monitor));
-        let health = monitor.latest();
-        // Both answers must come from the same evaluation.
-        let is_latest = |health| {
-            monitor
-                .latest()
-                .is_some_and(|latest| Arc::ptr_eq(health, &latest))
-        };
-        let is_resolved = |check: &HealthCheck| {
-            !monitor.is_unknown(check) && health.as_ref().is_some_and(is_latest)
-        };
+        let latest = monitor.latest();
+        let latest = latest.as_deref();
+        let is_resolved =
+            |check: &HealthCheck| latest.is_some_and(|latest| !latest.is_unknown(check));
 
         // A replica that is behind may lack alerts that still exist. The node is also absent while quorum is forced.
         let has_left = self
@@ -124,10 +120,9 @@ impl Engine {
             .host
             .retain(|id, _| exists(id) || !is_known(id));
         let log = admin.events();
-        self.host_stream(
-            &rules,
-            &Source::of_host(log, health.as_deref(), &is_resolved),
-        );
+        let mut source = Source::of_host(log, latest.map(|latest| &*latest.health), &is_resolved);
+        source.devices = latest.map_or(&[], |latest| &latest.capacity.devices);
+        self.host_stream(&rules, &source);
         if let Some(node) = &node {
             self.local.state.mirror.copy(node, log);
         } else if has_left {
@@ -139,7 +134,10 @@ impl Engine {
         let Some(node) = node.filter(|_| is_settled) else {
             return;
         };
-        let source = Source::of_cluster(&node, log, health.as_deref(), &monitor, &is_resolved);
+        let source = source.of_cluster(
+            &node,
+            latest.map(Snapshot::alert_routes).unwrap_or_default(),
+        );
         source.record_changes(&mut self.local.state.cluster_problems);
         let mut failing = match node.has_records() {
             true => self.shared_stream(&node, &rules, &source).await,
@@ -174,12 +172,19 @@ impl Engine {
                 .entry(id.clone())
                 .or_insert_with(|| Ledger::new(cursor));
             self.host_sender.settle(&id, ledger);
-            ledger.collect(&rule.alert, source, limits::ALERT_LOCAL_BYTES_MAX);
+            ledger.collect(rule, source, limits::ALERT_LOCAL_BYTES_MAX);
             self.host_sender.send_if_due(&id, rule, ledger);
             failing.extend(ledger.check(&rule.alert, CheckScope::Host));
         }
         self.host_sender.retain(&self.local.state.host);
         self.monitor.report("alerts", failing);
+        let with_files = self.files.include(rules);
+        let routes = with_files
+            .as_deref()
+            .unwrap_or(rules)
+            .iter()
+            .filter_map(|rule| Some(rule.routes(self.local.state.host.get(&rule.local_id())?)));
+        self.monitor.report_alert_routes(routes.flatten().collect());
     }
 
     /// Below feature level 5 the nodes cannot agree on a sender, so each node sends to its own alerts.
@@ -193,7 +198,7 @@ impl Engine {
                 .entry(id.clone())
                 .or_insert_with(|| Ledger::new(source.last_event()));
             self.cluster_sender.settle(&id, ledger);
-            ledger.collect(&rule.alert, source, limits::ALERT_LOCAL_BYTES_MAX);
+            ledger.collect(rule, source, limits::ALERT_LOCAL_BYTES_MAX);
             self.cluster_sender.send_if_due(&id, rule, ledger);
             failing.extend(ledger.check(&rule.alert, CheckScope::Cluster));
         }
@@ -213,9 +218,10 @@ impl Engine {
         let before = problems::json(&shared);
         let nodes = source::nodes(node);
         let with_files = self.files.include(own);
-        let mut failing =
-            with_files.map_or_else(Vec::new, |own| shared.publish(node.name(), &own, &nodes));
-        let rules = shared.rules(own);
+        let mut failing = with_files
+            .as_ref()
+            .map_or_else(Vec::new, |own| shared.publish(node.name(), own, &nodes));
+        let rules = shared.rules(with_files.as_deref().unwrap_or(own));
         let unshared = &mut self.local.state.cluster;
         unshared.retain(|id, _| rules.contains_key(id) && !shared.ledgers.contains_key(id));
         shared.ledgers.retain(|id, _| rules.contains_key(id));
@@ -233,7 +239,7 @@ impl Engine {
             self.cluster_sender.settle(id, ledger);
             ledger.shrink(budget);
             if ledger.claim(node.name(), preferred, &nodes) {
-                ledger.collect(&rule.alert, source, budget);
+                ledger.collect(rule, source, budget);
                 if self.cluster_sender.is_due(id, rule, ledger) {
                     due.push((id, rule));
                 }

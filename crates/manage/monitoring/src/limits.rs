@@ -26,6 +26,12 @@ pub(crate) const ALERT_TRIES: u32 = 3;
 /// Interval between the delivery attempts of an undeliverable alert.
 pub(crate) const ALERT_TRY_AGAIN: Duration = Duration::from_secs(30);
 
+/// Longest interval between the attempts for a refused mail recipient. Servers block clients that retry too often.
+pub(crate) const ALERT_RECIPIENT_PAUSE_MAX: Duration = Duration::from_mins(15);
+
+/// How long an event waits for a health check that reports the same problem.
+pub(crate) const ALERT_CHECK_WAIT: Duration = Duration::from_secs(5);
+
 /// Timeout of one delivery attempt.
 pub(crate) const ALERT_ANSWER_MAX: Duration = Duration::from_secs(45);
 

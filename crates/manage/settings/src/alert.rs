@@ -45,12 +45,6 @@ impl Alert {
             .is_some_and(|webhook| webhook.format == WebhookFormat::Heartbeat)
     }
 
-    /// Whether the alert sends every failing health check of its severity.
-    #[must_use]
-    pub fn sends_all_problems(&self) -> bool {
-        self.codes.is_empty() && !self.is_heartbeat()
-    }
-
     /// Whether the alert's severity includes warnings.
     #[must_use]
     pub fn sends_warnings(&self) -> bool {

@@ -19,6 +19,7 @@ pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
         "free",
         "use%",
         "days until full",
+        "snapshot space",
     ];
     let rows = capacity.file_systems.iter().map(file_system).collect();
     let mut text = output::table(&header, rows);
@@ -30,6 +31,8 @@ pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
             "used",
             "free",
             "days until full",
+            "snapshots",
+            "snapshot space",
         ];
         // A host without Ceph answers with an error.
         let rbd = context.client.gateways().await.unwrap_or_default().luns;
@@ -59,6 +62,7 @@ fn file_system(space: &FileSystemSpace) -> Vec<String> {
     row.extend([
         format!("{}%", space.percent_used()),
         days(space.days_until_full),
+        size::show(space.snapshot_bytes),
     ]);
     row
 }
@@ -74,6 +78,8 @@ fn device(space: &DeviceSpace, rbd: &[OwnerInfo]) -> Vec<String> {
         row[3..].fill(String::new());
     }
     row.push(days(space.days_until_full));
+    row.push(space.snapshots.to_string());
+    row.push(space.snapshot_bytes.map(size::show).unwrap_or_default());
     row
 }
 

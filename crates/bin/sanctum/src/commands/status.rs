@@ -26,6 +26,9 @@ pub(crate) async fn run(context: &Context) -> Result<(), Failure> {
         // A service of the first release has no health checks.
         if let Ok(health) = context.client.health().await {
             let hint = match health.checks.len() {
+                0 if !health.muted.is_empty() => {
+                    format!(", {}", count(health.muted.len(), "muted problem"))
+                }
                 0 => String::new(),
                 problems => format!(", {} (see `sanctum health`)", count(problems, "problem")),
             };

@@ -40,6 +40,7 @@ impl Cluster<'_> {
             .iter_mut()
             .for_each(|check| check.scope = CheckScope::Cluster);
         checks.extend(cluster_checks(&self.view));
+        self.name_lost_roles(&mut checks);
         self.explain(&mut findings.unknown);
         findings.unknown.extend(self.unmounted());
         findings.checks.append(&mut checks);
@@ -61,6 +62,22 @@ impl Cluster<'_> {
                     .then(|| "no response to the leader".to_owned()),
             }
         }));
+    }
+
+    /// Adds the VMs and other roles that were interrupted to the check of a node that is down.
+    fn name_lost_roles(&self, checks: &mut [HealthCheck]) {
+        let codes = [Code::NodeLost, Code::NodeRebooted, Code::NodeOff].map(Code::number);
+        for check in checks.iter_mut().filter(|check| check.name == "node-down") {
+            let mut events = self.state.events.iter();
+            if let Some(event) =
+                events.rfind(|event| event.about == check.subject && codes.contains(&event.number))
+            {
+                check.message = format!("{}; {}", check.message, event.detail);
+                check
+                    .cause
+                    .push_str("; the node's VMs and other roles restart on the remaining nodes");
+            }
+        }
     }
 
     fn was_failing(&self, name: &str, subject: &str) -> bool {

@@ -1,25 +1,25 @@
 //! Delivers a message by SMTP, HTTP or syslog.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket};
 
 use api::Secret;
 use events::Severity;
-use lettre::message::{Mailbox, SinglePart};
-use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::extension::ClientId;
-use lettre::{AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
-use settings::{Mail, MailTls, Syslog, SyslogProtocol, Webhook, WebhookFormat};
+use settings::{Syslog, SyslogProtocol, Webhook, WebhookFormat};
 use tasks::blocking;
 use tokio::time::timeout;
 
 use super::message::{Message, ntfy_topic};
-use super::problems;
 use super::rules::Rule;
+use super::{mail, problems};
 use crate::limits;
 
-type Failed = Box<dyn Error + Send + Sync>;
+/// The mail recipients that did not get a message, with the reason for each.
+pub(super) type Refused = BTreeMap<u64, String>;
+
+pub(super) type Failed = Box<dyn Error + Send + Sync>;
 
 /// Sends a test message from `host`, bypassing the alert's filter and queue.
 ///
@@ -30,117 +30,67 @@ pub async fn send_test(rule: &Rule, host: &str, user: &str) -> Result<(), String
     let name = &rule.alert.name;
     let text = format!("Test of alert \"{name}\", requested by {user}");
     let events = vec![problems::event(Severity::Info, "alert-test", name, &text).into()];
-    send(
-        rule.clone(),
-        Message {
-            host: host.to_owned(),
-            events,
-            more: 0,
-        },
-    )
-    .await
+    let message = Message {
+        host: host.to_owned(),
+        events,
+        more: 0,
+    };
+    let refused = Vec::from_iter(send(rule.clone(), message).await?.into_values());
+    match refused.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "{}; the other recipients got the message",
+            refused.join("; ")
+        )),
+    }
 }
 
-/// Makes one delivery attempt. The error includes all causes, and no secret.
-pub(super) async fn send(rule: Rule, message: Message) -> Result<(), String> {
+/// Makes one delivery attempt.
+pub(super) async fn send(rule: Rule, message: Message) -> Result<Refused, String> {
     let alert = rule.alert.clone();
+    if let Some(mail) = alert.mail {
+        return Box::pin(mail::send(rule, mail, &message))
+            .await
+            .map_err(|error| describe(&error));
+    }
     let attempt = Box::pin(async {
-        match (alert.mail, alert.webhook, alert.syslog) {
-            (Some(mail), ..) => by_mail(rule, mail, &message).await,
-            (_, Some(webhook), _) => to_webhook(rule, webhook, &message).await,
-            (.., Some(syslog)) => {
+        match (alert.webhook, alert.syslog) {
+            (Some(webhook), _) => to_webhook(rule, webhook, &message).await,
+            (_, Some(syslog)) => {
                 Ok(blocking(move || to_syslog(&syslog, &message.syslog())).await??)
             }
-            (None, None, None) => Ok(()),
+            (None, None) => Ok(()),
         }
     });
-    let seconds = limits::ALERT_ANSWER_MAX.as_secs();
-    let sent = timeout(limits::ALERT_ANSWER_MAX, attempt).await;
-    let sent = sent.map_err(|_| format!("the server did not respond within {seconds} s"))?;
-    sent.map_err(|error| {
-        let mut text = error.to_string();
-        let mut cause = error.source();
-        while let Some(error) = cause {
-            if !text.contains(&error.to_string()) {
-                text = format!("{text}: {error}");
-            }
-            cause = error.source();
-        }
-        // This is how rustls reports a response in plain text.
-        if text.contains("InvalidContentType") {
-            return "the server does not use TLS on this port".to_owned();
-        }
-        problems::one_line(&text)
-    })
-}
-
-async fn by_mail(rule: Rule, mail: Mail, content: &Message) -> Result<(), Failed> {
-    let from: Mailbox = mail.from.parse()?;
-    let domain = from.email.domain().to_owned();
-    let now = jiff::Timestamp::now().as_nanosecond();
-    let mut message = lettre::Message::builder()
-        .from(from)
-        .message_id(Some(format!("<{now}.{}@{domain}>", std::process::id())))
-        .subject(content.subject());
-    for to in &mail.to {
-        message = message.to(to.parse()?);
-    }
-    let message = message.singlepart(SinglePart::plain(content.text()))?;
-    let (host, port) = mail.endpoint();
-    let default_port = match mail.tls {
-        MailTls::Starttls => 587,
-        MailTls::Always => 465,
-        MailTls::Never => 25,
-    };
-    let server = format!("{host} port {}", port.unwrap_or(default_port));
-    // It reads the authorities of this host, and the password.
-    let transport = blocking(move || mail_server(&rule, &mail, &domain)).await??;
-    transport
-        .send(message)
+    let sent = timeout(limits::ALERT_ANSWER_MAX, attempt)
         .await
-        .map_err(|error| format!("{server}: {error}"))?;
-    Ok(())
+        .map_err(|_| timed_out())?;
+    sent.map(|()| Refused::new())
+        .map_err(|error| describe(&error))
 }
 
-/// The name for EHLO. Mail servers want a fully qualified one, so a bare host name gets the sender's domain.
-fn hello_name(domain: &str) -> ClientId {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let host = host.trim();
-    let is_name = !host.is_empty()
-        && host
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-    ClientId::Domain(match (is_name, host.contains('.')) {
-        (true, true) => host.to_owned(),
-        (true, false) => format!("{host}.{domain}"),
-        (false, _) => domain.to_owned(),
-    })
+pub(super) fn timed_out() -> String {
+    format!(
+        "the server did not respond within {} s",
+        limits::ALERT_ANSWER_MAX.as_secs()
+    )
 }
 
-fn mail_server(
-    rule: &Rule,
-    mail: &Mail,
-    domain: &str,
-) -> Result<AsyncSmtpTransport<Tokio1Executor>, Failed> {
-    let (server, port) = mail.endpoint();
-    let mut transport = match mail.tls {
-        MailTls::Starttls => AsyncSmtpTransport::<Tokio1Executor>::starttls_relay(server)?,
-        MailTls::Always => AsyncSmtpTransport::<Tokio1Executor>::relay(server)?,
-        MailTls::Never => AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server),
-    };
-    transport = transport.hello_name(hello_name(domain));
-    if let Some(port) = port {
-        transport = transport.port(port);
+/// The error with all its causes, and no secret.
+pub(super) fn describe(error: &Failed) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        if !text.contains(&error.to_string()) {
+            text = format!("{text}: {error}");
+        }
+        cause = error.source();
     }
-    let password = rule.secret(
-        mail.password_secret.as_deref(),
-        mail.password_file.as_deref(),
-    )?;
-    if let (Some(user), Some(password)) = (&mail.user, password) {
-        transport =
-            transport.credentials(Credentials::new(user.clone(), password.expose().to_owned()));
+    // This is how rustls reports a response in plain text.
+    if text.contains("InvalidContentType") {
+        return "the server does not use TLS on this port".to_owned();
     }
-    Ok(transport.timeout(Some(limits::ALERT_ANSWER_MAX)).build())
+    problems::one_line(&text)
 }
 
 async fn to_webhook(rule: Rule, webhook: Webhook, message: &Message) -> Result<(), Failed> {

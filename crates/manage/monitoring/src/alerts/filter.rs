@@ -1,6 +1,6 @@
 //! Decides which problems and events an alert sends.
 
-use api::health::HealthCheck;
+use api::health::{CheckScope, HealthCheck};
 use events::{Event, Severity};
 use settings::Alert;
 
@@ -57,11 +57,31 @@ const ROUTINE: &[&str] = &[
     "cluster-refused",
     "events-suppressed",
     "lun-reset",
+    "node-refused",
     "owner-refused",
     "reservation-preempted",
     "sign-in-refused",
     "token-refused",
 ];
+
+/// The checks that may report the same problem as an event. The event is sent if none of them does.
+pub(super) fn related_checks(code: &str) -> &'static [&'static str] {
+    match code {
+        "backup-failed" => &["backup-failed"],
+        "backup-tracking-mismatch" => &["tracking-mismatch"],
+        "device-space-short" => &["file-system-space", "snapshot-space"],
+        "expiry-suspended" => &["expiry-suspended"],
+        "schedule-failed" => &[
+            "schedule-failed",
+            "backup-failed",
+            "backup-verification",
+            "snapshot-failed",
+        ],
+        "snapshot-failed" => &["snapshot-failed"],
+        "task-failed" => &["vm-schedule-failed"],
+        _ => &[],
+    }
+}
 
 /// The lowest severity that an alert sends.
 pub(super) const fn threshold(alert: &Alert) -> Severity {
@@ -97,12 +117,21 @@ pub(super) fn wants_event(alert: &Alert, event: &Event) -> bool {
 }
 
 pub(super) fn wants_check(alert: &Alert, check: &HealthCheck) -> bool {
+    // A SAN or witness can have another alert of the same name.
+    let is_own = check.name == UNDELIVERABLE
+        && check.subject == alert.name
+        && check.scope != CheckScope::Member;
+    problems::severity(check.severity) >= threshold(alert)
+        && !is_own
+        && has_code(&alert.codes, check)
+}
+
+/// Whether the `codes` of an alert include a check.
+pub(super) fn has_code(codes: &[String], check: &HealthCheck) -> bool {
     // The name of a check selects the check, unless it is also the code of an event.
     let selects = |code: &String| match code.strip_prefix(CODE_PREFIX) {
         Some(name) => name == check.name,
         None => *code == check.name && covering(code).is_none(),
     };
-    problems::severity(check.severity) >= threshold(alert)
-        && !(check.name == UNDELIVERABLE && check.subject == alert.name)
-        && (alert.codes.is_empty() || alert.codes.iter().any(selects))
+    codes.is_empty() || codes.iter().any(selects)
 }

@@ -1,6 +1,7 @@
 //! The delivery state of one alert in one stream.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::health::{CheckScope, HealthCheck, HealthStatus};
 use events::{Event, Severity};
@@ -8,10 +9,17 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use settings::Alert;
 
-use super::filter::{UNDELIVERABLE, wants_check, wants_event};
+use super::delivery::Refused;
+use super::destination::Destinations;
+use super::filter::UNDELIVERABLE;
+use super::message::Message;
 use super::problems::{Notification, Problems, fingerprint, json, truncate};
+use super::rules::Rule;
 use super::source::{Nodes, Source};
 use crate::limits;
+
+/// The longest error text that a ledger stores, in bytes.
+const ERROR_BYTES_MAX: usize = 300;
 
 /// Ledgers by rule ID.
 pub(super) type Ledgers = BTreeMap<String, Ledger>;
@@ -35,6 +43,29 @@ pub(super) struct Ledger {
     pub(super) sender: Option<String>,
     /// The sender cannot deliver, so another node should try.
     handover: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog: Option<Backlog>,
+}
+
+/// The notifications that some mail recipients lack. They are kept outside the queue, so they delay no other recipient.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+struct Backlog {
+    /// Newest first.
+    notifications: Vec<Notification>,
+    refused: Destinations,
+    error: String,
+    attempts: u32,
+}
+
+/// The result of a delivery.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Sent {
+        reached: Destinations,
+        refused: Refused,
+    },
+    Undeliverable(String),
 }
 
 /// The part of a ledger's queue that one message contains.
@@ -56,24 +87,27 @@ impl Ledger {
     }
 
     /// Queues the source's new problems and events. The problems and the queue each get half of `bytes_max`.
-    pub(super) fn collect(&mut self, alert: &Alert, source: &Source<'_>, bytes_max: usize) {
+    pub(super) fn collect(&mut self, rule: &Rule, source: &Source<'_>, bytes_max: usize) {
+        let alert = &rule.alert;
+        self.backlog
+            .take_if(|backlog| backlog.refused.is_disjoint(&rule.destinations()));
         if alert.is_heartbeat() {
             return;
         }
         // While the queue is nearly full, changes stay undetected. The net change follows the next delivery.
         let count_max = 2 * limits::ALERT_EVENTS_MAX;
         if self.queue.len() < count_max * 3 / 4 && json(&self.queue).len() < bytes_max * 3 / 8 {
-            let wanted = |check: &HealthCheck| wants_check(alert, check);
-            for change in source.changes(&mut self.problems, wanted, bytes_max / 2) {
+            for change in source.changes(&mut self.problems, rule, bytes_max / 2) {
                 self.push(change, count_max, bytes_max / 2);
             }
         }
         // Events leave half of the queue to changes of health.
-        for event in source.events(&mut self.cursor, |event| wants_event(alert, event)) {
+        for event in source.events(&mut self.cursor, alert) {
             if !alert.codes.is_empty() || !self.is_repeat(&event) {
                 self.push(event.into(), limits::ALERT_EVENTS_MAX, bytes_max / 4);
             }
         }
+        self.shrink_backlog(bytes_max);
     }
 
     fn push(&mut self, notification: Notification, count_max: usize, bytes_max: usize) {
@@ -106,6 +140,56 @@ impl Ledger {
     pub(super) fn shrink(&mut self, bytes_max: usize) {
         self.problems.shrink(bytes_max / 2);
         self.more += truncate(&mut self.queue, bytes_max / 2);
+        self.shrink_backlog(bytes_max);
+    }
+
+    /// The backlog gets the space that the queue does not use, and drops its oldest notifications.
+    fn shrink_backlog(&mut self, bytes_max: usize) {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.notifications.truncate(limits::ALERT_EVENTS_MAX);
+            truncate(
+                &mut backlog.notifications,
+                (bytes_max / 2).saturating_sub(json(&self.queue).len()),
+            );
+        }
+    }
+
+    /// The time until the next attempt for refused recipients. It doubles with each attempt.
+    pub(super) fn retry_pause(&self) -> Option<Duration> {
+        let backlog = self
+            .backlog
+            .as_ref()
+            .filter(|backlog| !backlog.notifications.is_empty())?;
+        let factor = 2_u32.saturating_pow(backlog.attempts.saturating_sub(1));
+        Some((limits::ALERT_SHORT_PAUSE * factor).min(limits::ALERT_RECIPIENT_PAUSE_MAX))
+    }
+
+    /// The backlog, once its recipients count as undeliverable.
+    fn refusals(&self) -> Option<&Backlog> {
+        self.backlog
+            .as_ref()
+            .filter(|backlog| backlog.attempts >= limits::ALERT_TRIES)
+    }
+
+    /// Whether the alert is not known to be undeliverable to a destination.
+    pub(super) fn reaches(&self, destination: u64) -> bool {
+        self.error.is_none()
+            && self
+                .refusals()
+                .is_none_or(|backlog| !backlog.refused.contains(&destination))
+    }
+
+    /// The backlog and the whole queue, sent by `host`.
+    pub(super) fn message(&self, host: &str) -> Message {
+        let earlier = self
+            .backlog
+            .iter()
+            .flat_map(|backlog| backlog.notifications.iter().rev());
+        Message {
+            host: host.to_owned(),
+            events: earlier.chain(&self.queue).cloned().collect(),
+            more: self.more,
+        }
     }
 
     /// The number of notifications that are not delivered yet.
@@ -123,18 +207,36 @@ impl Ledger {
     }
 
     /// Records that a message was delivered, or that the alert is undeliverable. Idempotent.
-    pub(super) fn settle(&mut self, receipt: Receipt, error: Option<&String>) {
-        let is_routine_heartbeat = self.pending() == 0 && error.is_none() && self.error.is_none();
+    pub(super) fn settle(&mut self, receipt: Receipt, outcome: &Outcome) {
+        let is_idle = self.pending() == 0 && self.error.is_none() && self.backlog.is_none();
+        let is_routine_heartbeat = is_idle && matches!(outcome, Outcome::Sent { .. });
         if receipt.sequence != self.sequence || is_routine_heartbeat {
             return;
         }
         self.sequence += 1;
-        self.error = error.cloned();
-        self.handover = error.is_some();
-        if error.is_none() {
-            self.queue.drain(..receipt.count.min(self.queue.len()));
-            self.more = self.more.saturating_sub(receipt.more);
-        }
+        let short = |text: &str| text[..text.floor_char_boundary(ERROR_BYTES_MAX)].to_owned();
+        let (reached, refused) = match outcome {
+            Outcome::Sent { reached, refused } => (reached, refused),
+            Outcome::Undeliverable(error) => {
+                (self.error, self.handover) = (Some(short(error)), true);
+                return;
+            }
+        };
+        (self.error, self.handover) = (None, false);
+        self.more = self.more.saturating_sub(receipt.more);
+        let earlier = self.backlog.take().unwrap_or_default();
+        let sent = self.queue.drain(..receipt.count.min(self.queue.len()));
+        let mut notifications = Vec::from_iter(sent.rev().chain(earlier.notifications));
+        notifications.retain_mut(|each| {
+            each.skip.extend(reached);
+            refused.keys().any(|to| !each.skip.contains(to))
+        });
+        self.backlog = (!refused.is_empty()).then(|| Backlog {
+            notifications,
+            refused: refused.keys().copied().collect(),
+            error: short(&Vec::from_iter(refused.values().cloned()).join("; ")),
+            attempts: earlier.attempts.saturating_add(1),
+        });
     }
 
     /// Returns whether `node` is the sender. A node takes over from a sender that is down or cannot deliver, and steps
@@ -154,7 +256,11 @@ impl Ledger {
     /// The failing health check of an undeliverable alert.
     pub(super) fn check(&self, alert: &Alert, scope: CheckScope) -> Option<HealthCheck> {
         let name = &alert.name;
-        let cause = self.error.as_ref()?;
+        let Some(cause) = &self.error else {
+            let mut check = undeliverable(name, scope).cause(&self.refusals()?.error);
+            check.message.push_str(" to some recipients");
+            return Some(check.remedy(format!("fix the mailbox, or change the recipients with `sanctum alert set {name} --to ADDRESSES`")));
+        };
         let remedy = format!(
             "check the server and `sanctum alert show {name}`, then run `sanctum alert test {name}`"
         );

@@ -48,6 +48,19 @@ impl Notification {
 }
 
 impl Message {
+    /// The part of the message that a destination does not have yet.
+    pub(super) fn lacking(&self, destination: u64) -> Self {
+        let events = self
+            .events
+            .iter()
+            .filter(|each| !each.skip.contains(&destination));
+        Self {
+            host: self.host.clone(),
+            events: events.cloned().collect(),
+            more: self.more,
+        }
+    }
+
     fn worst(&self) -> Option<&Notification> {
         self.events
             .iter()
@@ -64,7 +77,10 @@ impl Message {
     }
 
     pub(super) fn subject(&self) -> String {
-        let Some(Notification { event, state, host }) = self.worst() else {
+        let Some(Notification {
+            event, state, host, ..
+        }) = self.worst()
+        else {
             return format!("[{}] {}", self.host, self.overflow().unwrap_or_default());
         };
         let host = host.as_ref().unwrap_or(&self.host);

@@ -1,11 +1,13 @@
 //! Turns the list of failing health checks into notifications: a problem starts, gets worse, or is resolved.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use api::health::{CheckScope, HealthCheck, HealthStatus};
 use events::{Event, Severity};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+
+use super::destination::Destinations;
 
 /// The event code of a check is this prefix and the check's name.
 pub(super) const CODE_PREFIX: &str = "health-";
@@ -21,6 +23,9 @@ pub(super) struct Notification {
     /// The host that has the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) host: Option<String>,
+    /// The mail recipients that already have the notification.
+    #[serde(default, skip_serializing_if = "Destinations::is_empty")]
+    pub(super) skip: Destinations,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -40,6 +45,7 @@ impl From<Event> for Notification {
             },
             state: None,
             host: None,
+            skip: Destinations::new(),
         }
     }
 }
@@ -97,10 +103,37 @@ struct Reported {
     /// The highest severity so far. A check that alternates between severities escalates once.
     severity: HealthStatus,
     message: String,
+    /// The destinations that get the problem from the affected host.
+    #[serde(default, skip_serializing_if = "Destinations::is_empty")]
+    skip: Destinations,
+    /// The problem is sent again when its mute ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    muted: bool,
+}
+
+/// A failing check, as one alert sees it.
+#[derive(Debug)]
+pub(super) struct Failing<'a> {
+    pub(super) check: &'a HealthCheck,
+    pub(super) wanted: bool,
+    pub(super) muted: bool,
+    /// The alert's destinations that get the problem from the affected host.
+    pub(super) skip: Destinations,
+}
+
+/// The name, subject and host of a problem.
+pub(super) type Key = (String, String, Option<String>);
+
+pub(super) fn key(check: &HealthCheck) -> Key {
+    (
+        check.name.clone(),
+        check.subject.clone(),
+        check.host.clone(),
+    )
 }
 
 impl Reported {
-    fn of(check: &HealthCheck) -> Self {
+    fn of(Failing { check, skip, .. }: &Failing<'_>) -> Self {
         Self {
             name: check.name.clone(),
             subject: check.subject.clone(),
@@ -108,6 +141,8 @@ impl Reported {
             scope: check.scope,
             severity: check.severity,
             message: one_line(&check.message),
+            skip: skip.clone(),
+            muted: false,
         }
     }
 
@@ -134,6 +169,7 @@ impl Reported {
             event: event(severity, &code, &self.subject, message),
             state: Some(state),
             host: self.host.clone(),
+            skip: self.skip.clone(),
         }
     }
 
@@ -143,6 +179,34 @@ impl Reported {
         firing.event.cause = optional_line(&check.cause);
         firing.event.next_step = optional_line(&check.remedy);
         firing
+    }
+
+    /// The notification, if any, about a problem that continues. `all` holds the alert's destinations.
+    fn follow(&mut self, now: &Failing<'_>, all: &Destinations) -> Option<Notification> {
+        if now.muted || !now.wanted {
+            self.muted |= now.muted;
+            return None;
+        }
+        if self.muted || now.check.severity > self.severity {
+            // A receiver matches the resolution by the code and host of the first notification.
+            *self = Self {
+                name: self.name.clone(),
+                host: self.host.clone(),
+                scope: self.scope,
+                ..Self::of(now)
+            };
+            return Some(self.firing(now.check));
+        }
+        let dropped = &self.skip - &now.skip;
+        if dropped.is_empty() || now.check.severity < self.severity {
+            return None;
+        }
+        // The affected host no longer delivers to these destinations.
+        self.skip = &self.skip - &dropped;
+        Some(Notification {
+            skip: all - &dropped,
+            ..self.firing(now.check)
+        })
     }
 
     fn resolved(&self) -> Notification {
@@ -161,52 +225,44 @@ pub(super) struct Problems(Vec<Reported>);
 impl Problems {
     /// Compares the known problems with `checks`, and returns the changes.
     ///
+    /// Of several checks with one `key`, the first counts.
+    ///
     /// A new problem must be `wanted`, and waits while the list would exceed `bytes_max`. Warnings can use only half
     /// of that space, so they never keep out a critical problem.
     pub(super) fn update(
         &mut self,
-        checks: &[&HealthCheck],
-        is_resolved: impl Fn(&HealthCheck) -> bool,
-        wanted: impl Fn(&HealthCheck) -> bool,
+        checks: &[Failing<'_>],
+        key: &dyn Fn(&HealthCheck) -> Key,
+        is_resolved: &dyn Fn(&HealthCheck) -> bool,
+        destinations: &Destinations,
         bytes_max: usize,
     ) -> Vec<Notification> {
-        let key = |check: &HealthCheck| {
-            (
-                check.name.clone(),
-                check.subject.clone(),
-                check.host.clone(),
-            )
-        };
-        let mut new: HashMap<_, _> = checks
+        let current: HashMap<_, _> = checks
             .iter()
             .rev()
-            .map(|check| (key(check), *check))
+            .map(|each| (key(each.check), each))
             .collect();
-        let mut changes = Vec::new();
+        let (mut changes, mut seen) = (Vec::new(), HashSet::new());
         self.0.retain_mut(|known| {
-            match new.remove(&(
-                known.name.clone(),
-                known.subject.clone(),
-                known.host.clone(),
-            )) {
-                Some(check) if check.severity > known.severity => {
-                    *known = Reported::of(check);
-                    changes.push(known.firing(check));
-                }
-                None if is_resolved(&known.check()) => {
+            let check = known.check();
+            seen.insert(key(&check));
+            match current.get(&key(&check)) {
+                Some(now) => changes.extend(known.follow(now, destinations)),
+                None if is_resolved(&check) => {
                     changes.push(known.resolved());
                     return false;
                 }
-                _ => {}
+                None => {}
             }
             true
         });
         let mut used = None;
-        for check in checks {
-            if new.remove(&key(check)).is_none() || !wanted(check) {
+        for failing in checks.iter().filter(|each| each.wanted && !each.muted) {
+            let check = failing.check;
+            if !seen.insert(key(check)) {
                 continue;
             }
-            let reported = Reported::of(check);
+            let reported = Reported::of(failing);
             let needed = *used.get_or_insert_with(|| json(self).len()) + json(&reported).len() + 1;
             let is_critical = check.severity == HealthStatus::Critical;
             if needed

@@ -7,40 +7,41 @@ use changes::Admin;
 use events::Draft;
 use tokio::task::{Id, JoinSet};
 
-use super::delivery::send;
+use super::delivery::{Refused, send};
+use super::destination::Destinations;
 use super::filter::FAILED;
-use super::ledger::{Ledger, Ledgers, Receipt};
-use super::message::Message;
+use super::ledger::{Ledger, Ledgers, Outcome, Receipt};
 use super::rules::Rule;
 use crate::limits;
-
-/// The longest error text that a ledger stores, in bytes.
-const ERROR_BYTES_MAX: usize = 300;
 
 /// The delivery attempts of one alert.
 #[derive(Debug, Default)]
 pub(super) struct Channel {
     name: String,
     in_flight: Option<(Id, Receipt)>,
+    /// The destinations of the last attempt.
+    destinations: Destinations,
     /// The start of the last attempt.
     pub(super) last: Option<Instant>,
     /// Failed attempts in a row.
     pub(super) failures: u32,
     /// The last outcome for the ledger. It is kept because a write to the cluster database can fail.
-    outcome: Option<(Receipt, Option<String>)>,
+    outcome: Option<(Receipt, Outcome)>,
 }
 
 impl Channel {
     pub(super) fn is_due(&self, rule: &Rule, ledger: &Ledger, now: Instant) -> bool {
         let is_urgent =
             rule.alert.syslog.is_some() || ledger.queue.iter().any(|each| each.state.is_some());
+        let retry = ledger.retry_pause();
         let pause = match self.failures {
+            0 if ledger.pending() == 0 => retry.unwrap_or(limits::ALERT_PAUSE),
             0 if !is_urgent => limits::ALERT_PAUSE,
             0..limits::ALERT_TRIES => limits::ALERT_SHORT_PAUSE,
             _ => limits::ALERT_TRY_AGAIN,
         };
         self.in_flight.is_none()
-            && (ledger.pending() > 0 || rule.alert.is_heartbeat())
+            && (ledger.pending() > 0 || retry.is_some() || rule.alert.is_heartbeat())
             && self.last.is_none_or(|last| now >= last + pause)
     }
 }
@@ -48,7 +49,7 @@ impl Channel {
 pub(super) struct Sender {
     admin: Admin,
     channels: BTreeMap<String, Channel>,
-    attempts: JoinSet<Result<(), String>>,
+    attempts: JoinSet<Result<Refused, String>>,
 }
 
 impl Sender {
@@ -73,11 +74,8 @@ impl Sender {
         if channel.is_due(rule, ledger, tasks::now())
             && let Ok(current) = self.admin.current()
         {
-            let message = Message {
-                host: current.document.service.name.clone(),
-                events: ledger.queue.clone(),
-                more: ledger.more,
-            };
+            let message = ledger.message(&current.document.service.name);
+            channel.destinations = rule.destinations();
             let attempt = self.attempts.spawn(send(rule.clone(), message));
             channel.name.clone_from(&rule.alert.name);
             channel.in_flight = Some((attempt.id(), ledger.receipt()));
@@ -93,9 +91,15 @@ impl Sender {
             let (_, receipt) = channel.in_flight.take_if(|(id, _)| *id == task)?;
             Some((channel, receipt))
         })?;
-        let Err(mut error) = result else {
-            (channel.failures, channel.outcome) = (0, Some((receipt, None)));
-            return Some(());
+        let error = match result {
+            Ok(refused) => {
+                let mut reached = channel.destinations.clone();
+                reached.retain(|destination| !refused.contains_key(destination));
+                channel.failures = 0;
+                channel.outcome = Some((receipt, Outcome::Sent { reached, refused }));
+                return Some(());
+            }
+            Err(error) => error,
         };
         channel.failures = channel.failures.saturating_add(1);
         if channel.failures == limits::ALERT_TRIES {
@@ -108,21 +112,23 @@ impl Sender {
             self.admin.events().record(draft.next_step(next));
         }
         if channel.failures >= limits::ALERT_TRIES {
-            error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
             // The full pause gives another node the time to take over.
-            (channel.last, channel.outcome) = (Some(tasks::now()), Some((receipt, Some(error))));
+            (channel.last, channel.outcome) = (
+                Some(tasks::now()),
+                Some((receipt, Outcome::Undeliverable(error))),
+            );
         }
         Some(())
     }
 
     /// Records the last outcome of an alert in its ledger.
     pub(super) fn settle(&self, id: &str, ledger: &mut Ledger) {
-        if let Some((receipt, error)) = self
+        if let Some((receipt, outcome)) = self
             .channels
             .get(id)
             .and_then(|channel| channel.outcome.as_ref())
         {
-            ledger.settle(*receipt, error.as_ref());
+            ledger.settle(*receipt, outcome);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests of the filter, the ledgers and the message formats.
 
+mod once;
+
 use std::collections::BTreeMap;
 
 use api::alerts::AlertScope;
@@ -10,7 +12,7 @@ use settings::{Alert, Mail, Severity as Threshold};
 
 use super::checkpoints::Checkpoints;
 use super::filter::{FAILED, wants_check, wants_event};
-use super::ledger::Ledger;
+use super::ledger::{Ledger, Outcome};
 use super::message::{Message, ntfy_topic};
 use super::problems::{event, json};
 use super::rules::Rule;
@@ -47,6 +49,13 @@ fn nodes(first: bool, second: bool) -> Nodes {
     [("n1".to_owned(), first), ("n2".to_owned(), second)].into()
 }
 
+fn sent() -> Outcome {
+    Outcome::Sent {
+        reached: [].into(),
+        refused: [].into(),
+    }
+}
+
 /// A host with one alert.
 struct Host {
     log: Store,
@@ -74,7 +83,7 @@ impl Host {
         };
         let is_resolved = |_: &HealthCheck| !self.warming_up;
         let source = Source::of_host(&self.log, Some(&health), &is_resolved);
-        self.ledger.collect(&self.rule.alert, &source, self.budget);
+        self.ledger.collect(&self.rule, &source, self.budget);
     }
 
     fn queued(&self) -> Vec<&str> {
@@ -186,8 +195,8 @@ fn a_storm_of_events_waits_a_minute_but_does_not_delay_a_problem() {
     let receipt = host.ledger.receipt();
     host.collect(&[check("node", Critical)]);
     assert!(is_due(&host, limits::ALERT_SHORT_PAUSE));
-    host.ledger.settle(receipt, None);
-    host.ledger.settle(receipt, None);
+    host.ledger.settle(receipt, &sent());
+    host.ledger.settle(receipt, &sent());
     assert_eq!(
         (host.queued(), host.ledger.more),
         (vec!["node Critical"], 0)
@@ -203,7 +212,7 @@ fn many_warnings_stay_within_the_budget_and_leave_room_for_a_critical_problem() 
         .collect();
     host.collect(&checks);
     assert!(json(&host.ledger).len() < host.budget);
-    host.ledger.settle(host.ledger.receipt(), None);
+    host.ledger.settle(host.ledger.receipt(), &sent());
     checks.insert(0, check("node", Critical));
     host.collect(&checks);
     assert_eq!(host.queued(), ["node Critical"]);
@@ -217,7 +226,7 @@ fn a_flapping_check_does_not_crowd_out_a_later_problem() {
         host.collect(&[]);
     }
     host.collect(&[check("node", Critical)]);
-    host.ledger.settle(host.ledger.receipt(), None);
+    host.ledger.settle(host.ledger.receipt(), &sent());
     host.collect(&[check("node", Critical)]);
     assert_eq!(host.queued().last(), Some(&"node Critical"));
 }
@@ -229,10 +238,13 @@ fn another_node_takes_over_only_from_a_failed_sender() {
     let (ledger, both) = (&mut host.ledger, nodes(true, true));
     assert!(ledger.claim("n1", true, &both) && !ledger.claim("n2", true, &both));
     assert!(ledger.claim("n2", true, &nodes(false, true)) && !ledger.claim("n1", true, &both));
-    ledger.settle(ledger.receipt(), Some(&"no route".to_owned()));
+    ledger.settle(
+        ledger.receipt(),
+        &Outcome::Undeliverable("no route".to_owned()),
+    );
     assert!(ledger.claim("n1", false, &both) && !ledger.claim("n2", true, &both));
     assert_eq!(ledger.pending(), 1);
-    ledger.settle(ledger.receipt(), None);
+    ledger.settle(ledger.receipt(), &sent());
     assert!(!ledger.claim("n1", false, &both) && ledger.claim("n2", true, &both));
 }
 

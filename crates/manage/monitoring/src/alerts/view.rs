@@ -13,10 +13,11 @@ use super::shared::Shared;
 /// The settings and the delivery state of an alert.
 pub fn view(rule: &Rule, monitor: &Monitor, node: Option<&Node>) -> AlertView {
     let alert = &rule.alert;
-    let health = monitor.latest().unwrap_or_default();
+    let health = &monitor.latest().unwrap_or_default().health;
     let check = health
         .checks
         .iter()
+        .chain(&health.muted)
         .find(|check| check.name == UNDELIVERABLE && check.subject == alert.name);
     let shared = node.and_then(|node| node.record::<Shared>(Shared::RECORD).ok());
     let (_, mut shared) = shared.unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use api::health::{DeviceSpace, FileSystemSpace, HealthStatus};
+use api::health::{DeviceSpace, FileSystemSpace, HealthCheck, HealthStatus};
 use health::Snapshot;
 
 use super::{Row, Writer, number};
@@ -16,16 +16,20 @@ pub(super) fn write(snapshot: &Snapshot, to: &mut Writer<'_>) -> fmt::Result {
         "0 for ok, 1 for warning, 2 for critical",
         &status,
     )?;
-    let checks = snapshot.health.checks.iter().map(|check| {
+    let row = |check: &HealthCheck| {
         let labels = vec![
             ("check", check.name.clone()),
             ("subject", check.subject.clone()),
             ("host", check.host.clone().unwrap_or_default()),
         ];
         (labels, level(check.severity))
-    });
+    };
+    let checks = snapshot.health.checks.iter().map(row);
     let help = "A failing health check: 1 for warning, 2 for critical";
     to.gauge("health_check", help, &checks.collect::<Vec<_>>())?;
+    let muted: Vec<_> = snapshot.health.muted.iter().map(row).collect();
+    let help = "A failing health check that is muted: 1 for warning, 2 for critical";
+    to.gauge("health_check_muted", help, &muted)?;
     let duration = [(Vec::new(), snapshot.duration.as_secs_f64())];
     to.gauge(
         "health_evaluation_seconds",
@@ -66,6 +70,12 @@ fn file_systems(all: &[FileSystemSpace], to: &mut Writer<'_>) -> fmt::Result {
         "filesystem_provisioned_bytes",
         "Total size of the images",
         &images,
+    )?;
+    let snapshots = rows(|space| Some(number(space.snapshot_bytes)));
+    to.gauge(
+        "filesystem_snapshot_bytes",
+        "Space that only snapshots hold",
+        &snapshots,
     )?;
     let left = rows(|space| Some(space.days_until_full? * DAY));
     let help = "Estimated time until the file system is full; absent if usage is not growing";

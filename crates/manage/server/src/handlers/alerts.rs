@@ -8,6 +8,8 @@ use axum::extract::State;
 use changes::{AuditEntry, By};
 use monitoring::alerts::{self, Rule, RuleSet};
 use node::records::RecordError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::{fresh, named};
 use crate::app::App;
@@ -15,7 +17,7 @@ use crate::extract::{Body, Names};
 use crate::response::{Answer, cluster_problem};
 use crate::routes::Routes;
 
-/// Attempts to change the cluster's alerts while other requests change them too.
+/// Attempts to change a shared record while other requests change it too.
 const ATTEMPTS: usize = 8;
 
 pub(super) fn routes() -> Routes {
@@ -148,22 +150,32 @@ async fn edit(
         return changed.await.map(drop);
     }
     app.expected(&by)?;
-    let node = app.node()?;
-    for attempt in 1..=ATTEMPTS {
-        let (revision, mut set) = node.record(RuleSet::RECORD).map_err(record_problem)?;
-        edit(&mut set)?;
-        match Box::pin(node.set_record(RuleSet::RECORD, revision, &set)).await {
-            Ok(()) => break,
-            Err(RecordError::Conflict(_)) if attempt < ATTEMPTS => {}
-            Err(error) => return Err(record_problem(error)),
-        }
-    }
+    edit_record(app, RuleSet::RECORD, edit).await?;
     let entry = AuditEntry {
         code: "alert-changed",
         subject: name.to_owned(),
         what: format!("{verb}d cluster-wide alert {name}"),
     };
     app.audit(&by, &entry, None);
+    Ok(())
+}
+
+/// Changes a shared record of the cluster.
+pub(super) async fn edit_record<T: Default + DeserializeOwned + Serialize + Sync>(
+    app: &App,
+    name: &str,
+    edit: impl Fn(&mut T) -> Result<(), Problem>,
+) -> Result<(), Problem> {
+    let node = app.node()?;
+    for attempt in 1..=ATTEMPTS {
+        let (revision, mut content) = node.record(name).map_err(record_problem)?;
+        edit(&mut content)?;
+        match Box::pin(node.set_record(name, revision, &content)).await {
+            Ok(()) => break,
+            Err(RecordError::Conflict(_)) if attempt < ATTEMPTS => {}
+            Err(error) => return Err(record_problem(error)),
+        }
+    }
     Ok(())
 }
 

@@ -1,21 +1,29 @@
 //! Handlers for health and capacity.
 
-use api::health::{FileSystemSpace, Health, ImageQuery, StorageCapacity};
+use api::health::{
+    CheckScope, FileSystemSpace, Health, HealthMute, ImageQuery, MuteFilter, NewMute,
+    StorageCapacity,
+};
 use api::operations::table::health as op;
 use api::people::UserRole;
+use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
-use changes::By;
+use changes::{AuditEntry, By};
+use health::Mutes;
 
+use super::alerts::edit_record;
 use super::needs;
 use crate::app::App;
-use crate::extract::Params;
+use crate::extract::{Body, Names, Params};
 use crate::response::Answer;
 use crate::routes::Routes;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .on(op::health(), show)
+        .on(op::mute_check(), mute)
+        .on(op::unmute_check(), unmute)
         .on(op::capacity(), capacity)
         .on(op::image_capacity(), image_capacity)
 }
@@ -23,6 +31,93 @@ pub(super) fn routes() -> Routes {
 async fn show(State(app): State<App>) -> Answer<Health> {
     let snapshot = app.health().current(&app).await?;
     Ok(Json(Health::clone(&snapshot.health)))
+}
+
+async fn mute(State(app): State<App>, mut by: By, Body(new): Body<NewMute>) -> Answer<HealthMute> {
+    let scope = match app.cluster().node().is_some_and(|node| node.has_records()) {
+        true => CheckScope::Cluster,
+        false => CheckScope::Host,
+    };
+    let snapshot = app.health().current(&app).await?;
+    let mute = Mutes::prepare(new, &snapshot.health, scope, &by.caller.name)?;
+    let added = mute.clone();
+    edit(&app, scope, Box::new(move |mutes| mutes.add(&added))).await?;
+    by.why = Some(mute.reason.clone());
+    let entry = AuditEntry {
+        code: "check-muted",
+        subject: mute.check.clone(),
+        what: format!("muted {mute} until {:.0}", mute.until),
+    };
+    app.audit(&by, &entry, None);
+    Ok(Json(mute))
+}
+
+async fn unmute(
+    State(app): State<App>,
+    Names(check): Names<String>,
+    by: By,
+    Params(filter): Params<MuteFilter>,
+) -> Answer<Vec<HealthMute>> {
+    // Another node may just have added the mute.
+    if let Some(node) = app.cluster().node() {
+        monitoring::alerts::catch_up(&node).await;
+        app.health().evaluate_now().await;
+    }
+    let mut mutes = app.health().current(&app).await?.health.mutes.clone();
+    mutes.retain(|mute| {
+        mute.check == check
+            && filter.selects(mute.filter.subject.as_ref(), mute.filter.host.as_ref())
+    });
+    let (of_members, mutes): (Vec<_>, Vec<_>) = mutes
+        .into_iter()
+        .partition(|mute| mute.scope == CheckScope::Member);
+    if let Some(mute) = of_members.first().filter(|_| mutes.is_empty()) {
+        let what = format!("cannot unmute {mute} here: the mute is stored on that host");
+        return Err(Problem::new(Code::Refused, what)
+            .next("unmute the check there")
+            .into());
+    }
+    if mutes.is_empty() {
+        let what = format!("cannot unmute {check}: no such mute exists");
+        return Err(Problem::new(Code::NotFound, what)
+            .next("list the mutes with `sanctum health`")
+            .into());
+    }
+    for scope in [CheckScope::Cluster, CheckScope::Host] {
+        let ended = Vec::from_iter(mutes.iter().filter(|mute| mute.scope == scope).cloned());
+        if ended.is_empty() {
+            continue;
+        }
+        let entry = AuditEntry {
+            code: "check-unmuted",
+            subject: check.clone(),
+            what: format!(
+                "unmuted {}",
+                Vec::from_iter(ended.iter().map(ToString::to_string)).join(", ")
+            ),
+        };
+        let remove = move |stored: &mut Mutes| {
+            stored.remove(&ended);
+            Ok(())
+        };
+        edit(&app, scope, Box::new(remove)).await?;
+        app.audit(&by, &entry, None);
+    }
+    Ok(Json(mutes))
+}
+
+type Edit = Box<dyn Fn(&mut Mutes) -> Result<(), Problem> + Send>;
+
+/// Changes the mutes of the cluster or of this host, and waits until this host's health shows the change.
+async fn edit(app: &App, scope: CheckScope, edit: Edit) -> Result<(), Problem> {
+    if scope == CheckScope::Cluster {
+        edit_record(app, Mutes::RECORD, edit).await?;
+    } else {
+        let app = app.clone();
+        tasks::blocking(move || app.health().edit_mutes(&app, &edit)).await??;
+    }
+    app.health().evaluate_now().await;
+    Ok(())
 }
 
 async fn capacity(State(app): State<App>) -> Answer<StorageCapacity> {
