@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
+import time
 
 from playwright.sync_api import Locator, expect
 
@@ -76,6 +77,19 @@ def _overcommit(window: Window, directory: str) -> None:
     window.done()
 
 
+def _mute_and_unmute(window: Window, subject: str) -> None:
+    window.page.locator(f'[data-subject="{subject}"]').get_by_role("button", name="Mute").click()
+    window.type("Reason", "disks ordered")
+    window.type("End date", time.strftime("%F", time.gmtime(time.time() + 7 * 86400)))
+    window.confirm("Mute")
+    window.done()
+    clears_check(window, "overcommitted", subject)
+    window.sees("by anna: disks ordered")
+    window.misses("No problems detected")
+    window.press("Unmute")
+    shows_check(window, "overcommitted", subject)
+
+
 @case(seconds=240)
 def test_health_capacity_and_graphs_of_a_san(context: Context) -> None:
     """Overcommitment is announced, appears and clears. A service that does not respond is never shown as healthy."""
@@ -102,6 +116,7 @@ def test_health_capacity_and_graphs_of_a_san(context: Context) -> None:
             assert response.value.ok
             _shows_graphs(window)
         assert window.barriers() == []
+        _mute_and_unmute(window, str(small))
         there.here("device", "delete", "thin", "--yes")
         clears_check(window, "overcommitted", str(small), seconds=60)
         assert window.complaints == []

@@ -29,6 +29,7 @@ export function Capacity() {
 function FileSystem({ space }: { space: Schemas["FileSystemSpace"] }) {
   const notes = [
     `${bytes(space.used)} used`,
+    space.snapshot_bytes && `${bytes(space.snapshot_bytes)} in snapshots`,
     `${bytes(space.free)} free`,
     space.provisioned > 0 &&
       `${bytes(space.provisioned)} provisioned${overcommitment(space) > 0 ? " (overcommitted)" : ""}`,

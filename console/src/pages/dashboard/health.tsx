@@ -7,8 +7,10 @@ import { client, problemOf, type Schemas } from "../../api/client";
 import { answerOf } from "../../parts/act";
 import { withCode } from "../../parts/code";
 import { labelOf } from "../../parts/labels";
+import { useMay } from "../../parts/session";
 import { ProblemText } from "../../parts/trouble";
 import { moment, some } from "../../parts/words";
+import { MuteForm, Mutes } from "./mutes";
 
 /** Milliseconds between two requests, and the longest wait for a response. */
 const REFRESH = 2000;
@@ -40,8 +42,9 @@ export function Health({ query: { data, error } }: { query: ReturnType<typeof us
     );
   }
   if (!data) return <Skeleton height="3.5rem" screenreaderText="Loading" />;
-  const { status, checks } = data;
-  const title = status === "ok" ? "No problems detected" : `${some(checks.length, "problem")} detected`;
+  const { status, checks, muted = [], mutes = [] } = data;
+  const passing = muted.length ? some(muted.length, "muted problem") : "No problems detected";
+  const title = status === "ok" ? passing : `${some(checks.length, "problem")} detected`;
   return (
     <Alert
       isInline
@@ -64,11 +67,14 @@ export function Health({ query: { data, error } }: { query: ReturnType<typeof us
           )}
         </>
       )}
+      {mutes.length > 0 && <Mutes mutes={mutes} />}
     </Alert>
   );
 }
 
 function Check({ check }: { check: Schemas["HealthCheck"] }) {
+  const administrator = useMay("administrator");
+  const [muting, setMuting] = useState(false);
   return (
     <li data-check={check.name} data-subject={check.subject} data-severity={check.severity}>
       <p>
@@ -83,6 +89,12 @@ function Check({ check }: { check: Schemas["HealthCheck"] }) {
       <p>Cause: {withCode(check.cause)}</p>
       <p>What to do: {withCode(check.remedy)}</p>
       <p className="subtle">{`${check.name}${check.host ? ` on ${check.host}` : ""}, since ${moment(check.since)}`}</p>
+      {administrator && (
+        <Button variant="link" isInline onClick={() => setMuting(true)}>
+          Mute
+        </Button>
+      )}
+      {muting && <MuteForm check={check} onClose={() => setMuting(false)} />}
     </li>
   );
 }
