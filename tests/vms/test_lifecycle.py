@@ -43,6 +43,7 @@ def check_refusals(node):
         "not an OpenSSH public key": ("x", "--disk=1G", "--ssh-key=/srv/plain.txt"),
     }.items():
         assert message in refused(node, "vm", "create", *words)
+    assert ask(node, "event", "list", "--code=task-failed") == [], "a mistyped request must not alert"
     assert "is not stopped" in refused(node, "vm", "clone", "web", "x")
     assert "it is running" in refused(node, "vm", "delete", "web", "--delete-disks", "--yes")
     assert "in use by role web" in refused(node, "cluster", "disk", "delete", "web-disk0", "--yes")

@@ -26,7 +26,7 @@ use crate::workspace::cargo;
 /// Options of `prove`.
 #[derive(Args, Debug)]
 pub(crate) struct Prove {
-    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, machines, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
+    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, mishaps, slow, machines, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
     /// Simulated runs
@@ -77,13 +77,15 @@ pub(crate) struct Prove {
 }
 
 /// The parts, in the order they are run.
-const PARTS: [&str; 17] = [
+const PARTS: [&str; 19] = [
     "test",
     "seeds",
     "snapshots",
     "clusters",
     "failovers",
     "faults",
+    "mishaps",
+    "slow",
     "machines",
     "fuzz",
     "soak",
@@ -165,6 +167,8 @@ impl Prove {
                 suite(root, run, u64::from(self.failovers) * 60 + 600)
             })],
             "faults" => faults(root),
+            "mishaps" => mishaps(root),
+            "slow" => slow_work(root),
             "machines" => machines(root, self.hops),
             "fuzz" => fuzzed(root, &self.fuzz_targets, self.fuzz_seconds),
             "soak" => vec![measured("soak", || {
@@ -200,6 +204,32 @@ impl Prove {
             _ => kill(root, self.kills, self.loaded_kills),
         }
     }
+}
+
+/// Seeded runs of backups with two mishaps at a time, and of replaced nodes.
+fn mishaps(root: &Path) -> Vec<Figure> {
+    let seeds = ("SANCTUM_SEEDS", "1000");
+    vec![
+        measured("backups with two mishaps at a time", || {
+            let mut run = Run::suite(root, &["backup", "-k", "test_mishaps"]);
+            run.command.envs([seeds]);
+            suite(root, run, 12 * 3600)
+        }),
+        measured("evicted, replaced and restored nodes", || unit(root, "test(guests_of_evicted)", "replacements: ", seeds)),
+    ]
+}
+
+/// Work that is throttled to take 20 minutes, and work that stalls.
+fn slow_work(root: &Path) -> Vec<Figure> {
+    let slowly = |words: [&str; 3]| {
+        let mut run = Run::suite(root, &words);
+        run.command.env("SANCTUM_SLOW_SECONDS", "1200");
+        suite(root, run, 3600)
+    };
+    vec![
+        measured("a slow migration, disk move and import", || slowly(["vms", "-k", "test_slow_work"])),
+        measured("a slow backup and restore", || slowly(["backup", "-k", "test_slow_jobs"])),
+    ]
 }
 
 /// Initiators in trouble, and devices whose power is cut.

@@ -37,7 +37,7 @@ fn guests_of_evicted_replaced_and_restored_nodes_never_write() {
             "seed {seed}"
         );
     }
-    eprintln!("{counts:?}");
+    println!("replacements: {counts:?}");
     assert!(
         counts.evictions > seeds && counts.restores > seeds && counts.contested > 100 * seeds,
         "{counts:?}"

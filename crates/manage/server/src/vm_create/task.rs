@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use api::Problem;
 use api::view::Task;
+use api::{Code, Problem};
 use boxed::BoxFuture;
 use changes::By;
 use cluster::Refusal;
 use cluster_ops::members::look;
+use events::Draft;
 use tasks::Running;
 
 use crate::app::App;
@@ -55,6 +56,19 @@ fn start(app: &App, by: By, subject: &str, what: String, work: Work<'_>) -> Resu
                 let pending = pending.map(|why| format!("; the space is freed later ({why})"));
                 running.step(&format!("{done}{}", pending.unwrap_or_default()));
                 tell(&app, &by, &subject, done, "").await;
+            }
+            // The user sees a mistake in the request at once, so it needs no alert.
+            Err(problem)
+                if by.caller.name != crate::accounts::service().name
+                    && matches!(
+                        problem.code,
+                        Code::InvalidRequest | Code::NotFound | Code::AlreadyExists | Code::InUse
+                    ) =>
+            {
+                let user = &by.caller.name;
+                let message = format!("{user} tried to {what}: refused, {}", problem.what);
+                let draft = Draft::warning("cluster-refused", &subject, &message);
+                app.events().record(draft.by(user));
             }
             Err(problem) => record_failure(
                 &app,
