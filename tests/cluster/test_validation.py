@@ -12,6 +12,7 @@ from cluster.site import Site, site
 from harness import wait
 from harness.runner import Context, Skip, case, expect, expect_equal
 from harness.tgt import TgtServer
+from vms.site import refused
 
 
 def _validate(place: Site, *words: str, secret: str) -> Any:
@@ -111,8 +112,8 @@ def test_an_array_that_cannot_fence_is_refused(context: Context) -> None:
         wait.until("tgtd starts", lambda: configure(f"--op new --mode target -T {target}"), 30)
         assert configure("--op new --mode logicalunit --lun 1 -b /srv/lun")
         assert configure("--op bind --mode target -I ALL")
-        said = sanctum(node, "cluster", "disk", "add", "tgt", "--portal", portal, "--target", target, "--lun=1", check=False)
-        assert "cannot fence" in said and status(node)["disks"] == [], said
+        said = refused(node, "cluster", "disk", "add", "tgt", "--portal", portal, "--target", target, "--lun=1")
+        assert "cannot fence" in said and status(node)["disks"] == [] and "abort" in said.lower(), said
 
         add_disk(place, "good", ours=False)
         report = json.loads(sanctum(node, "cluster", "validate", "--only=cluster-disks", "--json"))

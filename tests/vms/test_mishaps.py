@@ -167,7 +167,7 @@ def test_a_restored_cluster_does_not_start_a_vm_on_the_old_copy_of_its_disk(cont
     place.power_off(old)
     output = with_passphrase(new, "cluster", "restore", "/srv/backup", "--yes")
     assert "mail stays stopped: disk mail-disk0 was moved" in output
-    assert role(new, "mail")["role"]["wish"] == "offline"
+    assert role(new, "mail")["state"] == "offline"
 
 
 def test_a_vm_leaves_the_mtu_and_address_of_its_bridge_alone(context):
