@@ -71,6 +71,16 @@ pub enum Fence {
     /// Another host has taken our reservation.
     #[error("another host took over the reservation (reservations preempted)")]
     ReservationPreempted,
+    /// A command met RESERVATION CONFLICT after its portal had moved to another portal group.
+    #[error(
+        "the target's portal moved from portal group {from} to group {to}, where this host's reservation key is not registered"
+    )]
+    PortalGroupChanged {
+        /// The group in which the path was registered.
+        from: u16,
+        /// The portal's new group.
+        to: u16,
+    },
     /// Our registration is not there any more.
     #[error("this host's reservation key is no longer registered")]
     KeyMissing,

@@ -151,7 +151,7 @@ impl Refusal {
                  a disk from a host that may still write to it"
                     .to_owned()
             }
-            Self::Fenced { .. } => "another host owns the disk; to use it on this host again, run `sanctum disk offline DISK`, then \
+            Self::Fenced { .. } => "another host may own the disk; to use it on this host again, run `sanctum disk offline DISK`, then \
              `sanctum disk online DISK`"
                 .to_owned(),
             Self::ReadOnly { .. } => "check whether the LUN, its device or the access rule is read-only on the target, then run `sanctum \

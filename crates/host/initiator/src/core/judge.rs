@@ -44,7 +44,14 @@ impl Core {
                 if is_answer {
                     self.complete(key, Err(OpError::Conflict));
                 } else {
-                    self.fence_off(Fence::Conflict);
+                    let groups = self
+                        .paths
+                        .get(index)
+                        .and_then(|path| path.former_group.zip(path.group));
+                    self.fence_off(match groups {
+                        Some((from, to)) if from != to => Fence::PortalGroupChanged { from, to },
+                        _ => Fence::Conflict,
+                    });
                 }
             }
             0x40 => self.ended_early(key, 0x40),
@@ -77,6 +84,7 @@ impl Core {
         path.counts.bytes_read += u64::from(request.received);
         path.counts.bytes_written += request.write_len() as u64;
         if request.class() != Class::Harmless {
+            path.former_group = None;
             self.changes += 1;
             let first = path.changed.map_or(self.changes, |(first, _)| first);
             path.changed = Some((first, self.changes));

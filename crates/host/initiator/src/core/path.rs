@@ -188,6 +188,8 @@ pub(super) struct Path {
     pub(super) proven: bool,
     /// The target has said that it is registered under the handle's key; the number of that answer.
     pub(super) anchor: Option<u64>,
+    /// The portal group in which the path was registered before its portal moved. Cleared by a successful write.
+    pub(super) former_group: Option<u16>,
     /// Numbers of the first and the last acknowledged change that no flush has covered.
     pub(super) changed: Option<(u64, u64)>,
     /// Since when its session has been.
@@ -261,6 +263,7 @@ impl Path {
             doubt: Doubt::default(),
             proven: false,
             anchor: None,
+            former_group: None,
             changed: None,
             since: now,
             alive: None,

@@ -219,6 +219,10 @@ impl Core {
     // -- login --
 
     fn logged_in(&mut self, index: usize, tag: Option<u16>) {
+        let has_other_path = self
+            .paths
+            .iter()
+            .any(|path| path.is_ready() && path.anchor.is_some());
         let Some(path) = self.paths.get_mut(index) else {
             return;
         };
@@ -233,14 +237,18 @@ impl Core {
             // Another nexus: it proves nothing of the old one, whose ISID is its own there, and is not told
             // what that one is owed: the loss of its writes, or of its registration.
             let owed = path.changed.is_some() || path.anchor.is_some();
-            if path.doubt.since.is_some() || owed && path.portal != path.home {
+            // A reservation conflict on this path would also fence the paths that still work.
+            let endangers_others = path.anchor.is_some() && has_other_path;
+            if path.doubt.since.is_some() || owed && path.portal != path.home || endangers_others {
                 let why = format!(
                     "the portal is in portal group {other}, but this path belongs to group {own}"
                 );
                 self.lose(index, why, false);
                 return;
             }
-            path.anchor = None;
+            if path.anchor.take().is_some() {
+                path.former_group.get_or_insert(own);
+            }
             if path.changed.take().is_some() {
                 self.lost_writes(WRITE_ERROR);
             }

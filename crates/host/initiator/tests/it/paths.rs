@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use initiator::{Lun, PathState, PathStatus};
+use iscsi_target::Secrets;
+use iscsi_target::config::{Config, Portal};
 use scsi::reservation::{Key, Type};
 
-use crate::fixture::{BLOCK, HANG, Mode, Relay, San, filled, initiator, until, wish};
+use crate::fixture::{BLOCK, HANG, Mode, Relay, San, filled, free_address, initiator, until, wish};
 
 /// Rounds that a load makes at least.
 const ROUNDS: u64 = 7;
@@ -137,4 +139,63 @@ async fn with_two_portals_a_silent_one_is_a_short_pause() {
     }
     let status = lun.reservations().read_full_status().await.unwrap();
     assert_eq!(status.registrants.len(), 2, "both nexuses");
+}
+
+/// Deletes a portal and creates it again in portal group 9.
+async fn regroup(san: &San, index: usize) {
+    let mut config = Config::clone(&san.service.config());
+    let portal = config.portals.remove(index);
+    san.service
+        .apply(config.clone(), Secrets::new())
+        .await
+        .unwrap();
+    config.portals.insert(index, Portal { group: 9, ..portal });
+    san.service.apply(config, Secrets::new()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_portal_that_returns_in_another_group_is_named_and_spares_other_paths() {
+    let (san, second) = (San::start().await, free_address().await);
+    let mut config = Config::clone(&san.service.config());
+    config.portals.push(Portal {
+        group: 2,
+        ..Portal::new("second", second)
+    });
+    san.service.apply(config, Secrets::new()).await.unwrap();
+    let service = initiator();
+    let both = service
+        .attach(wish("a", &[san.address, second]))
+        .await
+        .unwrap();
+    let single = service.attach(wish("b", &[second])).await.unwrap();
+    for (lun, key) in [(&both, Key(0xa)), (&single, Key(0xb))] {
+        until(lun, all_ready).await;
+        lun.reservations()
+            .register(Key::ZERO, key, false)
+            .await
+            .unwrap();
+    }
+    both.reservations()
+        .reserve(Key(0xa), Type::WriteExclusiveRegistrantsOnly)
+        .await
+        .unwrap();
+    regroup(&san, 1).await;
+
+    until(&single, |lun| lun.paths()[0].group == Some(9)).await;
+    let error = single
+        .write(0, filled(1, 1), 0..BLOCK, false)
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("from portal group 2 to group 9"),
+        "{error}"
+    );
+    until(&both, |lun| {
+        lun.paths()[1]
+            .trouble
+            .as_ref()
+            .is_some_and(|why| why.contains("portal group 9"))
+    })
+    .await;
+    both.write(0, filled(1, 1), 0..BLOCK, false).await.unwrap();
 }
