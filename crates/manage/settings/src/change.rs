@@ -20,6 +20,7 @@ use aws_lc_rs::digest::{Digest, SHA256, digest};
 
 use crate::diff::{self, Change};
 use crate::document::{Document, WriteError};
+use crate::export::Imported;
 use crate::limits;
 use crate::names::{released_text, standard_text};
 use crate::parse;
@@ -179,7 +180,9 @@ impl Store {
     /// The document cannot be written as TOML, or the current file cannot be looked at.
     pub fn propose(&self, document: Document, check: Check<'_>) -> Result<Plan, ProposeError> {
         let text = document.to_text()?;
-        self.plan(document, &text, self.policy().as_deref(), check)
+        // The user has never seen this text, so its line numbers would mislead.
+        let locate = |error: &CheckError| parse::locate(&text, error).without_position();
+        self.plan(document, &text, &locate, self.policy().as_deref(), check)
     }
 
     /// Plans to replace the settings by a text somebody wrote; it is kept as it is, comments
@@ -191,8 +194,33 @@ impl Store {
     pub fn propose_text(&self, text: &[u8], check: Check<'_>) -> Result<Plan, ProposeError> {
         let document = parse::parse(text).map_err(ProposeError::Invalid)?;
         let text = parse::text(text, limits::DOCUMENT_BYTES).map_err(ProposeError::Invalid)?;
-        let text = record::without_header(&text);
-        self.plan(document, text, self.policy().as_deref(), check)
+        let locate = |error: &CheckError| parse::locate(&text, error);
+        self.plan(
+            document,
+            record::without_header(&text),
+            &locate,
+            self.policy().as_deref(),
+            check,
+        )
+    }
+
+    /// Plans a change to an imported document. Line numbers refer to the imported file.
+    ///
+    /// # Errors
+    /// As [`Store::propose`].
+    pub fn propose_import(
+        &self,
+        imported: &Imported,
+        check: Check<'_>,
+    ) -> Result<Plan, ProposeError> {
+        let locate = |error: &CheckError| parse::locate(&imported.source, error);
+        self.plan(
+            imported.document.clone(),
+            &imported.text,
+            &locate,
+            self.policy().as_deref(),
+            check,
+        )
     }
 
     /// Plans to bring back what a kept generation held. Devices that have grown since keep their size.
@@ -212,6 +240,7 @@ impl Store {
         let mut plan = self.plan(
             loaded.document,
             &loaded.text,
+            &|error| parse::locate(&loaded.text, error),
             self.policy().as_deref(),
             check,
         )?;
@@ -242,7 +271,8 @@ impl Store {
         let file = record::without_mark(&file);
         let document = parse::parse_text(&file).map_err(ProposeError::Invalid)?;
         let text = record::without_header(&file);
-        let mut plan = self.plan(document, text, self.policy().as_deref(), check)?;
+        let locate = |error: &CheckError| parse::locate(&file, error);
+        let mut plan = self.plan(document, text, &locate, self.policy().as_deref(), check)?;
         plan.replaces = Some(digest(&SHA256, &bytes));
         plan.rescue = true;
         Ok(plan)
@@ -319,6 +349,7 @@ impl Store {
         &self,
         document: Document,
         text: &str,
+        locate: &dyn Fn(&CheckError) -> Problem,
         policy: Option<&Policy>,
         check: Check<'_>,
     ) -> Result<Plan, ProposeError> {
@@ -346,10 +377,7 @@ impl Store {
                 "proposed",
             ),
             changes: diff::changes(&old_table, &new_table),
-            checks: refusals
-                .iter()
-                .map(|error| parse::locate(text, error))
-                .collect(),
+            checks: refusals.iter().map(locate).collect(),
             locked_by: locked.map(|policy| policy.name.clone()),
             notes: Vec::new(),
             content_of: None,

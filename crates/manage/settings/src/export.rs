@@ -96,6 +96,8 @@ pub struct Imported {
     pub document: Document,
     /// Its text: as given where there were no secrets in it, else canonical.
     pub text: String,
+    /// The whole text as given, for the line numbers in errors.
+    pub(crate) source: String,
     /// The secrets; none where the export was made without.
     pub secrets: Vec<(String, SecretString)>,
 }
@@ -134,6 +136,7 @@ pub fn import(bytes: &[u8], passphrase: Option<&SecretString>) -> Result<Importe
         return Ok(Imported {
             document,
             text: record::without_header(&text).to_owned(),
+            source: text.into_owned(),
             secrets: Vec::new(),
         });
     };
@@ -146,10 +149,10 @@ pub fn import(bytes: &[u8], passphrase: Option<&SecretString>) -> Result<Importe
         }
         error => Err(error),
     })?;
-    let text = document.to_text()?;
     Ok(Imported {
+        text: document.to_text()?,
+        source: text.into_owned(),
         document,
-        text,
         secrets,
     })
 }

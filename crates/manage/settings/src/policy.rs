@@ -131,6 +131,24 @@ impl Policy {
         paths("", &self.fixed)
     }
 
+    /// Translates a path in the `merged` settings to the policy's text, whose lists lack the host's own members. `None`
+    /// if the policy does not contain the setting.
+    fn own_path(&self, merged: &Table, path: &str) -> Option<String> {
+        let section = path.split(['.', '[']).next()?;
+        let path = match merged.contains_key(section) {
+            true => path.to_owned(),
+            false => format!("iscsi.{path}"),
+        };
+        let Some((list, rest)) = path.split_once('[') else {
+            return holds(&self.fixed, &path).then_some(path);
+        };
+        let (index, rest) = rest.split_once(']')?;
+        let member = value_at(merged, list)?.get(index.parse::<usize>().ok()?)?;
+        let own = value_at(&self.fixed, list)?.as_array()?;
+        let index = own.iter().rposition(|other| other == member)?;
+        Some(format!("{list}[{index}]{rest}"))
+    }
+
     /// A document as it is where it keeps to the policy.
     fn kept_by(&self, document: &Document) -> Result<Document, ProposeError> {
         let table = put(document.to_table()?, &self.fixed);
@@ -194,10 +212,14 @@ fn spelled_out(written: &Table, canonical: &Table) -> Table {
 }
 
 fn holds(table: &Table, path: &str) -> bool {
+    value_at(table, path).is_some()
+}
+
+fn value_at<'a>(table: &'a Table, path: &str) -> Option<&'a Value> {
     let (key, rest) = path.split_once('.').unwrap_or((path, ""));
     match table.get(key) {
-        Some(Value::Table(inner)) if !rest.is_empty() => holds(inner, rest),
-        found => found.is_some(),
+        Some(Value::Table(inner)) if !rest.is_empty() => value_at(inner, rest),
+        found => found,
     }
 }
 
@@ -302,7 +324,12 @@ impl Store {
             true => current.text.clone(),
             false => document.to_text()?,
         };
-        self.plan(document, &text, Some(policy), check)
+        let merged = document.to_table()?;
+        let locate = |error: &CheckError| match policy.own_path(&merged, &error.path) {
+            Some(path) => parse::locate(&policy.text, &CheckError::new(path, &error.reason)),
+            None => parse::locate(&text, error).without_position(),
+        };
+        self.plan(document, &text, &locate, Some(policy), check)
     }
 
     /// Puts a policy in force, or none, stable. The settings are changed to it before ([`Store::propose_policy`]).

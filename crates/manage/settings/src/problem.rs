@@ -23,6 +23,16 @@ pub struct Problem {
     pub suggestion: Option<String>,
 }
 
+impl Problem {
+    pub(crate) fn without_position(self) -> Self {
+        Self {
+            line: 0,
+            column: 0,
+            ..self
+        }
+    }
+}
+
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.line > 0 {

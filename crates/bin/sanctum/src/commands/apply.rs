@@ -140,7 +140,16 @@ impl Apply {
         };
         let mut problem = Problem::new(Code::Refused, what).next(next);
         if context.output.format == Format::Table {
-            problem.details = failed.iter().flat_map(|row| row.why()).collect();
+            let file = self.file.as_deref().filter(|file| *file != Path::new("-"));
+            let name_file = |line: String| match file.zip(line.strip_prefix("  line ")) {
+                Some((file, rest)) => format!("  {}: line {rest}", file.display()),
+                None => line,
+            };
+            problem.details = failed
+                .iter()
+                .flat_map(|row| row.why())
+                .map(name_file)
+                .collect();
         }
         Err(Failure { problem, exit })
     }

@@ -12,9 +12,10 @@ use clap::{ArgAction, Subcommand};
 pub(crate) use user_text::address::socket as address_or;
 
 use crate::cli::Context;
-use crate::commands::count;
+use crate::commands::{count, nothing_done, snapshot};
 use crate::failure::Failure;
 use crate::limits;
+use crate::prompt::Consent;
 
 /// Where iSCSI listens when nothing else is said.
 pub(crate) const PORT: u16 = 3260;
@@ -76,6 +77,8 @@ pub(crate) enum Command {
         /// Address to advertise in discovery; '' for the portal's own address
         #[arg(long, value_name = "ADDRESS", group = "change")]
         advertise: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete a portal and end its sessions
     #[command(alias = "remove")]
@@ -84,6 +87,8 @@ pub(crate) enum Command {
         /// Portal name
         #[arg(value_name = "PORTAL")]
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Start listening on a portal
     #[command(after_help = "Examples:\n  sanctum portal enable storage2")]
@@ -98,6 +103,8 @@ pub(crate) enum Command {
         /// Portal name
         #[arg(value_name = "PORTAL")]
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Drain a portal for maintenance: refuse new sessions and ask initiators to log out
     #[command(after_help = "Examples:\n  \
@@ -137,7 +144,41 @@ pub(crate) fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 impl Command {
+    /// Warns if the command ends sessions, and asks on a terminal.
+    async fn confirm(&self, context: &Context) -> Result<bool, Failure> {
+        let (Self::Delete { name, consent }
+        | Self::Disable { name, consent }
+        | Self::Set {
+            name,
+            consent,
+            address: Some(_),
+            ..
+        }) = self
+        else {
+            return Ok(true);
+        };
+        let mut portals = context.client.portals().await?.into_iter();
+        let Some(view) = portals.find(|view| view.portal.name == *name && view.connections > 0)
+        else {
+            return Ok(true);
+        };
+        let mut notes = vec![format!(
+            "warning: portal {name} is in use. This closes {}; initiators without another path lose access to their disks.",
+            count(view.connections, "connection")
+        )];
+        if matches!(self, Self::Delete { .. }) {
+            notes.push(format!(
+                "If you create the portal again, give --group {}: reservations are valid only in their portal group.",
+                view.portal.group
+            ));
+        }
+        snapshot::confirm(context, *consent, &notes)
+    }
+
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
+        if !self.confirm(context).await? {
+            return nothing_done(context);
+        }
         let client = &context.client;
         match self {
             Self::List => list(context).await,
@@ -166,6 +207,7 @@ impl Command {
                 name,
                 address,
                 advertise,
+                ..
             } => {
                 let to = PortalChange {
                     enabled: None,
@@ -174,14 +216,14 @@ impl Command {
                 };
                 change(context, &name, &to, "updated").await
             }
-            Self::Delete { name } => {
+            Self::Delete { name, .. } => {
                 let applied = client.remove_portal(&name).await?;
                 context
                     .output
                     .done(&applied, &format!("portal {name} deleted"))
             }
             Self::Enable { name } => change(context, &name, &enabled(true), "enabled").await,
-            Self::Disable { name } => change(context, &name, &enabled(false), "disabled").await,
+            Self::Disable { name, .. } => change(context, &name, &enabled(false), "disabled").await,
             Self::Drain {
                 name,
                 to,

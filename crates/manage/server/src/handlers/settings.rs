@@ -150,11 +150,9 @@ async fn apply(
 
 /// Plans a document that was read, as if its secrets were there.
 fn plan_for(admin: &Admin, imported: &Imported) -> Result<Plan, Problem> {
-    let plan = admin
-        .store()
-        .propose_text(imported.text.as_bytes(), &|document| {
-            admin.check_with(document, &imported.secrets)
-        });
+    let plan = admin.store().propose_import(imported, &|document| {
+        admin.check_with(document, &imported.secrets)
+    });
     plan.map_err(|error| errors::propose(&error))
 }
 
