@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use events::Draft;
-use iscsi_target::provision::{self, FileId};
-use san_config::{Backing, Device, pattern};
+use iscsi_target::provision;
+pub use iscsi_target::provision::ImageFault;
+use san_config::{Backing, pattern};
 use settings::Document;
 
 use crate::{Admin, limits};
@@ -53,42 +54,27 @@ pub fn find(document: &Document) -> Vec<Draft> {
     warnings
 }
 
-/// Records an event for each served image whose path no longer leads to the open file. Never returns.
+/// Checks the files of the open images, and records an event for each new fault. Never returns.
 #[boxed::future]
 pub async fn watch_images(admin: Admin) {
-    // A change of the settings can cause one mismatch, so the second in a row is reported.
-    let mut seen: HashMap<String, u64> = HashMap::new();
+    let mut reported = HashMap::new();
     loop {
         tokio::time::sleep(limits::IMAGE_CHECK_INTERVAL).await;
-        let mut open = open_files(&admin);
-        let replaced = boxed::spawn_blocking(move || {
-            open.retain(|(device, file)| provision::is_replaced(&device.backing, *file));
-            open
-        });
-        let counted = replaced
-            .await
-            .into_iter()
-            .flatten()
-            .map(|(Device { name, .. }, _)| {
-                let count = seen.get(&name).map_or(1, |count| count + 1);
-                (name, count)
-            });
-        seen = counted.collect();
-        for (name, _) in seen.iter().filter(|(_, count)| **count == 2) {
-            let message = format!("The image file of device {name} was replaced, moved or deleted");
-            let draft = Draft::error("image-replaced", name, &message);
-            admin
-                .events()
-                .record(draft.next_step(provision::REPLACED_ADVICE));
+        let Some(service) = admin.san().running() else {
+            continue;
+        };
+        let faults = service.image_faults();
+        for (name, fault) in &faults {
+            if matches!(fault, ImageFault::Missing | ImageFault::Replaced)
+                && reported.get(name) != Some(fault)
+            {
+                let message =
+                    format!("The image file of device {name} was replaced, moved or deleted");
+                let draft = Draft::error("image-replaced", name, &message).cause(fault.cause());
+                admin.events().record(draft.next_step(&fault.remedy(name)));
+            }
         }
+        reported = faults;
+        service.check_images();
     }
-}
-
-fn open_files(admin: &Admin) -> Vec<(Device, FileId)> {
-    let current = admin.store().current();
-    let devices = current
-        .iter()
-        .flat_map(|current| &current.document.iscsi.devices);
-    let open = |device: &Device| Some((device.clone(), admin.san().file_of(&device.name)?));
-    devices.filter_map(open).collect()
 }

@@ -242,7 +242,15 @@ pub(crate) fn check_device_removal(
             backing,
             Some(san_config::Backing::Image { .. } | san_config::Backing::Rbd { .. })
         );
-    if snapshots.is_empty() || image_stays {
+    // The snapshots of a disk that cannot be opened cannot be deleted. They stay in the data directory.
+    let is_absent = || {
+        admin
+            .san()
+            .devices()
+            .iter()
+            .any(|live| live.name == device && live.size == 0)
+    };
+    if snapshots.is_empty() || image_stays || !delete_file && is_absent() {
         return Ok(());
     }
     Err(refused("it has snapshots".to_owned()).next(format!(

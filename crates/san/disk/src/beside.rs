@@ -19,9 +19,11 @@
 
 mod identity;
 mod key;
+mod key_record;
 mod pin;
 
 pub use key::lasting_name;
+pub use key_record::{KeyRecord, Sample};
 pub use pin::Pin;
 mod storage;
 
@@ -249,9 +251,11 @@ impl Beside {
 
     /// The nexus was told; true when the document changed and has to be saved.
     pub fn told(&mut self, nexus: &str) -> bool {
-        self.writers
-            .as_mut()
-            .is_some_and(|writers| writers.owed.remove(nexus))
+        let Some(writers) = &mut self.writers else {
+            return false;
+        };
+        let was_first = writers.owed.remove(initiator_of(nexus));
+        writers.owed.remove(nexus) || was_first
     }
 
     /// Everything is stable and nobody writes: a clean stop, or the end of write-back. What is
@@ -297,7 +301,8 @@ pub struct Writers {
     /// More wrote than are named: count every nexus in.
     #[serde(default)]
     pub everyone: bool,
-    /// Who wrote in a boot that did not end cleanly and was not told yet; at most [`WRITERS_MAX`].
+    /// Who wrote in a boot that did not end cleanly and was not told yet; at most [`WRITERS_MAX`] nexuses.
+    /// Also the name of each of their initiators, until one of its nexuses is told: it may flush on any path.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub owed: BTreeSet<String>,
     /// Every nexus is owed. Each is told once by each process, until a clean stop.
@@ -318,12 +323,29 @@ impl Writers {
 
     fn settle(&mut self, boot: &str) {
         boot.clone_into(&mut self.boot_id);
-        self.owed.append(&mut self.nexuses);
-        self.owed_everyone |= self.everyone || self.owed.len() > WRITERS_MAX;
+        self.record_loss();
+        self.nexuses.clear();
         self.everyone = false;
+    }
+
+    /// The cache was lost: the current writers and their initiators must get an error.
+    pub fn record_loss(&mut self) {
+        for nexus in &self.nexuses {
+            self.owed
+                .extend([nexus.clone(), initiator_of(nexus).to_owned()]);
+        }
+        self.owed_everyone |= self.everyone || self.owed_nexuses() > WRITERS_MAX;
         if self.owed_everyone {
             self.owed.clear();
         }
+    }
+
+    /// The number of nexuses in `owed`.
+    pub fn owed_nexuses(&self) -> usize {
+        self.owed
+            .iter()
+            .filter(|name| name.contains(ISID_MARK))
+            .count()
     }
 
     fn add(&mut self, nexus: &str) -> bool {
@@ -338,8 +360,15 @@ impl Writers {
     }
 
     fn owes(&self, nexus: &str) -> bool {
-        self.owed_everyone || self.owed.contains(nexus)
+        self.owed_everyone || self.owed.contains(nexus) || self.owed.contains(initiator_of(nexus))
     }
+}
+
+/// Follows the initiator's name in the name of a nexus.
+const ISID_MARK: &str = ",i,0x";
+
+fn initiator_of(nexus: &str) -> &str {
+    nexus.rsplit_once(ISID_MARK).map_or(nexus, |(name, _)| name)
 }
 
 /// Whose memory held a RAM disk's contents.
@@ -381,8 +410,23 @@ struct Whole<'a> {
 /// The path of the document beside an image, whether or not there is one.
 pub fn document_of_image(image: &Path) -> PathBuf {
     // Next to the file itself: a link to it is no other device.
-    let image = image.canonicalize().unwrap_or_else(|_| image.to_path_buf());
-    document_at(&image)
+    let real = image.canonicalize().ok().or_else(|| missing_target(image));
+    document_at(real.as_deref().unwrap_or(image))
+}
+
+/// The real path that a missing image had, if its directory exists.
+fn missing_target(image: &Path) -> Option<PathBuf> {
+    let target = match image.read_link() {
+        Ok(link) => image.parent()?.join(link),
+        Err(_) => image.into(),
+    };
+    Some(
+        target
+            .parent()?
+            .canonicalize()
+            .ok()?
+            .join(target.file_name()?),
+    )
 }
 
 /// The same of a path that leads through no link.

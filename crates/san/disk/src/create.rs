@@ -78,8 +78,13 @@ fn begin_image(path: &Path, size: u64) -> Result<Pending<'_>, DeviceError> {
         let path = path.into();
         return Err(DeviceError::Leftover { path, document });
     }
-    // Without its document a journal is no image's, and must not come to be this one's.
-    match rustix::fs::unlink(journal_of(&document)) {
+    begin_file(path, size, &document)
+}
+
+/// The part of [`begin_image`] that does not depend on whether the sidecar file `document` exists.
+fn begin_file<'a>(path: &'a Path, size: u64, document: &Path) -> Result<Pending<'a>, DeviceError> {
+    // The journal of an earlier image must not be applied to this one.
+    match rustix::fs::unlink(journal_of(document)) {
         Ok(()) | Err(Errno::NOENT) => {}
         Err(errno) => {
             return Err(failed(path, "removing the journal of an earlier image")(

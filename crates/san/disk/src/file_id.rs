@@ -31,6 +31,12 @@ impl FileId {
         self.device
     }
 
+    /// The inode and the creation time. Unlike the device number, they survive a reboot.
+    pub(crate) fn birth(&self) -> Option<(u64, i64, u32)> {
+        self.born
+            .map(|(seconds, nanos)| (self.inode, seconds, nanos))
+    }
+
     /// An open file.
     pub(crate) fn of(file: impl AsFd) -> io::Result<Self> {
         let stat = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, Self::asked())?;

@@ -107,7 +107,7 @@ mod wanted;
 
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
 pub use create::copy::copy_image;
-pub use create::writer::{ImageWriter, clone_image, write_image};
+pub use create::writer::{ImageWriter, clone_image, recreate_image, write_image};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};
 pub use encrypted::{Encrypted, Key, NoKey, decrypter, verify_key};

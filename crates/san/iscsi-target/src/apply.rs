@@ -203,6 +203,15 @@ impl Service {
             let opened = self.open_device(config, device, key, others, patience);
             match opened.await {
                 Ok(unit) if as_before || unit.trouble().is_none() => {
+                    let offline = before
+                        .failed
+                        .keys()
+                        .filter(|name| !as_before && **name != device.name);
+                    let offline = offline
+                        .filter_map(|name| config.device(name).cloned())
+                        .collect();
+                    let checked = self.check_offline_owners(&unit, offline).await;
+                    checked.map_err(|reason| device_error(device, reason))?;
                     ready.units.insert(device.name.clone(), unit);
                 }
                 Ok(unit) => {

@@ -107,6 +107,7 @@ mod epoch;
 mod erasing;
 mod exports;
 mod group;
+mod image_watch;
 mod isns;
 mod listeners;
 mod load;

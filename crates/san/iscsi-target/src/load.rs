@@ -16,12 +16,12 @@ use crate::config::{Backing, Config, Device};
 use crate::devices;
 use crate::exports::Exports;
 use crate::group::calls::Operation;
-use crate::limits;
 use crate::listeners::Listeners;
 use crate::notice::Notice;
 use crate::opening::{NotOpened, Patience, within};
-use crate::provision::{self, Fault};
+use crate::provision::Fault;
 use crate::service::{self, Service, ServiceError, failed, not_switched};
+use crate::{image_watch, limits};
 
 /// What became of a device that is loaded by itself.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -152,7 +152,7 @@ impl Service {
                 if Kind::of(&device.backing).external {
                     self.take_size(unit, device, disk).await?;
                 } else {
-                    self.check_not_replaced(unit, device).await?;
+                    self.check_image(unit, device).await?;
                 }
             }
             broken => {
@@ -258,7 +258,7 @@ impl Service {
     /// and only then can a flush be believed. What was acknowledged from its cache may be lost. That
     /// is written down first, while the device is still held: whoever wrote is told, and neither a
     /// kill nor a device that does not open makes anybody forget it.
-    async fn let_go(&self, unit: &Arc<LogicalUnit>) -> Result<(), ServiceError> {
+    pub(crate) async fn let_go(&self, unit: &Arc<LogicalUnit>) -> Result<(), ServiceError> {
         let overdue = || not_switched(&unit.name);
         let control = &self.inner.control;
         let mut durable = control
@@ -324,7 +324,7 @@ impl Service {
 
     /// Takes what was opened, with what lies beside it now: while it was not open, somebody else may
     /// have had it. The document is read, and written, while the device is held.
-    async fn reopen(
+    pub(crate) async fn reopen(
         &self,
         unit: &Arc<LogicalUnit>,
         device: &Device,
@@ -379,20 +379,17 @@ impl Service {
         published.map_err(|failure| service::failed(&device.name, failure))
     }
 
-    async fn check_not_replaced(
+    async fn check_image(
         &self,
-        unit: &LogicalUnit,
+        unit: &Arc<LogicalUnit>,
         device: &Device,
     ) -> Result<(), ServiceError> {
-        let (Some(file), backing) = (unit.file(), device.backing.clone()) else {
+        let (Backing::Image { path, .. }, unit) = (device.backing.clone(), Arc::clone(unit)) else {
             return Ok(());
         };
-        let replaced = self.open_alone(device, move |_| provision::is_replaced(&backing, file));
-        if replaced.await.map_err(|reason| reason.of(device))? {
-            let reason = format!(
-                "the image file was replaced, moved or deleted: {}",
-                provision::REPLACED_ADVICE
-            );
+        let fault = self.open_alone(device, move |_| image_watch::check(&path, &unit));
+        if let Some(fault) = fault.await.map_err(|reason| reason.of(device))? {
+            let reason = format!("{}; {}", fault.cause(), fault.remedy(&device.name));
             return Err(device_error(device, reason));
         }
         Ok(())

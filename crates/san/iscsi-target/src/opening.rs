@@ -16,6 +16,7 @@ use disk::beside::Pin;
 use disk::{BesideStore, DeviceError, Disk, Kind};
 use lun::{DeviceKey, Exposure, Exposures, LogicalUnit};
 use parking_lot::Mutex;
+use san_config::info::hex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -25,7 +26,7 @@ use crate::devices;
 use crate::limits;
 use crate::load::Waiting;
 use crate::notice::Notice;
-use crate::provision::Fault;
+use crate::provision::{self, Fault};
 use crate::secrets::Secrets;
 use crate::service::{Inner, Opener, Service, ServiceError, not_switched};
 
@@ -155,7 +156,8 @@ impl Service {
             if pending {
                 ready.pending.push(device.name.clone());
             }
-            let opened = opened.and_then(|unit| self.admit(device, unit, ready.units.values()));
+            let opened =
+                opened.and_then(|unit| self.admit(config, device, unit, ready.units.values()));
             let trouble = match &opened {
                 Ok(unit) => unit.trouble(),
                 Err(reason) => Some(reason.clone()),
@@ -263,7 +265,7 @@ impl Service {
         let exposure = Exposure::of(config, &device.name);
         let outcome = self.open_within(device, key, &exposure, patience).await;
         let outcome = outcome.map_err(|reason| reason.to_string())?;
-        self.admit(device, outcome.opened?, others)
+        self.admit(config, device, outcome.opened?, others)
     }
 
     /// The same with what [`Service::open_disk`] has opened.
@@ -280,19 +282,21 @@ impl Service {
         let unit = self.opening(assemble).await;
         let unit = unit.map_err(|_| not_switched(&device.name))?;
         let unit = unit.map_err(|reason| device_error(device, reason))?;
-        self.admit(device, unit, others)
+        self.admit(config, device, unit, others)
             .map_err(|reason| device_error(device, reason))
     }
 
-    /// Accepts an opened unit unless it has the identity of one of `others`.
+    /// Accepts an opened unit unless it has the identity of one of `others`, or one that `config` gives to another device.
     fn admit<'a>(
         &self,
+        config: &Config,
         device: &Device,
         unit: LogicalUnit,
         others: impl Iterator<Item = &'a Arc<LogicalUnit>>,
     ) -> Result<Arc<LogicalUnit>, String> {
         if unit.shared.is_none()
-            && let Err(reason) = alone(device, &unit, others)
+            && let Err(reason) =
+                check_unassigned(config, device, &unit).and_then(|()| alone(device, &unit, others))
         {
             // It is not served under this identity, so it must be free to get another one.
             let _ = std::fs::remove_file(Pin::file(&device.name, &self.inner.options.data_dir));
@@ -300,6 +304,26 @@ impl Service {
         }
         self.tell_doubt(&unit);
         Ok(Arc::new(unit))
+    }
+
+    /// Refuses a new unit that has the identity of one of the `offline` devices.
+    pub(crate) async fn check_offline_owners(
+        &self,
+        unit: &LogicalUnit,
+        offline: Vec<Device>,
+    ) -> Result<(), String> {
+        if offline.is_empty() {
+            return Ok(());
+        }
+        let identity = unit.published().identity.clone();
+        let own = [identity.serial.clone(), hex(&identity.naa)];
+        let data_dir = self.inner.options.data_dir.clone();
+        let owns = move |other: &Device| {
+            let last = provision::last_identifiers(other, &data_dir);
+            last.iter().any(|identifier| own.contains(identifier))
+        };
+        let owner = self.opening(move || offline.into_iter().find(owns)).await?;
+        owner.map_or(Ok(()), |owner| Err(provision::owned_offline(&owner.name)))
     }
 
     pub(crate) fn tell_doubt(&self, unit: &LogicalUnit) {
@@ -338,7 +362,8 @@ impl Service {
             };
             // An image that is missing next to its sidecar file was deleted. It is not loaded
             // automatically, because a restore may be half done when the file appears.
-            let is_late = opened.is_err() || Kind::of(&backed.backing).optical;
+            let kind = Kind::of(&backed.backing);
+            let is_late = opened.is_err() || kind.optical || kind.external;
             let retry = fault == Some(Fault::InUse) || (fault == Some(Fault::Missing) && is_late);
             Outcome { opened, retry }
         })
@@ -414,6 +439,23 @@ pub(crate) async fn within<T: Send + 'static>(
 pub(crate) fn unanswered(bound: Duration) -> String {
     let seconds = bound.as_secs_f32();
     format!("no response for {seconds} seconds; check the underlying disk or file system")
+}
+
+/// An identity in the settings outranks one in a sidecar file: it was assigned later, such as by a restore.
+fn check_unassigned(config: &Config, device: &Device, unit: &LogicalUnit) -> Result<(), String> {
+    let identity = &unit.published().identity;
+    let owns = |other: &&Device| {
+        other.name != device.name
+            && (other.serial.as_ref() == Some(&identity.serial)
+                || other.naa.is_some_and(|naa| naa.0 == identity.naa))
+    };
+    config.devices.iter().find(owns).map_or(Ok(()), |owner| {
+        Err(format!(
+            "its identity is the same as that of device {}, to which the settings assign it. To read this older disk \
+             or copy, add it as a new device with another --serial and --naa",
+            owner.name
+        ))
+    })
 }
 
 /// Refuses a device that has the identity of another one: it is the same disk under another path,

@@ -20,9 +20,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use disk::beside::Pin;
+use disk::beside::{KeyRecord, Pin};
 use disk::{BesideStore, DeviceError, Key, Kind};
 pub use disk::{FileId, check_raw, check_signature};
+pub use lun::ImageFault;
 use zeroize::Zeroizing;
 
 use crate::config::{Device, Provisioning};
@@ -157,21 +158,27 @@ pub fn remove_image(path: &Path, image: FileId) -> Result<(), ProvisionError> {
     Ok(disk::remove_image(path, image)?)
 }
 
-/// What to do when [`is_replaced`] holds.
-pub const REPLACED_ADVICE: &str = "initiators still use the old file, and what they write to it is lost when the service \
-stops. To keep the old file, move it back or copy the LUN from an initiator. To serve the new file, disconnect \
-the initiators and restart the service";
+/// Forgets that the image at `path` is encrypted, because it was deleted with its key. Blocks.
+///
+/// # Errors
+/// [`ProvisionError::Remove`].
+pub fn forget_key(path: &Path, data_dir: &Path) -> Result<(), ProvisionError> {
+    remove(&KeyRecord::file(&disk::document_of_image(path), data_dir))
+}
 
-/// Whether an image's path no longer leads to the file that is open. Blocks.
+/// The serial number and NAA identifier with which a device was last served. It owns them while it is offline. Blocks.
 #[must_use]
-pub fn is_replaced(backing: &disk::Backing, open: FileId) -> bool {
-    let disk::Backing::Image { path, .. } = backing else {
-        return false;
-    };
-    match FileId::at(path) {
-        Ok(found) => found != open,
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    }
+pub fn last_identifiers(device: &Device, data_dir: &Path) -> Vec<String> {
+    Pin::of(&device.backing, &device.name, data_dir).map_or_else(Vec::new, |pin| pin.identifiers())
+}
+
+/// Why no other device can get the identity of the offline device `owner`.
+#[must_use]
+pub fn owned_offline(owner: &str) -> String {
+    format!(
+        "this identity belongs to device {owner}, which is offline and may return. Delete that device first with \
+         `sanctum device delete {owner}`, or use a new identity"
+    )
 }
 
 /// Whether [`remove_image`] would find that very file at the path, or none: to be asked before what
@@ -244,6 +251,29 @@ pub fn key_of(
             document: store.path().to_owned(),
         }),
     }
+}
+
+/// Like [`key_of`], for data whose sidecar file is lost. `encrypt`: the user asked for encryption. The earlier sets of
+/// `secrets` are preferred. Blocks.
+///
+/// # Errors
+/// The data cannot be read.
+pub fn key_without_sidecar(
+    device: &Device,
+    secrets: &[Secrets],
+    encrypt: bool,
+    data_dir: &Path,
+) -> Result<Option<String>, ProvisionError> {
+    let store = BesideStore::for_device(&device.backing, &device.name, data_dir)?;
+    if store.load()?.is_some() {
+        return Ok(None);
+    }
+    let secrets = secrets.iter().flat_map(Secrets::iter);
+    let keys: Vec<_> = secrets
+        .filter_map(|(name, text)| Some((name, Key::from_text(text).ok()?)))
+        .collect();
+    let name = lun::recovery::find_key(device, &keys, encrypt, store.path(), data_dir)?;
+    Ok(name.map(str::to_owned))
 }
 
 /// The name of a disk that leads to it at the next start, too, where it has one; else the path itself.

@@ -13,6 +13,7 @@ mod create;
 mod error;
 mod guards;
 mod rbd;
+mod recreate;
 mod rollback;
 mod space;
 mod tracking;
@@ -232,7 +233,7 @@ impl Service {
             .map_err(|_| late())?
     }
 
-    /// Registers an operation on an open device that supports snapshots.
+    /// Registers an operation on a device that supports snapshots.
     async fn claim(&self, device: &str, operation: Operation) -> Result<(Arc<LogicalUnit>, Claim)> {
         let changes = timeout(self.shared().drain_time, self.inner.operators.lock()).await;
         let _changes = changes.map_err(|_| not_switched(device))?;
@@ -251,7 +252,13 @@ impl Service {
             );
             return refuse(ErrorKind::Unsupported, message);
         }
-        if unit.disk().is_none() {
+        // Snapshot files do not depend on their origin.
+        let works_closed = matches!(
+            operation,
+            Operation::Update | Operation::Clone | Operation::Rollback
+        ) && unit.shared.is_none()
+            && has_any(&unit);
+        if unit.disk().is_none() && !works_closed {
             let reason = unit.trouble().unwrap_or_default();
             return refuse(
                 ErrorKind::Failed,

@@ -26,6 +26,8 @@ type FileSystem = (u32, u32);
 pub(crate) struct SpaceWatch {
     /// File systems that are being checked.
     asked: Mutex<HashSet<FileSystem>>,
+    /// File systems whose image files are being checked.
+    pub(crate) image_checks: Arc<Mutex<HashSet<FileSystem>>>,
     /// The last result for each device that has snapshots.
     pub(crate) snapshots: Mutex<HashMap<String, snapshot::Measured>>,
 }

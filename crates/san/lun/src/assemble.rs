@@ -11,12 +11,12 @@ use scsi::{Attention, Medium, Unit};
 
 use crate::error::chain;
 use crate::exposure::Exposure;
-use crate::settings;
 use crate::snapshot::Snapshots;
 use crate::stack::{Encryption, Stack};
 use crate::store::{self, Durable};
 use crate::unit::{LogicalUnit, open_snapshots};
 use crate::writers;
+use crate::{recovery, settings};
 
 /// The key that the settings name for a device, or why it is not available.
 pub type DeviceKey = Result<Option<Key>, String>;
@@ -35,7 +35,13 @@ pub fn assemble(
     exposure: &Exposure,
     data_dir: &Path,
 ) -> Result<LogicalUnit, String> {
-    let store = store::for_device(device, data_dir).map_err(|error| {
+    let absent = || {
+        opened
+            .is_err()
+            .then(|| store::for_absent_disk(device, data_dir))?
+    };
+    let store = store::for_device(device, data_dir).or_else(|error| absent().ok_or(error));
+    let store = store.map_err(|error| {
         opened
             .as_ref()
             .err()
@@ -46,7 +52,10 @@ pub fn assemble(
     let is_known = known.is_some();
     let mut state = match (known, &opened) {
         (Some(state), _) => state,
-        (None, Ok(_)) => Beside::generate().map_err(|error| chain(&error))?,
+        (None, Ok(_)) => {
+            let key = key.as_ref().map_err(Clone::clone)?.as_ref();
+            recovery::new_state(device, key, store.location(), data_dir)?
+        }
         (None, Err(reason)) => return Err(reason.clone()),
     };
     // Without the right key the device counts as not open.

@@ -84,6 +84,22 @@ pub async fn record_notified(unit: &LogicalUnit, nexus: &Nexus) {
     }
 }
 
+/// Writes the sidecar file of an open image again if it was deleted. Blocks.
+///
+/// # Errors
+/// The file is missing and cannot be written.
+pub fn restore_sidecar(unit: &LogicalUnit) -> Result<(), StoreError> {
+    let sidecar = unit.snapshots.directory().with_extension("sanctum");
+    if !matches!(sidecar.try_exists(), Ok(false)) {
+        return Ok(());
+    }
+    let mut durable = unit.durable.blocking_lock();
+    let state = durable.state.clone();
+    durable.save(state)?;
+    tracing::warn!(device = %unit.name, "the sidecar file was missing and has been written again");
+    Ok(())
+}
+
 /// Saves a new state on a blocking thread, and returns the lock.
 ///
 /// # Errors

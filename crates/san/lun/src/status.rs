@@ -54,6 +54,7 @@ pub fn info(device: &Device, unit: &LogicalUnit) -> DeviceInfo {
             .map_or_else(Vec::new, |disk| notes(disk.as_ref()))
             .into_iter()
             .chain(not_yet(&published))
+            .chain(unit.image_fault().map(|fault| fault.cause().to_owned()))
             .collect(),
         serial: published.identity.serial.clone(),
         naa: hex(&published.identity.naa),

@@ -128,6 +128,15 @@ pub fn for_device(device: &Device, data_dir: &Path) -> Result<Arc<dyn StateStore
     Ok(Arc::new(Sidecar::for_device(device, data_dir)?))
 }
 
+/// The state store of a block device that is not present, if it has snapshots. They are usable without the disk. Blocks.
+pub(crate) fn for_absent_disk(device: &Device, data_dir: &Path) -> Option<Arc<dyn StateStore>> {
+    let file = disk::beside::Pin::of(&device.backing, &device.name, data_dir)?.last_sidecar()?;
+    let catalogue: crate::snapshot::Catalogue =
+        serde_json::from_value(file.load().ok()??.snapshots?).ok()?;
+    catalogue.files().next()?;
+    Some(Arc::new(Sidecar::new(file, device, data_dir)))
+}
+
 /// The persistent state of a unit, guarded by the unit's change lock.
 #[derive(Debug)]
 pub struct Durable {

@@ -23,10 +23,10 @@
 //! - the image's inode or change time differs after a clean stop;
 //! - the image changed more than [`TRACKING_CRASH_MARGIN`](crate::limits::TRACKING_CRASH_MARGIN)
 //!   after a crash;
-//! - a block device was not closed cleanly. Its tracking files are on another disk, which can hang
-//!   or become read-only while the device takes writes, so invariant 5 cannot be kept.
+//! - it is a block device. It has no change time, and the kernel's write counters miss writes by
+//!   another host or to a lower layer.
 //!
-//! Writes by other programs to a block device, or to an image that is being served, are not detected.
+//! Writes by other programs to a device that is being served are not detected.
 
 mod bitmap;
 mod files;

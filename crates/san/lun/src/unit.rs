@@ -16,6 +16,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 use crate::counters::Counters;
 use crate::gate::Gate;
+use crate::image_fault::ImageFault;
 use crate::limits;
 use crate::route::Shared;
 use crate::snapshot::{Catalogue, Image, Snapshots};
@@ -35,6 +36,8 @@ pub struct LogicalUnit {
     stack: ArcSwapOption<Stack>,
     /// The image file that it has, or had last, open.
     file: Mutex<Option<FileId>>,
+    /// The result of the last check of an image file.
+    image_fault: Mutex<Option<(FileId, ImageFault)>>,
     published: ArcSwap<Unit>,
     /// Queue depth and ranges.
     pub gate: Gate,
@@ -95,6 +98,7 @@ impl LogicalUnit {
         Self {
             name,
             file: Mutex::new(stack.as_ref().and_then(Stack::file)),
+            image_fault: Mutex::default(),
             doubt: Mutex::new(doubt),
             stack: ArcSwapOption::new(stack.map(Arc::new)),
             published: ArcSwap::from_pointee(unit),
@@ -155,6 +159,17 @@ impl LogicalUnit {
     /// The image file that is open, or was open last.
     pub fn file(&self) -> Option<FileId> {
         *self.file.lock()
+    }
+
+    /// The fault that the last check found in the files of the open image.
+    pub fn image_fault(&self) -> Option<ImageFault> {
+        let (file, fault) = (*self.image_fault.lock())?;
+        (self.stack().is_some() && self.file() == Some(file)).then_some(fault)
+    }
+
+    /// Records the result of a check. It applies only while `file` is open.
+    pub fn set_image_fault(&self, file: FileId, fault: Option<ImageFault>) {
+        *self.image_fault.lock() = fault.map(|fault| (file, fault));
     }
 
     /// Whether the open device may have lost acknowledged writes.

@@ -5,6 +5,9 @@
 //! when the device is opened, each nexus on it gets a deferred error, and its next
 //! SYNCHRONIZE CACHE fails; a success would claim that lost writes are stable. A killed process loses nothing,
 //! because the page cache outlives it.
+//!
+//! An initiator may flush on another path than it wrote on, or log in with a new ISID. So all of its nexuses report the
+//! loss until it has acknowledged one report.
 
 use std::collections::HashSet;
 
@@ -33,11 +36,14 @@ impl Doubt {
     /// How many nexuses were in doubt when the device was opened; at least one if all were.
     pub(crate) fn count(&self) -> usize {
         self.opened.writers.as_ref().map_or(0, |writers| {
-            writers.owed.len().max(usize::from(writers.owed_everyone))
+            writers
+                .owed_nexuses()
+                .max(usize::from(writers.owed_everyone))
         })
     }
 
     pub(crate) fn tell(&mut self, nexus: &Nexus) {
+        self.opened.told(&nexus.to_string());
         if self.told.len() < limits::TOLD_MAX {
             self.told.insert(nexus.clone());
         }
@@ -57,11 +63,7 @@ pub(crate) fn lost(beside: &mut Beside) -> bool {
         return false;
     };
     let before = writers.clone();
-    writers.owed.extend(writers.nexuses.iter().cloned());
-    writers.owed_everyone |= writers.everyone || writers.owed.len() > disk::limits::WRITERS_MAX;
-    if writers.owed_everyone {
-        writers.owed.clear();
-    }
+    writers.record_loss();
     *writers != before
 }
 

@@ -160,6 +160,13 @@ impl NexusState {
         self.lost_writes = true;
     }
 
+    /// Cancels [`Self::establish_lost_writes`], because the initiator has received the report on another path.
+    pub fn cancel_lost_writes(&mut self) {
+        self.deferred
+            .retain(|sense| sense.code != Code::WRITE_ERROR);
+        self.lost_writes = false;
+    }
+
     /// Whether the next SYNCHRONIZE CACHE fails because of [`Self::establish_lost_writes`].
     pub const fn has_lost_writes(&self) -> bool {
         self.lost_writes

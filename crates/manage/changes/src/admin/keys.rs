@@ -95,7 +95,8 @@ pub(super) fn is_key(secret: &SecretString) -> bool {
 
 impl Admin {
     /// The secret that the data of a device to be are encrypted with; none where they are not. Looks at the disk.
-    pub fn key_of(&self, device: &Device) -> Result<Option<String>, Problem> {
+    /// `encrypt`: the user asked for encryption.
+    pub fn key_of(&self, device: &Device, encrypt: bool) -> Result<Option<String>, Problem> {
         let Some(path) = device.backing.path() else {
             return Ok(None);
         };
@@ -103,8 +104,12 @@ impl Admin {
         let secrets = handed_over(self.secrets().iter());
         let unused = self.unused_secrets()?;
         let look = move |_: &std::path::Path| {
-            provision::key_of(&of, &unused, &dir)
-                .or_else(|_| provision::key_of(&of, &secrets, &dir))
+            let named = provision::key_of(&of, &unused, &dir)
+                .or_else(|_| provision::key_of(&of, &secrets, &dir));
+            match named {
+                Ok(None) => provision::key_without_sidecar(&of, &[unused, secrets], encrypt, &dir),
+                named => named,
+            }
         };
         let found = self.paths().look(path, look)?;
         match found {

@@ -1,6 +1,6 @@
 //! Checks that a settings document can be served, before anything is changed.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use auth::peer::group_id;
@@ -54,7 +54,7 @@ impl Admin {
         check(document, &|name| {
             stored.contains(name) || secrets.iter().any(|(other, _)| other == name)
         })?;
-        self.check_identities(document)?;
+        self.check_identities(document, known)?;
         new_folders(document, now).try_for_each(|(place, path)| {
             let dir = self.data_dir().clone();
             let look = self.paths().look(path, move |path| apart(&dir, path));
@@ -72,19 +72,38 @@ impl Admin {
 }
 
 impl Admin {
-    /// A served device keeps its serial number and NAA identifier, and no other device gets them.
-    fn check_identities(&self, document: &Document) -> Result<(), CheckError> {
+    /// A device keeps its serial number and NAA identifier, and no other device gets them, even while it is offline.
+    fn check_identities(&self, document: &Document, known: &[Device]) -> Result<(), CheckError> {
         let devices = &document.iscsi.devices;
-        if devices
+        let known: HashMap<_, _> = known
             .iter()
-            .all(|device| device.serial.is_none() && device.naa.is_none())
-        {
+            .map(|old| (&old.name, (&old.serial, old.naa)))
+            .collect();
+        let is_assigned = |device: &Device| {
+            (device.serial.is_some() || device.naa.is_some())
+                && known.get(&device.name) != Some(&(&device.serial, device.naa))
+        };
+        if !devices.iter().any(is_assigned) {
             return Ok(());
         }
         let names: HashSet<&str> = devices.iter().map(|device| device.name.as_str()).collect();
         let mut served = self.san().devices();
+        let offline = served.iter().filter(|live| live.serial.is_empty());
+        let offline: Vec<_> = offline
+            .filter_map(|live| document.iscsi.device(&live.name))
+            .map(|device| {
+                (
+                    &device.name,
+                    provision::last_identifiers(device, self.data_dir().path()),
+                )
+            })
+            .collect();
         served.retain(|live| !live.serial.is_empty() && names.contains(live.name.as_str()));
-        for (n, device) in devices.iter().enumerate() {
+        for (n, device) in devices
+            .iter()
+            .enumerate()
+            .filter(|(_, device)| is_assigned(device))
+        {
             let wanted = [
                 ("serial", device.serial.clone()),
                 ("naa", device.naa.map(String::from)),
@@ -102,7 +121,10 @@ impl Admin {
                         }
                 };
                 let reason = match served.iter().find(|live| (live.name == device.name) != has_it(live)) {
-                    None => continue,
+                    None => match offline.iter().find(|(name, last)| **name != device.name && last.contains(&wanted)) {
+                        Some((owner, _)) => provision::owned_offline(owner),
+                        None => continue,
+                    },
                     Some(live) if has_it(live) => format!("device `{}` already has this identifier", live.name),
                     Some(_) => "the identifiers of a device cannot be changed; delete the device (its file is kept) and create it again"
                         .to_owned(),

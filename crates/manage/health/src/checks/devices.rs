@@ -7,6 +7,7 @@ use std::time::Instant;
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::view::{DeviceInfo, DeviceState};
+use changes::warnings::ImageFault;
 
 use crate::limits;
 use crate::tracker::Findings;
@@ -72,6 +73,17 @@ impl Devices {
 }
 
 fn check(device: &DeviceInfo, is_hung: bool, error: Option<&String>) -> Option<HealthCheck> {
+    let name = &device.name;
+    if let Some(fault) = device
+        .notes
+        .iter()
+        .find_map(|note| ImageFault::from_note(note))
+        && (error.is_none() || matches!(fault, ImageFault::Missing | ImageFault::Replaced))
+    {
+        let summary = format!("a file of device {name} is missing or damaged");
+        let check = HealthCheck::new(Critical, "device-failed", name, summary);
+        return Some(check.cause(fault.cause()).remedy(fault.remedy(name)));
+    }
     // After a failed flush the device stays ready, and only a note asks for the reload.
     let broken = device
         .notes
@@ -93,7 +105,6 @@ fn check(device: &DeviceInfo, is_hung: bool, error: Option<&String>) -> Option<H
         ),
         DeviceState::Ready => (Critical, "has I/O errors", broken.or(error)?.as_str()),
     };
-    let name = &device.name;
     let first = if device.state == DeviceState::Empty {
         "to serve a blank disk,"
     } else {

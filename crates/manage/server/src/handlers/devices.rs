@@ -22,6 +22,7 @@ use changes::{Admin, AuditEntry, By, errors, new_key};
 use iscsi_target::provision::{self, FileId};
 use san_config::info::DeviceInfo;
 use san_config::limits::BLOCK_SIZE_DEFAULT;
+use secrecy::SecretString;
 use services::san::San;
 use services::san::config::lun_places;
 use settings::Document;
@@ -133,14 +134,15 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answ
     let foreseen = admin.look(move |admin| {
         let encrypt = new.encrypt;
         let mut device = completed(admin, &new)?;
-        if existing || matches!(device.backing, Backing::Block { .. }) {
-            device.encryption = admin.key_of(&device)?;
+        // A new image takes the key of snapshots that an earlier image left at its path.
+        if existing || encrypt || matches!(device.backing, Backing::Block { .. }) {
+            device.encryption = admin.key_of(&device, encrypt)?;
         }
-        let needs_key = encrypt && device.encryption.is_none();
+        let key = key_to_store(admin, &mut device, encrypt)?;
         foresee(admin, &device)?;
-        Ok((device, needs_key))
+        Ok((device, key))
     });
-    let (device, needs_key) = foreseen.await?;
+    let (device, key) = foreseen.await?;
     let warning = app.health().overcommit_warning(&admin, &device).await;
     let what = format!("create device {}", device.name);
     let image = match &device.backing {
@@ -163,7 +165,7 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answ
             None => (running, None),
         };
         let added = admin.alone_at_last(move |admin| async move {
-            Ok(add_made(&admin, &by, &what, (device, needs_key), made).await)
+            Ok(add_made(&admin, &by, &what, (device, key), made).await)
         });
         let added = match added.await {
             Ok((Err(problem), Some(deleting))) => Err(deleting.after(problem).await),
@@ -173,6 +175,25 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answ
         running.end(added);
     });
     Ok(Json(DeviceTask { task, warning }))
+}
+
+/// The key to store for a new device. The copy of another device's image gets a copy of its key, as a clone does.
+fn key_to_store(
+    admin: &Admin,
+    device: &mut Device,
+    encrypt: bool,
+) -> Result<Option<SecretString>, Problem> {
+    if device.encryption.is_none() {
+        return encrypt.then(new_key).transpose();
+    }
+    let others = &admin.current()?.document.iscsi.devices;
+    let is_used = others
+        .iter()
+        .any(|other| other.encryption == device.encryption);
+    let shared = device.encryption.as_deref().filter(|_| is_used);
+    let key = shared.and_then(|name| admin.secret_of(name));
+    device.encryption.take_if(|_| key.is_some());
+    Ok(key.map(SecretString::from))
 }
 
 const fn names_a_path(backing: &NewBacking) -> bool {
@@ -189,17 +210,17 @@ async fn add_made(
     admin: &Admin,
     by: &By,
     what: &str,
-    (mut device, needs_key): (Device, bool),
+    (mut device, key): (Device, Option<SecretString>),
     made: Option<(PathBuf, FileId)>,
 ) -> (Result<u64, Problem>, Option<Deleting>) {
     let name = device.name.clone();
     let stored = admin.clone();
     let edit = move |document: &mut Document| {
         let mut keys = Vec::new();
-        if needs_key {
+        if let Some(key) = key {
             let secret = format!("disk-key.{}", device.name);
             let secret = free_name(document, &secret, |name| stored.has_secret(name));
-            keys.push((secret.clone(), new_key()?));
+            keys.push((secret.clone(), key));
             device.encryption = Some(secret);
         }
         Ok((insert(document, device)?, keys))

@@ -113,13 +113,17 @@ async fn roll_back(
     boxed::spawn(async move {
         let running = Arc::new(running);
         let progress = snapshots::progress(&running);
+        let target = name.clone();
         let rollback = call(&admin, |service| async move {
             service
                 .rollback_snapshot(&snapshot.device, &name, progress)
                 .await
         });
         let result = rollback.await.map(|safety| {
-            let kept = format!("snapshot {} has the previous data", safety.name);
+            let kept = match safety.name == target {
+                true => "there was no previous data to save".to_owned(),
+                false => format!("snapshot {} has the previous data", safety.name),
+            };
             running.step(&kept);
             audit(
                 &admin,

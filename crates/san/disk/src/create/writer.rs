@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::Advice;
+use rustix::fs::{Advice, FallocateFlags};
 
-use super::{Pending, begin_image, failed, fullness, remove_image};
-use crate::beside::{Beside, BesideStore};
+use super::{Pending, begin_file, begin_image, failed, fullness, remove_image};
+use crate::beside::{Beside, BesideStore, document_at};
 use crate::encrypted::Key;
 use crate::encrypted::xts::{UNIT, Xts};
 use crate::error::DeviceError;
@@ -120,6 +121,45 @@ pub fn clone_image<E: From<DeviceError>>(
     copy: impl FnOnce(&dyn folder::File) -> Result<(), E>,
 ) -> Result<FileId, E> {
     let pending = begin_image(path, size)?;
+    copy(&prepare_copy(&pending, size, source)?)?;
+    Ok(finish(pending, size, key)?)
+}
+
+/// Like [`clone_image`], for a missing image whose sidecar file remains. The image keeps its identity and key. Blocks.
+///
+/// # Errors
+/// As [`clone_image`]. An existing file is never replaced.
+pub fn recreate_image<E: From<DeviceError>>(
+    path: &Path,
+    size: u64,
+    provisioning: Provisioning,
+    source: &dyn folder::File,
+    copy: impl FnOnce(&dyn folder::File) -> Result<(), E>,
+) -> Result<FileId, E> {
+    let sidecar = document_at(path);
+    let pending = begin_file(path, size, &sidecar)?;
+    copy(&prepare_copy(&pending, size, source)?)?;
+    if provisioning == Provisioning::Preallocated {
+        // The data is correct without this, and the device's status reports a thick image that is sparse.
+        rustix::fs::fallocate(pending.file.as_fd(), FallocateFlags::KEEP_SIZE, 0, size).ok();
+    }
+    // The new file can get the inode of the old one, and changed-block tracking would then miss the change.
+    let removed = folder::LocalFolder::beside(&sidecar).remove_tracking();
+    removed.map_err(|source| DeviceError::Create {
+        path: path.into(),
+        step: "resetting changed-block tracking",
+        source,
+    })?;
+    Ok(finish(pending, size, None)?)
+}
+
+/// Gives the new file the attributes that reflinks from `source` need.
+fn prepare_copy(
+    pending: &Pending<'_>,
+    size: u64,
+    source: &dyn folder::File,
+) -> Result<LocalFile, DeviceError> {
+    let path = pending.path;
     let file = rustix::io::fcntl_dupfd_cloexec(&pending.file, 0)
         .map_err(failed(path, "opening the file"))?;
     let file = LocalFile(file.into());
@@ -128,9 +168,7 @@ pub fn clone_image<E: From<DeviceError>>(
     resize(0)?;
     file.match_attributes(source);
     resize(size)?;
-    copy(&file)?;
-    drop(file);
-    Ok(finish(pending, size, key)?)
+    Ok(file)
 }
 
 fn finish(pending: Pending<'_>, size: u64, key: Option<&Key>) -> Result<FileId, DeviceError> {

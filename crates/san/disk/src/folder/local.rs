@@ -30,12 +30,19 @@ impl LocalFolder {
 
     /// Removes the tracking and reserve files, and then the directory unless it holds snapshots.
     pub(crate) fn remove_unused(&self) -> io::Result<()> {
+        self.remove_tracking()?;
+        self.remove("reserve")?;
+        fs::remove_dir(&self.0)
+    }
+
+    /// Durably removes the files of changed-block tracking.
+    pub(crate) fn remove_tracking(&self) -> io::Result<()> {
         for name in self.list()? {
-            if name.starts_with("tracking") || name == "reserve" {
+            if name.starts_with("tracking") {
                 self.remove(&name)?;
             }
         }
-        fs::remove_dir(&self.0)
+        self.sync()
     }
 
     fn parent(&self) -> &Path {

@@ -200,6 +200,7 @@ impl Shard {
         let session = &mut self.sessions[session_index];
         let asks_for_order = order::asks(command.attribute) || !session.lines.is_empty();
         let lun = &mut session.luns[place];
+        lun.cancel_reported_loss(&session.shared.nexus);
         let owner = (session_index, &session.shared);
         if asks_for_order {
             let (id, task) = (command.task, Task::waiting());

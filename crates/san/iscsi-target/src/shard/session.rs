@@ -98,6 +98,16 @@ pub(super) enum Recorded {
     Yes,
 }
 
+impl SessionLun {
+    /// A path that did not write stops reporting lost writes once another path of its initiator has reported them.
+    #[inline]
+    pub(super) fn cancel_reported_loss(&mut self, nexus: &scsi::Nexus) {
+        if self.state.has_lost_writes() && !self.unit.is_in_doubt(nexus) {
+            self.state.cancel_lost_writes();
+        }
+    }
+}
+
 impl Session {
     pub(super) fn new(
         connection: Option<ConnectionId>,

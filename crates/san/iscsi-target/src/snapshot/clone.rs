@@ -1,6 +1,5 @@
 //! Creates the image of a new device from a snapshot.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use disk::FileId;
@@ -96,11 +95,7 @@ impl Service {
         Self::check(&alone, &|_| true)
             .or_else(|error| refuse(ErrorKind::Invalid, error.to_string()))?;
         if snapshot.method == SnapshotMethod::Copy {
-            let bytes = snapshot
-                .path
-                .metadata()
-                .map_or(u64::MAX, |file| file.blocks() * 512)
-                .min(snapshot.size);
+            let bytes = space::copied_bytes(&snapshot);
             space::check(
                 &format!("create device {}", device.name),
                 &path,

@@ -287,9 +287,30 @@ impl Service {
         .await
     }
 
+    /// The space that the file at a device's path uses. Blocks.
+    fn allocated(&self, device: &str) -> Option<u64> {
+        let file = self
+            .config()
+            .device(device)?
+            .backing
+            .path()?
+            .metadata()
+            .ok()?;
+        file.is_file().then(|| file.blocks() * 512)
+    }
+
     /// Blocks.
     fn estimate(&self, unit: &LogicalUnit) -> Result<SnapshotEstimate> {
-        let method = unit.snapshots.method()?;
+        // For a device that is not open, the estimate is that of a clone or rollback.
+        let last = unit
+            .snapshots
+            .list()
+            .pop()
+            .filter(|_| unit.disk().is_none());
+        let method = match &last {
+            Some(last) => last.method,
+            None => unit.snapshots.method()?,
+        };
         let (bytes, seconds) = match method {
             SnapshotMethod::Rbd => (0, 0),
             SnapshotMethod::Reflink => {
@@ -302,14 +323,16 @@ impl Service {
                 (0, extents.unwrap_or(0) / EXTENTS_PER_SECOND)
             }
             SnapshotMethod::Copy => {
-                let size = unit.disk().map_or(0, |disk| disk.geometry().bytes());
-                let config = self.config();
-                let file = config
-                    .device(&unit.name)
-                    .and_then(|device| device.backing.path()?.metadata().ok());
-                let bytes = file
-                    .filter(std::fs::Metadata::is_file)
-                    .map_or(size, |file| size.min(file.blocks() * 512));
+                let bytes = match unit.disk() {
+                    Some(disk) => {
+                        let space = disk.maintenance().and_then(disk::FileMaintenance::space);
+                        let used = space
+                            .map(|space| space.used)
+                            .or_else(|| self.allocated(&unit.name));
+                        used.unwrap_or(u64::MAX).min(disk.geometry().bytes())
+                    }
+                    None => last.as_ref().map_or(0, space::copied_bytes),
+                };
                 (bytes, bytes.div_ceil(COPY_BYTES_PER_SECOND))
             }
         };

@@ -25,7 +25,8 @@ const SAFETY_PREFIX: &str = "before-rollback-";
 
 impl Service {
     /// Rolls a device back, and returns the safety snapshot of its previous data. Only the safety snapshot can be
-    /// canceled. A rollback that replaces an unfinished one takes no new safety snapshot.
+    /// canceled. A rollback that replaces an unfinished one takes no new safety snapshot. A missing image file is
+    /// created again. Without previous data, the result is the snapshot `name`.
     ///
     /// # Errors
     /// [`ErrorKind::InUse`] with sessions or a running cluster role. If restoring fails, the LUN stays NOT READY.
@@ -84,6 +85,7 @@ impl Service {
             } else {
                 (Some(service.open_snapshot(&device, &name).await?), None)
             };
+            let recreates = service.needs_new_image(&unit).await?;
             service.check_usable(&unit).await?;
             service.check_rollback(&unit, fenced).await?;
             let medium = service.go_not_ready(&unit, &name).await?;
@@ -92,13 +94,21 @@ impl Service {
                 service.check_rollback(&unit, fenced).await?;
                 let safety = match fenced {
                     Some(_) => service.snapshot(&device, &name)?,
+                    None if unit.disk().is_none() => service.snapshot(&device, &name)?,
                     None => {
                         service
                             .safety_snapshot(&unit, &name, Arc::clone(&progress))
                             .await?
                     }
                 };
-                service.restore(&unit, name.clone(), progress).await?;
+                if recreates {
+                    service
+                        .recreate_image(&unit, &name, Arc::clone(&progress))
+                        .await?;
+                }
+                if !recreates || unit.snapshots.pending_rollback().is_some() {
+                    service.restore(&unit, name.clone(), progress).await?;
+                }
                 Ok(safety)
             };
             let restored = restored.await;
@@ -330,6 +340,12 @@ impl Service {
                 ErrorKind::Failed,
                 format!("device {} is not ready: {reason}", unit.name),
             );
+        }
+        if let (None, None, Err(error)) = (&unit.shared, unit.disk(), &result) {
+            unit.set_trouble(Some(format!(
+                "the rollback of the missing image failed: {error}"
+            )));
+            return result;
         }
         self.set_medium(unit, medium).await?;
         unit.set_trouble(None);

@@ -5,13 +5,16 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use disk::folder::{Folder, LocalFolder};
 use lun::LogicalUnit;
 use rustix::fs::{FallocateFlags, Mode, OFlags};
-use san_config::snapshot::{FREE_PERCENT_MIN, FREE_PERCENT_WARNING, SnapshotSpace};
+use san_config::snapshot::{
+    FREE_PERCENT_MIN, FREE_PERCENT_WARNING, SnapshotInfo, SnapshotMethod, SnapshotSpace,
+};
 use user_text::size::show;
 
 use super::error::{ErrorKind, Result, SnapshotError, refuse};
@@ -71,10 +74,11 @@ impl Service {
 
 /// The periodic check of a device with snapshots: finds lost files, refills the reserve and measures. Blocks.
 pub(crate) fn inspect(unit: &LogicalUnit) -> Option<SnapshotSpace> {
-    if !super::has_any(unit) || unit.shared.is_some() || unit.disk().is_none() {
+    if !super::has_any(unit) || unit.shared.is_some() {
         return None;
     }
     unit.snapshots.recheck();
+    unit.disk()?;
     let space = measure(unit.snapshots.directory()).ok()?;
     if !space.is_below(FREE_PERCENT_MIN) && space.free > SNAPSHOT_RESERVE_BYTES {
         if let Err(error) = fill_reserve(unit.snapshots.directory()) {
@@ -84,6 +88,15 @@ pub(crate) fn inspect(unit: &LogicalUnit) -> Option<SnapshotSpace> {
         remove_unneeded_reserve(unit);
     }
     Some(space)
+}
+
+/// The space that a new image from a snapshot needs. Blocks.
+pub(super) fn copied_bytes(snapshot: &SnapshotInfo) -> u64 {
+    if snapshot.method != SnapshotMethod::Copy {
+        return 0;
+    }
+    let used = snapshot.path.metadata().map(|file| file.blocks() * 512);
+    used.unwrap_or(u64::MAX).min(snapshot.size)
 }
 
 /// The space in the file system of `path`, which need not exist yet. Blocks.

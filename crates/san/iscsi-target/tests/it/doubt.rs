@@ -63,6 +63,26 @@ fn lost_writes_are_reported_until_a_failed_flush_is_acknowledged() {
     assert_eq!(a.run(cdb(&FLUSH), None, 0).status, 0);
 }
 
+#[test]
+fn lost_writes_fail_a_flush_on_a_path_that_did_not_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let (config, ..) = doubtful(directory.path());
+    let world = World::start_in(tempfile::tempdir().unwrap(), HANG, config);
+    let [mut writer, mut idle, mut standby] =
+        [1, 2, 3].map(|isid| Initiator::connect(world.address, "a", isid).unwrap());
+    assert_eq!(settled(&mut world.initiator("b")).status, 0);
+    for path in [&mut idle, &mut writer] {
+        assert!(is_doubt(&settled(path)));
+        assert!(is_failed_flush(&settled(path)));
+        assert_eq!(settled(path).status, 0);
+    }
+    assert_eq!(
+        settled(&mut standby).status,
+        0,
+        "the initiator already knows"
+    );
+}
+
 fn apply(world: &World, config: &Config) -> Result<(), ServiceError> {
     let applied = world.service.apply(config.clone(), Secrets::new());
     world.runtime.block_on(applied)

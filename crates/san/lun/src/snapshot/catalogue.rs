@@ -1,7 +1,9 @@
 //! The stored list of a device's snapshots.
 
+use std::path::Path;
 use std::{fmt, io};
 
+use disk::folder::Folder;
 use jiff::Timestamp;
 use san_config::snapshot::{SnapshotLabels, SnapshotMethod, SnapshotState, check_name};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -44,6 +46,55 @@ pub struct Catalogue {
 }
 
 impl Catalogue {
+    /// Rebuilds a lost catalogue from the files that `accept` allows. A file gets its final name only when it is
+    /// complete. Locks, groups and labels are lost, so no schedule deletes these snapshots. Blocks.
+    pub(crate) fn from_files(
+        folder: &dyn Folder,
+        accept: impl Fn(&Path) -> io::Result<bool>,
+    ) -> io::Result<Self> {
+        let mut entries = Vec::new();
+        for file in folder.list()? {
+            let Some((id, name)) = parse_file_name(&file) else {
+                continue;
+            };
+            let path = folder.path().join(&file);
+            let metadata = path.symlink_metadata()?;
+            if !metadata.is_file() || !accept(&path)? {
+                continue;
+            }
+            entries.push(Entry {
+                name: name.to_owned(),
+                id,
+                state: SnapshotState::Complete,
+                reason: None,
+                created: metadata.modified()?.try_into().map_err(io::Error::other)?,
+                size: metadata.len(),
+                method: match folder.can_reflink(folder.open(&file, false)?.as_ref()) {
+                    true => SnapshotMethod::Reflink,
+                    false => SnapshotMethod::Copy,
+                },
+                group: Vec::new(),
+                locked_until: None,
+                extents: None,
+                pause_micros: None,
+                labels: SnapshotLabels::default(),
+            });
+        }
+        // Of two files with one snapshot name, the older one is left over from a deletion.
+        entries.sort_by(|a, b| (&a.name, b.created).cmp(&(&b.name, a.created)));
+        entries.dedup_by(|a, b| a.name == b.name);
+        entries.sort_by_key(|entry| entry.created);
+        Ok(Self {
+            entries,
+            ..Self::default()
+        })
+    }
+
+    /// The names of the snapshot files, oldest first.
+    pub(crate) fn files(&self) -> impl DoubleEndedIterator<Item = String> {
+        self.entries.iter().map(Entry::file)
+    }
+
     /// Whether there is nothing to store.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -92,6 +143,13 @@ pub(super) struct Entry {
     pub(super) extents: Option<u64>,
     pub(super) pause_micros: Option<u64>,
     pub(super) labels: SnapshotLabels,
+}
+
+/// The inverse of [`Entry::file`]. The missing digits of the checkpoint become zeros.
+fn parse_file_name(file: &str) -> Option<(CheckpointId, &str)> {
+    let (id, name) = file.strip_suffix(".raw")?.split_once('-')?;
+    check_name(name).ok().filter(|()| id.len() == 12)?;
+    Some((format!("{id:0<32}").parse().ok()?, name))
 }
 
 /// The name becomes part of a path.

@@ -3,9 +3,9 @@
 //! The lock on the open device keeps other processes from writing the file. So the file holds no
 //! generation: the store counts generations in memory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use disk::beside::Pin;
+use disk::beside::{KeyRecord, Pin};
 use disk::{BesideStore, DeviceError};
 use parking_lot::Mutex;
 use san_config::Device;
@@ -16,6 +16,9 @@ use super::{Generation, LocalState, SharedState, StateStore, StoreError, join, s
 pub(super) struct Sidecar {
     file: BesideStore,
     pin: Option<Pin>,
+    /// The path of the image or disk.
+    storage: Option<PathBuf>,
+    data_dir: PathBuf,
     current: Mutex<Current>,
 }
 
@@ -36,13 +39,31 @@ impl Current {
 impl Sidecar {
     pub(super) fn for_device(device: &Device, data_dir: &Path) -> Result<Self, DeviceError> {
         let file = BesideStore::for_device(&device.backing, &device.name, data_dir)?;
-        let pin = Pin::of(&device.backing, &device.name, data_dir);
-        pin.as_ref().map_or(Ok(()), |pin| pin.check(&file))?;
-        Ok(Self {
+        let store = Self::new(file, device, data_dir);
+        store
+            .pin
+            .as_ref()
+            .map_or(Ok(()), |pin| pin.check(&store.file))?;
+        Ok(store)
+    }
+
+    pub(super) fn new(file: BesideStore, device: &Device, data_dir: &Path) -> Self {
+        Self {
             file,
-            pin,
+            pin: Pin::of(&device.backing, &device.name, data_dir),
+            storage: device.backing.path().map(Path::to_path_buf),
+            data_dir: data_dir.into(),
             current: Mutex::default(),
-        })
+        }
+    }
+
+    fn record_key(&self) {
+        if let Some(path) = &self.storage
+            && let Ok(Some(state)) = self.file.load()
+            && let Err(error) = KeyRecord::save(path, self.location(), &state, &self.data_dir)
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot record which key encrypts a device");
+        }
     }
 }
 
@@ -52,6 +73,7 @@ impl StateStore for Sidecar {
     }
 
     fn mark_served(&self) {
+        self.record_key();
         if let Some(Err(error)) = self.pin.as_ref().map(|pin| pin.save(&self.file)) {
             let sidecar = self.location().display();
             tracing::warn!(%sidecar, %error, "cannot record which disk or image a device uses");
@@ -79,6 +101,13 @@ impl StateStore for Sidecar {
             return Err(StoreError::Conflict);
         }
         self.file.save(&join(shared.clone(), local))?;
+        if current
+            .shared
+            .as_ref()
+            .is_some_and(|old| old.key_check != shared.key_check)
+        {
+            self.record_key();
+        }
         current.replace(Some(shared));
         Ok(current.generation)
     }

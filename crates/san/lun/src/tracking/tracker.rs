@@ -365,8 +365,10 @@ fn check_unchanged(usage: Usage, disk: &dyn Disk) -> Result<(), &'static str> {
     let found = stamp_at_open(disk);
     let margin = TRACKING_CRASH_MARGIN.as_secs();
     let unchanged = match usage {
-        Usage::Unguarded => return Err("the block device was not closed cleanly"),
-        Usage::Closed(stamp) => stamp == found && disk.maintenance().is_some(),
+        Usage::Unguarded | Usage::Closed(None) => {
+            return Err("other programs may have written to the block device while it was closed");
+        }
+        Usage::Closed(stamp) => stamp == found,
         Usage::Open { inode, seconds } => found.is_some_and(|found| {
             found.inode == inode && found.seconds <= seconds.saturating_add_unsigned(margin)
         }),

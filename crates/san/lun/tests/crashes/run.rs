@@ -159,12 +159,12 @@ impl Run<'_> {
             self.count("power cuts");
             self.host.lock().cut_power();
         }
-        if self.host.lock().block_devices {
-            self.untrack(|_| true);
-        }
     }
 
     fn start(&mut self) {
+        if self.host.lock().block_devices {
+            self.untrack(|_| true);
+        }
         self.backups = [None, None];
         self.devices.clear();
         for (device, name) in ["a", "b"].into_iter().enumerate() {
@@ -194,7 +194,7 @@ impl Run<'_> {
     fn restart(&mut self, device: usize) {
         self.devices.iter().for_each(|each| each.close());
         let mut host = self.host.lock();
-        let outside = !(host.has_crashed() || host.block_devices) && self.rng.u8(..4) == 0;
+        let outside = !host.has_crashed() && self.rng.u8(..4) == 0;
         if outside {
             host.image(device).write(&[self.rng.u8(1..); 512], 5 * MIB);
             host.image(device).sync();

@@ -121,6 +121,8 @@ pub(super) fn delete(admin: &Admin, by: By, name: String, removal: Removal) -> D
     let late = format!("device {name} was deleted, but its file {path} is still being deleted");
     Deleting::begin(late, removal, move |path, removed| {
         let Err(error) = removed else {
+            // A record that remains only makes the service ask before it serves random data at this path.
+            provision::forget_key(path, admin.data_dir().path()).ok();
             let mut deed = deed("file-deleted", &name, "deleted the file of device");
             deed.what = format!("{}: {}", deed.what, path.display());
             admin.audit(&by, &deed, None);
