@@ -16,7 +16,7 @@ from backup.servers import debian
 from backup.worker import FIXTURE, PASSWORD
 from harness import ports, wait
 from snapshots.site import Site
-from unattended.health_client import request
+from unattended.health_client import checks, request
 
 
 class Repository:
@@ -61,6 +61,10 @@ class Repository:
         views = self.site.run("backup", "repository", "list")
         return next(view for view in views if view["settings"]["name"] == self.name)
 
+    def packs(self) -> list[Path]:
+        """The pack files, smallest first."""
+        return sorted(self.path.glob("data/*/*"), key=lambda path: path.stat().st_size)
+
     def restic(self, *words: str) -> None:
         options = ["--no-cache", "--repo", str(self.path), "--password-file", str(self.password_file)]
         subprocess.run([debian("restic"), *options, *words], check=True, timeout=120)
@@ -89,6 +93,11 @@ class Repository:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(worker, signal.SIGCONT)
             os.close(worker)
+
+
+def expect_check(site: Site, *names: str) -> None:
+    """Waits until one of these health checks fails."""
+    wait.until(" or ".join(names), lambda: any(check["name"] in names for check in checks(site.cli)), 60, 0.1)
 
 
 def running(site: Site) -> list[dict[str, Any]]:

@@ -9,19 +9,14 @@ import subprocess
 
 import pytest
 
-from backup.jobs import Repository, output, running, workers
+from backup.jobs import Repository, expect_check, output, running, workers
 from harness import wait
 from harness.model import MIB
 from snapshots.site import mount, on
-from unattended.health_client import checks
 
 SLOW = ("--device-rate", "8M")
 #: The ioctl of XFS and ext4 after which all I/O fails with EIO.
 FS_IOC_SHUTDOWN = 0x8004587D
-
-
-def expect_check(site, name):
-    wait.until(name, lambda: any(check["name"] == name for check in checks(site.cli)), 60, 0.1)
 
 
 @contextlib.contextmanager
@@ -113,10 +108,10 @@ def test_a_wrong_password_and_damage_are_reported(site):
         disk.write(0, os.urandom(MIB))
         assert "failed verification" in site.refused("schedule", "run", "nightly").text
     assert len(repository.ids()) == 3
-    assert "failed its last verification" in repository.run("run", "disk", "--full")["summary"][-1]
+    assert "failed verification" in repository.run("run", "disk", "--full")["summary"][-1]
     assert "schedule nightly still covers disk" in "\n".join(repository.run("restore", "disk")["summary"])
     pack.write_bytes(intact)
-    repository.run("verify")
+    repository.run("repair")
     assert "error" not in repository.status()["verification"]
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from backup import servers
-from backup.worker import FIXTURE, PIECE, Failed, Lun, Repository
+from backup.worker import FIXTURE, PIECE, Failed, Lun, Repository, flip_bit
 from harness import wait
 
 RESTORE_WITH_DD = """set -e
@@ -224,7 +224,12 @@ def test_damage_is_reported(repository, folder):
             file.write_bytes(content)
         elif folder != "snapshots":
             file.unlink()
-        for job in (repository.verify, lambda: repository.restore(backup)):
+        jobs = [repository.verify, lambda: repository.restore(backup)]
+        if folder == "index":
+            # The packs' own headers replace the index.
+            assert jobs.pop()() == small().data()
+            assert repository.met_damage
+        for job in jobs:
             with pytest.raises(Failed, match=r"^Damaged: the repository \S+ is damaged: (?!.*(rustic|marked to))\w.*$"):
                 job()
 
@@ -233,14 +238,57 @@ def test_a_backup_does_not_build_on_lost_data(repository):
     lun = small()
     first = repository.backup(lun)["backup"]
     repository.files("data")[-1].unlink()
-    with pytest.raises(Failed, match="Damaged: .* is missing"):
-        repository.backup(lun)
-    assert repository.run("List") == [first]
-    repository.restic("rebuild-index")
-    assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
+    second = repository.backup(lun)["backup"]
+    assert repository.met_damage
+    assert repository.run("List") == [first, second]
+    assert repository.restore(second) == lun.data()
 
 
-def test_a_corrupt_pack_is_repaired_as_the_manual_says(repository):
+@pytest.mark.parametrize("origin", [servers.debian, servers.recent])
+def test_stock_restic_accepts_a_repaired_repository_and_the_grace_period(repository, origin):
+    lun = small()
+    first = repository.backup(lun)["backup"]
+    # Only the header is damaged, so every blob moves to a new pack.
+    for pack in repository.files("data"):
+        flip_bit(pack, -10)
+    assert repository.run({"Repair": {"read_data": True, "accept_loss": False}}) == {"deleted": []}
+    assert "no errors were found" in repository.restic("check", "--read-data", program=origin("restic"))
+    lun.change(0, seed=2)
+    repository.backup(lun)
+    assert repository.prune(first, grace_hours=20) == 0
+    assert "no errors were found" in repository.restic("check", "--read-data", program=origin("restic"))
+    repository.restic("prune", program=origin("restic"))
+    repository.prune(grace_hours=20)
+    assert repository.verify() == 1
+
+
+def test_a_repair_without_the_data_folder_loses_nothing(repository, tmp_path):
+    backup = repository.backup(small())["backup"]
+    flip_bit(repository.files("data")[-1], -10)
+    away = shutil.move(repository.path / "data", tmp_path)
+    with pytest.raises(Failed, match="remain incomplete"):
+        repository.run({"Repair": {"read_data": True, "accept_loss": True}})
+    shutil.move(away, repository.path)
+    assert repository.restore(backup) == small().data()
+
+
+def test_unused_data_stays_for_the_grace_period(repository, tmp_path):
+    first = repository.backup(small())["backup"]
+    other = small(2)
+    other.identity = "naa.2"
+    repository.backup(other)
+    file = repository.path / "snapshots" / first["id"]
+    away = shutil.move(file, tmp_path)
+    assert repository.prune(grace_hours=20) == repository.prune(grace_hours=20) == 0
+    shutil.move(away, file)
+    assert repository.restore(first) == small().data()
+    repository.run({"Repair": {"read_data": True, "accept_loss": False}})
+    assert repository.prune(first, grace_hours=20) == 0
+    with fake_clock(repository, "+21h"):
+        assert repository.prune(grace_hours=20) > 64 << 10
+
+
+def test_a_corrupt_pack_can_be_repaired_with_restic(repository):
     lun = small()
     damaged = repository.backup(lun)["backup"]
     pack = repository.files("data")[-1]

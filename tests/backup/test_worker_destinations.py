@@ -12,7 +12,7 @@ import time
 import pytest
 
 from backup.servers import SECRET, USER, faulty, rest_server, s3_server
-from backup.worker import PIECE, Failed, Lun, Repository
+from backup.worker import PIECE, Failed, Lun, Repository, flip_bit
 from harness import ports
 
 
@@ -99,11 +99,11 @@ def fail_once(pattern, status, skipped=0):
     return lambda request: status if re.fullmatch(pattern, request) and next(seen) == skipped else None, seen
 
 
-@pytest.mark.parametrize("skipped", [1, 2])
-def test_a_failed_listing_does_not_make_prune_delete_data(tmp_path, skipped):
+@pytest.mark.parametrize(("folder", "skipped"), [("snapshots", 0), ("index", 2)])
+def test_a_failed_listing_does_not_make_prune_delete_data(tmp_path, folder, skipped):
     direct, lun = Repository.empty(tmp_path / "repository"), filled(512)
     backup = direct.backup(lun)["backup"]
-    fault, seen = fail_once("GET /snapshots/", 404, skipped)
+    fault, seen = fail_once(f"GET /{folder}/", 404, skipped)
     with rest_server(direct.path) as url, faulty(url, fault) as proxy:
         assert Repository(direct.path, destination=rest(proxy)).prune() == 0
     assert next(seen) > skipped
@@ -119,6 +119,42 @@ def test_an_upload_to_an_append_only_server_survives_a_lost_response(tmp_path):
     assert direct.restore(backup) == lun.data()
 
 
+def test_the_first_request_is_retried_until_the_time_is_up(tmp_path):
+    path = Repository.empty(tmp_path / "repository").path
+    with rest_server(path) as url:
+        with faulty(url, fail_once("GET /config", 503)[0]) as proxy:
+            assert Repository(path, destination=rest(proxy)).run("List") == []
+        with faulty(url, lambda _: 503) as proxy, pytest.raises(Failed, match="HTTP 503 .*retried for"):
+            Repository(path, destination=rest(proxy), retry_seconds=1).run("List")
+
+
+def test_long_a_backup_outlasts_a_stuck_upload_and_an_outage(tmp_path):
+    direct, lun = Repository.empty(tmp_path / "repository"), filled(512)
+    attempts, ended = itertools.count(), threading.Event()
+
+    def fault(request):
+        if not request.startswith("POST /index/"):
+            return None
+        if (attempt := next(attempts)) == 0:
+            ended.wait(300)
+        return 503 if attempt < 5 else None
+
+    with rest_server(direct.path) as url, faulty(url, fault) as proxy:
+        backup = Repository(direct.path, destination=rest(proxy), retry_seconds=900).backup(lun)["backup"]
+        ended.set()
+    assert direct.restore(backup) == lun.data()
+
+
+def test_damaged_data_is_stored_again_on_an_append_only_server(tmp_path):
+    direct, lun = Repository.empty(tmp_path / "repository"), filled(64 << 10)
+    first = direct.backup(lun)["backup"]
+    flip_bit(direct.files("data")[-1])
+    with rest_server(direct.path, "--append-only") as url:
+        known = {"damage": "a corrupt pack", "needs_scan": True}
+        second = Repository(direct.path, destination=rest(url), known=known).backup(lun)["backup"]
+    assert direct.restore(first) == direct.restore(second) == lun.data()
+
+
 def test_long_https_to_a_server_without_tls(tmp_path):
     with rest_server(tmp_path) as url, pytest.raises(Failed, match="Invalid: .* does not use TLS"):
         Repository(tmp_path, destination=rest(url.replace("http", "https"))).run("Create")
@@ -128,7 +164,7 @@ def test_unreachable_destinations(tmp_path):
     url = f"http://127.0.0.1:{ports.free_port()}/bucket"
     for destination in (rest(url), s3(url)):
         with pytest.raises(Failed, match="Unreachable: .* Connection refused") as failure:
-            Repository(tmp_path, destination=destination).run("Create")
+            Repository(tmp_path, destination=destination, retry_seconds=0).run("Create")
         assert "Signature" not in str(failure.value)
     with pytest.raises(Failed, match="Unreachable: .* No such file"):
         Repository(tmp_path / "gone").backup(filled(512))

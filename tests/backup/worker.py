@@ -79,6 +79,13 @@ class Lun:
         return b"" if name == "Release" else _frame({"Ok": None})
 
 
+def flip_bit(path: Path, offset: int | None = None) -> None:
+    """Damages a file, by default in its middle."""
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2 if offset is None else offset] ^= 1
+    path.write_bytes(data)
+
+
 def _ranges(pieces: set[int]) -> list[dict[str, int]]:
     return [{"start": piece, "end": piece + 1} for piece in pieces]
 
@@ -93,7 +100,10 @@ class Repository:
 
     def __init__(self, path: Path, **job: Any) -> None:
         self.path = path
-        self.job = {"destination": {"Directory": {"path": str(path)}}, "password": PASSWORD, **job}
+        self.job: dict[str, Any] = {"destination": {"Directory": {"path": str(path)}}, "password": PASSWORD}
+        self.job |= {"retry_seconds": 15, "known": {}, **job}
+        #: Whether the last job reported damage.
+        self.met_damage = False
         self.environment = {"TZ": "UTC0"}
         self.time_ms = 1_790_000_000_000
 
@@ -105,12 +115,13 @@ class Repository:
 
     def run(self, operation: object, lun: Lun | None = None) -> Any:
         self.socket, theirs = socket.socketpair()
+        self.met_damage = False
         self.socket.settimeout(180)
         with theirs:
             program = programs.directory() / "sanctum-backup"
             self.process = subprocess.Popen([program], stdin=theirs.fileno(), env=self.environment)
         with self.process, self.socket, self.socket.makefile("rb") as stream:
-            self.socket.sendall(_frame(1) + _frame({**self.job, "operation": operation}))
+            self.socket.sendall(_frame(2) + _frame({**self.job, "operation": operation}))
             while length := int.from_bytes(stream.read(4)):
                 ((name, value),) = json.loads(stream.read(length)).items()
                 if name == "Done":
@@ -119,6 +130,8 @@ class Repository:
                     return next(iter(value["Ok"].values()))
                 if name == "Key":
                     self.job["key"] = value
+                elif name == "Finding":
+                    self.met_damage |= "Damage" in value
                 elif name != "Progress":
                     assert lun, f"unexpected request {name}"
                     if reply := lun.answer(name, value, stream.read):
@@ -142,8 +155,9 @@ class Repository:
     def verify(self) -> Any:
         return self.run({"Verify": {"read_data": True}})["backups"]
 
-    def prune(self, *backups: Any) -> Any:
-        return self.run({"Prune": {"forget": [backup["id"] for backup in backups]}})["freed_bytes"]
+    def prune(self, *backups: Any, grace_hours: int = 0) -> Any:
+        forget = [backup["id"] for backup in backups]
+        return self.run({"Prune": {"forget": forget, "grace_hours": grace_hours}})["freed_bytes"]
 
     def files(self, folder: str) -> list[Path]:
         """The files below a folder, smallest first."""

@@ -3,6 +3,7 @@
 //! rustic skips some errors and then saves its snapshot anyway. So the back end records a job's first failure, refuses
 //! all requests after it, and holds snapshots back until [`Backend::commit`].
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +15,9 @@ use parking_lot::Mutex;
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 
 use crate::Result;
-use crate::store::{Name, Store};
+use crate::cipher::Cipher;
+use crate::damage::Damage;
+use crate::store::{INDEX, Name, Store};
 
 /// The ID of a file or blob with this content.
 pub(crate) fn id_of(content: &[u8]) -> Id {
@@ -32,18 +35,49 @@ pub(crate) fn name(kind: FileType, id: &Id) -> Name {
 
 pub(crate) struct Backend {
     pub(crate) store: Arc<Store>,
+    pub(crate) damage: Damage,
+    /// Set once the repository is open.
+    pub(crate) cipher: OnceLock<Cipher>,
+    /// The snapshots that rustic sees. A snapshot that vanishes during a prune is then an error, not unused data.
+    pub(crate) snapshots: Mutex<Vec<(Id, u64)>>,
+    /// Index files that rustic does not see.
+    pub(crate) hidden: Mutex<HashSet<Id>>,
     failure: OnceLock<Error>,
     /// The last snapshot or configuration that rustic wrote.
     held: Mutex<Option<(Name, BytesList)>>,
 }
 
 impl Backend {
-    pub(crate) fn new(store: Arc<Store>) -> Self {
+    pub(crate) fn new(store: Arc<Store>, damage: Damage) -> Self {
         Self {
             store,
+            damage,
+            cipher: OnceLock::new(),
+            snapshots: Mutex::default(),
+            hidden: Mutex::default(),
             failure: OnceLock::new(),
             held: Mutex::new(None),
         }
+    }
+
+    pub(crate) fn cipher(&self) -> Result<&Cipher> {
+        self.cipher
+            .get()
+            .ok_or_else(|| Error::new(ErrorKind::Worker, "the repository is not open"))
+    }
+
+    /// Stores a new file, unless the job has failed. Returns its ID.
+    pub(crate) fn add(&self, folder: &'static str, content: Vec<u8>) -> Result<Id> {
+        self.check()?;
+        let id = id_of(&content);
+        self.store.write(Name::In(folder, id), &content.into())?;
+        Ok(id)
+    }
+
+    /// Deletes a file, unless the job has failed.
+    pub(crate) fn delete(&self, name: Name) -> Result<()> {
+        self.check()?;
+        self.store.remove(name)
     }
 
     /// Fails the job, unless it has failed already.
@@ -82,6 +116,12 @@ impl Backend {
             (Name::Config | Name::In(crate::store::DATA, _), None) => true,
             (Name::In(_, id), None) => id == id_of(&data),
         };
+        if !intact && matches!(name, Name::In(INDEX, _)) {
+            // The other index files stay usable. A prune checks for reported damage before it deletes.
+            self.damage
+                .report(format!("{name} is corrupt or truncated"));
+            return self.guarded(|| Ok(self.cipher()?.encrypt(br#"{"packs":[]}"#)?.into()));
+        }
         if !intact {
             return Err(library_error(format!("{name} is corrupt or truncated")));
         }
@@ -106,10 +146,12 @@ impl ReadBackend for Backend {
                     config.map(|data| (Id::default(), data.len() as u64)),
                 ))
             }
+            FileType::Snapshot => Ok(self.snapshots.lock().clone()),
             _ => self.store.list(kind.dirname()),
         })?;
         Ok(files
             .into_iter()
+            .filter(|(id, _)| !self.hidden.lock().contains(id))
             .map(|(id, size)| (id, size.try_into().unwrap_or(u32::MAX)))
             .collect())
     }

@@ -1,5 +1,6 @@
 //! Presents a LUN to rustic as a tree of files, and publishes the snapshot once the stored tree is checked.
 
+use std::collections::HashSet;
 use std::io::Cursor;
 use std::ops::Range;
 use std::path::Path;
@@ -15,8 +16,8 @@ use rustic_core::{
 use crate::catalogue::{self, Entry};
 use crate::layout::{self, FOLDER_BYTES, Manifest, PIECES, Reader, ZEROS_TIME};
 use crate::plan::{Plan, Step, is_zero};
-use crate::repository::{Context, Opened};
-use crate::{Result, backend, limits};
+use crate::repository::{Context, Indexed, Opened};
+use crate::{Result, backend, limits, repair};
 
 /// Marks a directory in Go's file modes, which restic stores.
 const GO_DIRECTORY: u32 = 1 << 31;
@@ -26,16 +27,12 @@ type Files = Box<dyn Iterator<Item = RusticResult<File>> + Send>;
 
 pub(crate) fn run(context: &Context, repository: Opened, job: &BackupJob) -> Result<Outcome> {
     let time = validate(job)?;
-    let earlier = catalogue::list(context, &repository)?;
+    let earlier = catalogue::list(context, &repository)?.entries;
     let parent = earlier
         .iter()
         .rfind(|entry| entry.backup.source.identity == job.source.identity);
-    let repository = context.checked(repository.to_indexed())?;
-    let reader = parent.map(|entry| Reader {
-        context,
-        repository: &repository,
-        entry,
-    });
+    let repository = without_damage(context, repository, parent, job.full)?;
+    let reader = parent.map(|entry| Reader::new(context, &repository, entry));
     let mut plan = Plan::new(context, job, reader.as_ref(), time)?;
     for bytes in layout::merge(plan.ranges(false)) {
         context.service.notify(&Request::Release(bytes));
@@ -71,6 +68,35 @@ pub(crate) fn run(context: &Context, repository: Opened, job: &BackupJob) -> Res
         read_bytes: total + plan.sampled_bytes,
         mismatch: plan.mismatch,
     })))
+}
+
+/// Loads an index without the data that is known to be damaged, so that the backup stores that data again.
+fn without_damage(
+    context: &Context,
+    repository: Opened,
+    parent: Option<&Entry>,
+    full: bool,
+) -> Result<Indexed> {
+    let repository = context.checked(repository.to_indexed())?;
+    if let Some(parent) = parent {
+        // Only the reported damage matters here: a backup can do without its parent.
+        _ = layout::check_complete(context, &repository, std::slice::from_ref(parent));
+        if full && !context.known.needs_scan {
+            _ = Reader::new(context, &repository, parent).read_back(None, &mut HashSet::new());
+        }
+    }
+    let (known, damage) = (&context.known, &context.backend.damage);
+    if known.damage.is_none() && damage.check().is_ok() {
+        return Ok(repository);
+    }
+    let repository = repository.drop_index();
+    let obsolete = repair::rebuild_index(context, known.needs_scan || damage.has_new_packs(known))?;
+    match repair::delete_index_files(context, &obsolete) {
+        // An append-only server keeps the damaged copy in its index. A restore tries every copy.
+        Err(error) if error.kind == ErrorKind::Denied => {}
+        result => result?,
+    }
+    context.checked(repository.to_indexed())
 }
 
 /// Checks the job's parameters, and returns the time of the cut.

@@ -2,14 +2,19 @@
 //!
 //! A backup is described by tags, so that listing needs no index and `restic copy` keeps the description.
 
-use backup_protocol::{Backup, Error, ErrorKind, PROGRAM, Source};
+use backup_protocol::{Backup, Error, ErrorKind, Finding, PROGRAM, Request, Source};
+use parking_lot::Mutex;
 use rustic_core::jiff::Timestamp;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
-use rustic_core::{StringList, TreeId};
+use rustic_core::{Id, StringList, TreeId};
 
 use crate::Result;
+use crate::backend::id_of;
+use crate::deletions::Deletions;
+use crate::index::Index;
 use crate::repository::{Context, Opened};
+use crate::store::{Name, SNAPSHOTS};
 
 const MARK: &str = "sanctum";
 
@@ -79,21 +84,61 @@ pub(crate) fn new_snapshot(source: &Source, time: Timestamp) -> SnapshotFile {
     }
 }
 
-/// All backups, oldest first.
-pub(crate) fn list(context: &Context, repository: &Opened) -> Result<Vec<Entry>> {
-    // Without a lock, a prune can delete a snapshot between listing and reading it.
-    let snapshots = repository
-        .get_all_snapshots()
-        .or_else(|_| repository.get_all_snapshots());
-    let snapshots = context.checked(snapshots).map_err(|mut error| {
-        if error.kind == ErrorKind::Damaged {
-            error.message += ". To use the other backups, move that file out of the repository";
+#[derive(Default)]
+pub(crate) struct Catalogue {
+    /// The readable backups, oldest first.
+    pub(crate) entries: Vec<Entry>,
+    /// IDs and sizes of the corrupt snapshot files.
+    pub(crate) corrupt: Vec<(Id, u64)>,
+    /// Known backups that are gone without a record of their deletion.
+    pub(crate) missing: Vec<String>,
+}
+
+/// Reads the snapshots, shows the readable ones to rustic, and reports the inventory to the service.
+pub(crate) fn list(context: &Context, repository: &Opened) -> Result<Catalogue> {
+    let (backend, catalogue) = (&context.backend, Mutex::new(Catalogue::default()));
+    backend.snapshots.lock().clear();
+    context.for_each(&backend.store.list(SNAPSHOTS)?, &|&(id, size)| {
+        let name = Name::In(SNAPSHOTS, id);
+        // Without a lock, a prune can delete a snapshot between listing and reading it.
+        if let Some(data) = backend.store.read(name, None)? {
+            let snapshot = backend.cipher()?.decrypt_json::<SnapshotFile>(&data);
+            let Some(mut snapshot) = snapshot.filter(|_| id_of(&data) == id) else {
+                context.damaged(format!("{name} is corrupt or truncated"));
+                catalogue.lock().corrupt.push((id, size));
+                return Ok(());
+            };
+            snapshot.id = id.into();
+            catalogue.lock().entries.extend(Entry::of(&snapshot));
         }
-        error
+        backend.snapshots.lock().push((id, size));
+        Ok(())
     })?;
-    let mut entries: Vec<_> = snapshots.iter().filter_map(Entry::of).collect();
-    entries.sort_by_key(|entry| (entry.backup.source.time_ms, entry.id));
-    Ok(entries)
+    let mut catalogue = catalogue.into_inner();
+    catalogue
+        .entries
+        .sort_by_key(|entry| (entry.backup.source.time_ms, entry.id));
+    let present = Vec::from_iter(catalogue.entries.iter().map(|entry| entry.backup.clone()));
+    let mut absent = context.known.backups.clone();
+    for backup in &present {
+        absent.remove(&backup.id);
+    }
+    if !absent.is_empty() {
+        let mut deleted = Deletions::of(context, &Index::load(context)?).backups;
+        deleted.retain(|id| absent.remove(id));
+        context
+            .service
+            .notify(&Request::Finding(Finding::Deleted(deleted)));
+    }
+    catalogue.missing.extend(absent);
+    context
+        .service
+        .notify(&Request::Finding(Finding::Inventory {
+            repository: repository.config().id.to_hex().to_string(),
+            present,
+            missing: catalogue.missing.clone(),
+        }));
+    Ok(catalogue)
 }
 
 pub(crate) fn find<'a>(entries: &'a [Entry], id: &str) -> Result<&'a Entry> {

@@ -10,14 +10,17 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use backup_protocol::{Error, ErrorKind, PIECE_SIZE, Source};
+use bytes::Bytes;
 use rustic_core::jiff::Timestamp;
-use rustic_core::repofile::{BlobType, Node};
-use rustic_core::{Id, TreeId};
+use rustic_core::repofile::{BlobType, Node, Tree};
+use rustic_core::{DataId, Id, TreeId};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::backend::id_of;
 use crate::catalogue::Entry;
+use crate::damage::unless_damaged;
+use crate::index::{Copies, stored_packs};
 use crate::repository::{Context, Indexed};
 use crate::store::{DATA, Name};
 
@@ -77,9 +80,24 @@ pub(crate) struct Reader<'a> {
     pub(crate) context: &'a Context,
     pub(crate) repository: &'a Indexed,
     pub(crate) entry: &'a Entry,
+    /// Where to look for a blob that is corrupt or not indexed. Only a restore uses this.
+    pub(crate) copies: Option<&'a Copies>,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    pub(crate) const fn new(
+        context: &'a Context,
+        repository: &'a Indexed,
+        entry: &'a Entry,
+    ) -> Self {
+        Self {
+            context,
+            repository,
+            entry,
+            copies: None,
+        }
+    }
+
     pub(crate) fn manifest(&self) -> Result<Manifest> {
         let json = self.content(&self.top_level(MANIFEST)?)?;
         let json: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
@@ -99,10 +117,20 @@ impl Reader<'_> {
             .ok_or_else(|| self.lacks("a valid manifest"))
     }
 
+    /// Only a restore without Sanctum needs this file.
+    pub(crate) fn check_size_file(&self) -> Result<()> {
+        self.content(&self.top_level(SIZE)?).map(drop)
+    }
+
     /// All folders of pieces, in order.
     pub(crate) fn folders(&self) -> Result<Vec<Part>> {
+        self.manifest()?;
+        self.folders_without_manifest()
+    }
+
+    pub(crate) fn folders_without_manifest(&self) -> Result<Vec<Part>> {
         let all = Part {
-            bytes: 0..self.manifest()?.source.size,
+            bytes: 0..self.entry.backup.source.size,
             node: self.top_level(PIECES)?,
         };
         self.children(&all, FOLDER_BYTES, folder_name, |part| part.node.is_dir())
@@ -121,15 +149,7 @@ impl Reader<'_> {
     pub(crate) fn content(&self, file: &Node) -> Result<Vec<u8>> {
         let mut blobs = Vec::new();
         for id in file.content.iter().flatten() {
-            let blob = self
-                .context
-                .checked(self.repository.cat_blob(BlobType::Data, &id.to_hex()))?;
-            if id_of(&blob) != **id {
-                return Err(self
-                    .context
-                    .damaged(format!("blob {id} does not match its checksum")));
-            }
-            blobs.push(blob);
+            blobs.push(self.blob(BlobType::Data, id)?);
         }
         let content = blobs.concat();
         if content.len() as u64 != file.meta.size {
@@ -138,11 +158,74 @@ impl Reader<'_> {
         Ok(content)
     }
 
+    /// The content of a blob, checked against its hash.
+    pub(crate) fn blob(&self, kind: BlobType, id: &Id) -> Result<Bytes> {
+        let (repository, backend) = (self.repository, &self.context.backend);
+        let read = repository.cat_blob(kind, &id.to_hex());
+        backend.check()?;
+        if let Some(data) = read.ok().filter(|data| id_of(data) == *id) {
+            return Ok(data);
+        }
+        let indexed = match kind {
+            BlobType::Data => repository.get_index_entry(&DataId::from(*id)),
+            BlobType::Tree => repository.get_index_entry(&TreeId::from(*id)),
+        };
+        let error = match indexed {
+            Ok(blob) => backend.damage.report_pack(*blob.pack),
+            Err(_) => self.lacks(&format!("blob {id}")),
+        };
+        if let Some(copies) = self.copies {
+            for (blob, pack) in copies.of(self.context, id)? {
+                if let Some(data) = blob.load(backend, *pack)? {
+                    return Ok(data.into());
+                }
+            }
+        }
+        Err(error)
+    }
+
+    fn nodes(&self, tree: &TreeId) -> Result<Vec<Node>> {
+        let tree = serde_json::from_slice::<Tree>(&self.blob(BlobType::Tree, tree)?);
+        Ok(tree.map_err(|_| self.lacks("a valid tree"))?.nodes)
+    }
+
+    /// Reads the data that this backup does not share with `other`, and reports any damage. If there is none, this
+    /// backup is restorable whenever `other` is. `done` holds the blobs that were read before.
+    pub(crate) fn read_back(&self, other: Option<&Self>, done: &mut HashSet<DataId>) -> Result<()> {
+        let service = &self.context.service;
+        service.phase("reading back a backup", self.entry.backup.source.size);
+        let blobs = |pieces: Vec<Part>| {
+            pieces
+                .into_iter()
+                .flat_map(|piece| piece.node.content)
+                .flatten()
+        };
+        let mut theirs = other
+            .map(Self::folders_without_manifest)
+            .transpose()?
+            .into_iter()
+            .flatten();
+        for folder in self.folders()? {
+            let twin = other.zip(theirs.next());
+            if twin
+                .as_ref()
+                .is_none_or(|(_, twin)| twin.node.subtree != folder.node.subtree)
+            {
+                let shared = twin.map(|(other, twin)| other.pieces(&twin)).transpose()?;
+                let shared: HashSet<_> = blobs(shared.unwrap_or_default()).collect();
+                let own = blobs(self.pieces(&folder)?)
+                    .filter(|id| !shared.contains(id) && done.insert(*id));
+                self.context.for_each(&Vec::from_iter(own), &|id| {
+                    unless_damaged(self.blob(BlobType::Data, id)).map(drop)
+                })?;
+            }
+            service.advance(folder.bytes.end - folder.bytes.start);
+        }
+        Ok(())
+    }
+
     pub(crate) fn top_level(&self, name: &str) -> Result<Node> {
-        let root = self
-            .context
-            .checked(self.repository.get_tree(&self.entry.tree))?;
-        root.nodes
+        self.nodes(&self.entry.tree)?
             .into_iter()
             .find(|node| node.name == name)
             .ok_or_else(|| self.lacks(name))
@@ -159,11 +242,7 @@ impl Reader<'_> {
             .node
             .subtree
             .ok_or_else(|| self.lacks_data(parent.bytes.start))?;
-        let mut nodes = self
-            .context
-            .checked(self.repository.get_tree(&tree))?
-            .nodes
-            .into_iter();
+        let mut nodes = self.nodes(&tree)?.into_iter();
         let parts = split(parent.bytes.clone(), step).map(|bytes| {
             let offset = bytes.start;
             let node = nodes.next().filter(|node| node.name == name(offset));
@@ -188,29 +267,58 @@ impl Reader<'_> {
 }
 
 /// Checks that backups have every piece, and that the pack files with their data exist.
+pub(crate) struct Checker {
+    packs: HashMap<Id, u64>,
+    /// The folders that were found complete.
+    complete: HashSet<(Option<TreeId>, Range<u64>)>,
+}
+
+impl Checker {
+    pub(crate) fn new(context: &Context) -> Result<Self> {
+        Ok(Self {
+            packs: stored_packs(context)?,
+            complete: HashSet::new(),
+        })
+    }
+
+    pub(crate) fn check(&mut self, reader: &Reader<'_>) -> Result<()> {
+        for folder in reader.folders()? {
+            let key = (folder.node.subtree, folder.bytes.clone());
+            if self.complete.contains(&key) {
+                continue;
+            }
+            for piece in reader.pieces(&folder)? {
+                if let Err(error) = check_piece(reader, &self.packs, &piece)
+                    && !has_copies(reader, &piece)?
+                {
+                    return Err(error);
+                }
+            }
+            self.complete.insert(key);
+        }
+        Ok(())
+    }
+}
+
 pub(crate) fn check_complete(
     context: &Context,
     repository: &Indexed,
     entries: &[Entry],
 ) -> Result<()> {
-    let packs: HashMap<Id, u64> = context.backend.store.list(DATA)?.into_iter().collect();
-    let mut checked: HashSet<(Option<TreeId>, Range<u64>)> = HashSet::new();
-    for entry in entries {
-        let reader = Reader {
-            context,
-            repository,
-            entry,
-        };
-        for folder in reader.folders()? {
-            if checked.insert((folder.node.subtree, folder.bytes.clone())) {
-                reader
-                    .pieces(&folder)?
-                    .iter()
-                    .try_for_each(|piece| check_piece(&reader, &packs, piece))?;
-            }
-        }
-    }
-    Ok(())
+    let mut checker = Checker::new(context)?;
+    entries
+        .iter()
+        .try_for_each(|entry| checker.check(&Reader::new(context, repository, entry)))
+}
+
+fn has_copies(reader: &Reader<'_>, piece: &Part) -> Result<bool> {
+    let Some(copies) = reader.copies else {
+        return Ok(false);
+    };
+    let mut blobs = piece.node.content.iter().flatten();
+    blobs.try_fold(true, |all, id| {
+        Ok(all && !copies.of(reader.context, id)?.is_empty())
+    })
 }
 
 fn check_piece(reader: &Reader<'_>, packs: &HashMap<Id, u64>, piece: &Part) -> Result<()> {

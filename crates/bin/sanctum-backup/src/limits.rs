@@ -2,14 +2,26 @@
 
 use std::time::Duration;
 
-/// Time for a backup destination's first response in a job.
+/// Shortest wait for a response from the destination.
 pub(crate) const FIRST_RESPONSE: Duration = Duration::from_secs(20);
 
-/// Time without progress at the destination after which a job fails.
-pub(crate) const STALL: Duration = Duration::from_secs(120);
+/// Retry time for a server that has not responded yet in a job, and for a request that is optional or got HTTP 404.
+pub(crate) const SHORT_RETRY: Duration = Duration::from_secs(35);
 
-/// Retries of a failed request to a backup server. The pause starts at one second and doubles.
-pub(crate) const RETRIES: u32 = 4;
+/// Time without progress after which a request to a server is repeated. It doubles each time.
+pub(crate) const STALL: Duration = Duration::from_secs(60);
+
+/// Longest pause between two attempts of a request. The pause starts at one second and doubles.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// Longest time between two progress reports, by which the service knows that the worker runs.
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(5);
+
+/// Deleted backups that the repository remembers for the other hosts that use it.
+pub(crate) const DELETIONS: usize = 10_000;
+
+/// Blobs after which a repair starts another index file, as in restic.
+pub(crate) const INDEX_BLOBS: usize = 50_000;
 
 /// Interval of progress reports and of checks for cancellation.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -26,8 +38,8 @@ pub(crate) const LOCK_LIFETIME: Duration = Duration::from_secs(30 * 60);
 /// CPUs that one job uses. Its threads and buffers grow with this number.
 pub(crate) const CPUS: usize = 8;
 
-/// Pieces that a restore fetches at the same time.
-pub(crate) const RESTORE_THREADS: usize = 4;
+/// Pieces or packs that a job fetches at the same time.
+pub(crate) const READ_THREADS: usize = 4;
 
 /// Unit of deduplication, in bytes.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;

@@ -6,13 +6,10 @@
 use std::sync::Arc;
 use std::thread;
 
-use aes256ctr_poly1305aes::aead::Aead;
-use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes as Cipher, Key, Nonce};
 use backup_protocol::{Error, ErrorKind, PROGRAM};
 use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::jiff::Timestamp;
-use rustic_core::repofile::MasterKey;
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid, test_kill_process};
 use serde::{Deserialize, Serialize};
@@ -21,10 +18,6 @@ use crate::backend::{Backend, id_of};
 use crate::pace::pause;
 use crate::store::{LOCKS, Name};
 use crate::{Result, limits};
-
-const NONCE_BYTES: usize = 16;
-/// First byte of a file whose JSON is compressed.
-const COMPRESSED: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
@@ -47,27 +40,6 @@ struct LockFile {
 }
 
 impl LockFile {
-    fn encrypt(&self, cipher: &Cipher) -> Option<Vec<u8>> {
-        let nonce: [u8; NONCE_BYTES] = rand::random();
-        let json = serde_json::to_vec(self).ok()?;
-        let sealed = cipher
-            .encrypt(Nonce::from_slice(&nonce), json.as_slice())
-            .ok()?;
-        Some([nonce.as_slice(), &sealed].concat())
-    }
-
-    fn decrypt(cipher: &Cipher, data: &[u8]) -> Option<Self> {
-        let (nonce, sealed) = data.split_at_checked(NONCE_BYTES)?;
-        match cipher
-            .decrypt(Nonce::from_slice(nonce), sealed)
-            .ok()?
-            .as_slice()
-        {
-            [COMPRESSED, json @ ..] => serde_json::from_reader(zstd::Decoder::new(json).ok()?).ok(),
-            json => serde_json::from_slice(json).ok(),
-        }
-    }
-
     fn is_stale(&self, boot: Option<&str>) -> bool {
         let is_local =
             boot.is_some() && self.boot.as_deref() == boot && self.hostname == hostname();
@@ -106,21 +78,19 @@ impl Lock {
     }
 
     /// Takes the lock, and renews it until the job ends.
-    pub(crate) fn acquire(self: &Arc<Self>, key: &MasterKey, access: Access) -> Result<()> {
-        let key = [key.encrypt.as_slice(), &key.mac.k, &key.mac.r].concat();
-        let cipher = Cipher::new(Key::from_slice(&key));
-        if let Err(error) = self.write(&cipher, access) {
+    pub(crate) fn acquire(self: &Arc<Self>, access: Access) -> Result<()> {
+        if let Err(error) = self.write(access) {
             return match access {
-                Access::Read => self.check_others(&cipher, access),
+                Access::Read => self.check_others(access),
                 _ => Err(error),
             };
         }
-        self.check_others(&cipher, access)?;
+        self.check_others(access)?;
         let lock = self.clone();
         thread::spawn(move || {
             loop {
                 pause(limits::LOCK_RENEWAL);
-                let renewed = lock.confirm().and_then(|()| lock.write(&cipher, access));
+                let renewed = lock.confirm().and_then(|()| lock.write(access));
                 // A reader checks all that it reads, so it can continue without a lock.
                 if let Err(error) = renewed
                     && access != Access::Read
@@ -152,7 +122,7 @@ impl Lock {
     }
 
     /// Writes a new lock file, and removes the previous one.
-    fn write(&self, cipher: &Cipher, access: Access) -> Result<()> {
+    fn write(&self, access: Access) -> Result<()> {
         let mut file = self.file.lock();
         self.backend.check()?;
         let content = LockFile {
@@ -163,18 +133,17 @@ impl Lock {
             pid: getpid().as_raw_pid(),
             boot: self.boot.clone(),
         };
-        let data = content
-            .encrypt(cipher)
-            .ok_or_else(|| Error::new(ErrorKind::Worker, "cannot encrypt the lock file"))?;
-        let id = id_of(&data);
-        self.backend
-            .store
-            .write(Name::In(LOCKS, id), &data.into())?;
+        let data = self.backend.cipher()?.encrypt_json(&content)?;
+        let (id, store) = (id_of(&data), &self.backend.store);
+        match access {
+            Access::Read => store.write_optional(Name::In(LOCKS, id), &data.into())?,
+            _ => store.write(Name::In(LOCKS, id), &data.into())?,
+        }
         self.remove(file.replace(id))
     }
 
-    fn check_others(&self, cipher: &Cipher, access: Access) -> Result<()> {
-        let store = &self.backend.store;
+    fn check_others(&self, access: Access) -> Result<()> {
+        let (store, cipher) = (&self.backend.store, self.backend.cipher()?);
         let own = *self.file.lock();
         let mut seen = Vec::from_iter(own);
         // A lock that is renewed during the first pass can be missed there, but not in the second.
@@ -189,7 +158,7 @@ impl Lock {
                 }
                 // The owner of a partial file has yet to look for other locks, and will then see this job's.
                 let data = store.read(Name::In(LOCKS, id), None)?;
-                if let Some(other) = data.and_then(|data| LockFile::decrypt(cipher, &data)) {
+                if let Some(other) = data.and_then(|data| cipher.decrypt_json(&data)) {
                     self.check_other(id, &other, access)?;
                     seen.push(id);
                 }

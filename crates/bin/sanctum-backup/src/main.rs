@@ -1,20 +1,26 @@
 //! Backs up LUNs to restic repositories and restores them.
 //!
 //! `sanctumd` starts this program once for each job; [`backup_protocol`] describes their messages. The job runs on
-//! its own thread, so that the main thread can end it when the service is gone or the destination hangs.
+//! its own thread, so that the main thread can end it when the service is gone.
 
 #![forbid(unsafe_code)]
 
 mod backend;
 mod backup;
 mod catalogue;
+mod cipher;
+mod damage;
+mod deletions;
+mod index;
 mod layout;
 mod limits;
 mod lock;
 mod maintenance;
 mod pace;
+mod pack;
 mod plan;
 mod privileges;
+mod repair;
 mod repository;
 mod restore;
 mod service;
@@ -28,6 +34,7 @@ use std::thread;
 use backup_protocol::{Destination, Error, ErrorKind, Job, Operation, Outcome, PROGRAM, Request};
 
 use crate::backend::Backend;
+use crate::damage::Damage;
 use crate::lock::{Access, Lock};
 use crate::repository::Context;
 use crate::service::Service;
@@ -85,13 +92,15 @@ fn confine(job: &Job) -> Result<()> {
 fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
     let boot = lock::boot_id();
     confine(&job)?;
-    let store = Arc::new(Store::new(&job.destination, job.transfer_rate)?);
-    let backend = Arc::new(Backend::new(store.clone()));
+    let store = Arc::new(Store::new(&job)?);
+    let damage = Damage::new(service.clone(), store.location.clone());
+    let backend = Arc::new(Backend::new(store.clone(), damage));
     let lock = Arc::new(Lock::new(backend.clone(), boot));
     let context = Context {
         service: service.clone(),
         backend: backend.clone(),
         lock: lock.clone(),
+        known: Arc::new(job.known.clone()),
     };
     let running = background(move || run(&context, &job));
     let result = loop {
@@ -101,13 +110,9 @@ fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
                 let message = "the backup worker crashed; see the service's log";
                 break Err(Error::new(ErrorKind::Worker, message));
             }
-            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Timeout) => service.heartbeat(store.retrying()),
         }
-        if let Err(error) = service
-            .check()
-            .and_then(|()| store.check())
-            .and_then(|()| backend.check())
-        {
+        if let Err(error) = service.check().and_then(|()| backend.check()) {
             break Err(error);
         }
     };
@@ -125,35 +130,47 @@ fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
 fn run(context: &Context, job: &Job) -> Result<Outcome> {
     context.service.phase("opening the repository", 0);
     let (repository, created) = context.open(job)?;
-    let key = repository.key();
-    let lock = |access| context.lock.acquire(&key, access);
+    let lock = |access| context.lock.acquire(access);
     match &job.operation {
-        Operation::Create => {
+        Operation::Create | Operation::Connect => {
             let id = repository.config().id.to_hex().to_string();
             Ok(Outcome::Opened { id, created })
         }
         Operation::List => {
-            let entries = catalogue::list(context, &repository)?;
+            let entries = catalogue::list(context, &repository)?.entries;
             Ok(Outcome::Listed(
                 entries.into_iter().map(|entry| entry.backup).collect(),
             ))
         }
-        Operation::Describe { id } => restore::describe(context, repository, id),
+        Operation::Describe { id } => {
+            lock(Access::Read)?;
+            restore::describe(context, repository, id)
+        }
         Operation::Backup(backup) => {
             lock(Access::Append)?;
             backup::run(context, repository, backup)
         }
-        Operation::Restore { id, test } => {
+        Operation::Restore { id, test, salvage } => {
             lock(Access::Read)?;
-            restore::run(context, repository, id, *test)
+            restore::run(context, repository, id, *test, *salvage)
         }
         Operation::Verify { read_data } => {
             lock(Access::Read)?;
             maintenance::verify(context, repository, *read_data)
         }
-        Operation::Prune { forget } => {
+        Operation::Prune {
+            forget,
+            grace_hours,
+        } => {
             lock(Access::Exclusive)?;
-            maintenance::prune(context, &repository, forget)
+            maintenance::prune(context, repository, forget, *grace_hours)
+        }
+        Operation::Repair {
+            read_data,
+            accept_loss,
+        } => {
+            lock(Access::Exclusive)?;
+            repair::run(context, repository, *read_data, *accept_loss)
         }
     }
 }

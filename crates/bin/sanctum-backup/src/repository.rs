@@ -2,8 +2,10 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::thread;
 
-use backup_protocol::{Error, ErrorKind, Job, Operation, Request, Secret};
+use backup_protocol::{Error, ErrorKind, Finding, Job, Known, Operation, Request, Secret};
+use parking_lot::Mutex;
 use rustic_core::repofile::{Chunker, ConfigFile, MasterKey};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus, Progress,
@@ -13,6 +15,7 @@ use rustic_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
+use crate::cipher::Cipher;
 use crate::lock::Lock;
 use crate::service::Service;
 use crate::store::{FOLDERS, Name};
@@ -27,6 +30,7 @@ pub(crate) struct Context {
     pub(crate) service: Arc<Service>,
     pub(crate) backend: Arc<Backend>,
     pub(crate) lock: Arc<Lock>,
+    pub(crate) known: Arc<Known>,
 }
 
 /// The content of [`Job::key`]: `password` decrypts the key file `file` to `master`.
@@ -39,11 +43,24 @@ struct DerivedKey {
 
 impl Context {
     pub(crate) fn damaged(&self, detail: impl Display) -> Error {
-        let location = &self.backend.store.location;
-        let message = format!(
-            "the repository {location} is damaged: {detail}. Examine it with `restic check --read-data`"
-        );
-        Error::new(ErrorKind::Damaged, message)
+        self.backend.damage.report(detail)
+    }
+
+    /// Runs `work` for each item on several threads. The first error fails the job.
+    pub(crate) fn for_each<T: Sync>(
+        &self,
+        items: &[T],
+        work: &(dyn Fn(&T) -> Result<()> + Sync),
+    ) -> Result<()> {
+        let queue = Mutex::new(items.iter());
+        let next = || self.backend.check().ok().and_then(|()| queue.lock().next());
+        let run = || std::iter::from_fn(next).try_for_each(work);
+        thread::scope(|scope| {
+            for _ in 0..limits::READ_THREADS.min(items.len()) {
+                scope.spawn(|| run().map_err(|error| self.backend.fail(error)));
+            }
+        });
+        self.backend.check()
     }
 
     /// Checks a result of rustic. A recorded failure counts even if rustic reports success.
@@ -55,6 +72,7 @@ impl Context {
                 let message = format!("wrong password for the repository {location}: it opens none of the repository's keys");
                 return Error::new(ErrorKind::WrongPassword, message);
             }
+            self.service.notify(&Request::Finding(Finding::ScanNeeded));
             self.damaged(summary(&error))
         })
     }
@@ -71,6 +89,9 @@ impl Context {
         } else {
             self.checked(closed.clone().open(&self.credentials(job)?))?
         };
+        self.backend
+            .cipher
+            .get_or_init(|| Cipher::new(&opened.key()));
         if let Some(file) = opened.key_id() {
             let key = DerivedKey {
                 password: job.password.clone(),
@@ -120,7 +141,7 @@ impl Context {
         }
         if !matches!(job.operation, Operation::Create) {
             let message = format!(
-                "there is no repository at {}. Check that its disk is mounted",
+                "there is no repository at {}. Check the location, and that its disk is mounted",
                 store.location
             );
             return Err(Error::new(ErrorKind::NotFound, message));

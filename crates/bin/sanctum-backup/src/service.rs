@@ -88,6 +88,23 @@ impl Service {
         }
     }
 
+    /// Repeats the last progress report if it is old. `retrying` is the error of a request that is being retried.
+    pub(crate) fn heartbeat(&self, retrying: Option<String>) {
+        let Some(mut state) = self.progress.try_lock() else {
+            return;
+        };
+        if state.1.elapsed() >= limits::HEARTBEAT
+            && let Some(_turn) = self.turn.try_lock()
+        {
+            state.1 = now();
+            let mut progress = state.0.clone();
+            progress
+                .phase
+                .extend(retrying.map(|cause| format!(" (retrying: {cause})")));
+            _ = send(&mut &self.socket, &Request::Progress(progress));
+        }
+    }
+
     pub(crate) fn plan(&self, checkpoint: Option<String>) -> Result<Plan> {
         self.call(
             "list the device's extents",

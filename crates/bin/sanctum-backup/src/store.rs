@@ -10,24 +10,27 @@ mod s3;
 
 use std::fmt::{self, Display};
 use std::io::{self, Read};
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{Destination, Error, ErrorKind};
+use backup_protocol::{Destination, Error, ErrorKind, Job};
 use parking_lot::Mutex;
 use rustic_core::{BytesList, Id};
+use rustix::io::Errno;
 
 pub(crate) use self::directory::enter as enter_directory;
 use crate::pace::{RateLimit, now, pause};
-use crate::{Result, limits};
+use crate::{Result, background, limits};
 
 pub(crate) const DATA: &str = "data";
+pub(crate) const INDEX: &str = "index";
+pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const LOCKS: &str = "locks";
 /// The folders that hold a repository's content.
-pub(crate) const FOLDERS: [&str; 4] = ["keys", "snapshots", "index", DATA];
+pub(crate) const FOLDERS: [&str; 4] = ["keys", SNAPSHOTS, INDEX, DATA];
 
 /// Bytes transferred between two checks of the rate limit.
 const STEP: usize = 256 << 10;
@@ -65,11 +68,15 @@ trait Files: Send + Sync {
     fn remove_partial(&self) {}
 }
 
-/// The rate limit, and the time of the last progress.
+/// The job's rate limit, and the progress of one attempt of a request.
 struct Meter {
-    rate: RateLimit,
+    rate: Arc<RateLimit>,
     active: Mutex<Instant>,
+    /// The attempt has stalled, and another one may be running.
+    abandoned: AtomicBool,
 }
+
+type Call<T> = Arc<dyn Fn(&dyn Files, &Arc<Meter>) -> Result<T> + Send + Sync>;
 
 impl Meter {
     fn count(&self, bytes: usize) {
@@ -83,6 +90,9 @@ struct Metered<R>(R, Arc<Meter>);
 
 impl<R: Read> Read for Metered<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.1.abandoned.load(SeqCst) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
         let step = buffer.len().min(STEP);
         let length = self.0.read(&mut buffer[..step])?;
         self.1.count(length);
@@ -93,24 +103,23 @@ impl<R: Read> Read for Metered<R> {
 pub(crate) struct Store {
     /// The path or URL, for messages.
     pub(crate) location: String,
-    files: Box<dyn Files>,
-    retries: u32,
-    meter: Arc<Meter>,
-    running: AtomicUsize,
+    files: Arc<dyn Files>,
+    is_server: bool,
+    retry_time: Duration,
+    rate: Arc<RateLimit>,
     responded: AtomicBool,
+    retrying: Mutex<Option<String>>,
 }
 
 impl Store {
-    pub(crate) fn new(destination: &Destination, rate: Option<NonZeroU64>) -> Result<Self> {
-        let (location, files, retries): (_, Box<dyn Files>, _) = match destination {
-            Destination::Directory { path } => (
-                path.display().to_string(),
-                Box::new(directory::Directory),
-                0,
-            ),
+    pub(crate) fn new(job: &Job) -> Result<Self> {
+        let (location, files): (_, Arc<dyn Files>) = match &job.destination {
+            Destination::Directory { path } => {
+                (path.display().to_string(), Arc::new(directory::Directory))
+            }
             Destination::Rest { url, login, ca } => {
                 let files = rest::Rest::new(url, ca.as_deref(), login.clone())?;
-                (url.clone(), Box::new(files), limits::RETRIES)
+                (url.clone(), Arc::new(files))
             }
             Destination::S3 {
                 url,
@@ -121,129 +130,194 @@ impl Store {
             } => {
                 let keys = rusty_s3::Credentials::new(access_key, &secret_key.0);
                 let files = s3::S3::new(url, ca.as_deref(), region, keys)?;
-                (url.clone(), Box::new(files), limits::RETRIES)
+                (url.clone(), Arc::new(files))
             }
         };
         Ok(Self {
             location,
             files,
-            retries,
-            meter: Arc::new(Meter {
-                rate: RateLimit::new(rate),
-                active: Mutex::new(now()),
-            }),
-            running: AtomicUsize::new(0),
+            is_server: !matches!(job.destination, Destination::Directory { .. }),
+            retry_time: Duration::from_secs(job.retry_seconds.into()),
+            rate: Arc::new(RateLimit::new(job.transfer_rate)),
             responded: AtomicBool::new(false),
+            retrying: Mutex::default(),
         })
     }
 
-    /// Fails if the running requests have made no progress for too long.
-    pub(crate) fn check(&self) -> Result<()> {
-        let limit = if self.responded.load(SeqCst) {
-            limits::STALL
-        } else {
-            limits::FIRST_RESPONSE
-        };
-        if self.running.load(SeqCst) > 0 && self.meter.active.lock().elapsed() > limit {
-            return Err(no_response(&self.location, limit));
-        }
-        Ok(())
+    /// The error of the last request, if that request is being retried.
+    pub(crate) fn retrying(&self) -> Option<String> {
+        self.retrying.lock().clone()
     }
 
     pub(crate) fn create(&self) -> Result<()> {
-        self.attempt("create the repository", || self.files.create())
+        self.request("create the repository", |files, _| files.create())
     }
 
     /// The IDs and sizes of the files in `folder`.
     ///
     /// Some servers answer a failed listing with HTTP 404. That must not count as an empty folder: if a prune finds no
     /// snapshots, it deletes all data.
-    pub(crate) fn list(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
-        self.attempt(&format!("list {folder}"), || {
-            self.list_once(folder).map_err(missing_as_unreachable)
+    pub(crate) fn list(&self, folder: &'static str) -> Result<Vec<(Id, u64)>> {
+        self.request(&format!("list {folder}"), move |files, meter| {
+            list_once(files, meter, folder).map_err(missing_as_unreachable)
         })
     }
 
     /// Like [`Self::list`], for a folder that may not exist. Never decide from the result what to delete.
-    pub(crate) fn list_if_present(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
-        let listed = self.attempt(&format!("list {folder}"), || self.list_once(folder));
+    pub(crate) fn list_if_present(&self, folder: &'static str) -> Result<Vec<(Id, u64)>> {
+        let listed = self.request(&format!("list {folder}"), move |files, meter| {
+            list_once(files, meter, folder)
+        });
         Ok(optional(listed)?.unwrap_or_default())
     }
 
-    fn list_once(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
-        let mut files = Vec::new();
-        self.files.list(folder, &mut |name, size| {
-            self.meter.count(0);
-            files.extend(name.parse::<Id>().ok().map(|id| (id, size)));
-        })?;
-        Ok(files)
-    }
-
-    /// Reads a file or a part of it. Returns `None` if the file does not exist.
+    /// Reads a file or a part of it. Returns `None` if the file does not exist. A medium error in the repository's
+    /// content gives no bytes, so that the caller's checksum test reports that file as corrupt.
     pub(crate) fn read(&self, name: Name, range: Option<&Range<u64>>) -> Result<Option<Vec<u8>>> {
-        optional(self.attempt(&format!("read {name}"), || {
-            let stream = self.files.read(name, range.cloned())?;
-            let length = range.map_or(0, |range| range.clone().count());
-            read_limited(Metered(stream, self.meter.clone()), length)
+        let range = range.cloned();
+        optional(self.request(&format!("read {name}"), move |files, meter| {
+            let stream = Metered(files.read(name, range.clone())?, meter.clone());
+            let is_content = matches!(name, Name::In(DATA | INDEX | SNAPSHOTS, _));
+            match read_all(stream, range.clone().map_or(0, Iterator::count)) {
+                Err(error) if is_content && Errno::from_io_error(&error) == Some(Errno::IO) => {
+                    Ok(Vec::new())
+                }
+                result => result.map_err(classify),
+            }
         }))
     }
 
     pub(crate) fn write(&self, name: Name, content: &BytesList) -> Result<()> {
-        self.attempt(&format!("write {name}"), || {
-            let stream = Box::new(Metered(content.clone().reader(), self.meter.clone()));
-            let result = self.files.write(name, content, stream);
-            // If only the response to an earlier attempt was lost, an append-only server refuses to replace the file.
-            if matches!(&result, Err(error) if error.kind == ErrorKind::Denied)
-                && self.holds(name, content)
-            {
-                return Ok(());
-            }
-            // A server can keep a partial file and refuse to replace it. Every name but `config` is new.
-            if result.is_err() && name != Name::Config {
-                _ = self.files.remove(name);
-            }
-            result
-        })
+        self.write_within(self.retry_time, name, content.clone())
     }
 
-    fn holds(&self, name: Name, content: &BytesList) -> bool {
-        matches!(self.read(name, None), Ok(Some(stored)) if stored == content.slice().concat())
+    /// Writes a file that the job can do without, and so gives up early.
+    pub(crate) fn write_optional(&self, name: Name, content: &BytesList) -> Result<()> {
+        self.write_within(
+            self.retry_time.min(limits::SHORT_RETRY),
+            name,
+            content.clone(),
+        )
+    }
+
+    fn write_within(&self, time: Duration, name: Name, content: BytesList) -> Result<()> {
+        let is_server = self.is_server;
+        let call: Call<()> = Arc::new(move |files, meter| {
+            let stream = Box::new(Metered(content.clone().reader(), meter.clone()));
+            let Err(error) = files.write(name, &content, stream) else {
+                return Ok(());
+            };
+            let stored = files
+                .read(name, None)
+                .and_then(|stream| read_limited(Metered(stream, meter.clone()), 0));
+            match stored.map(|stored| is_server && stored == content.slice().concat()) {
+                // If only the response to an earlier attempt was lost, an append-only server refuses to replace the file.
+                Ok(true) if error.kind == ErrorKind::Denied => return Ok(()),
+                // A server can keep a partial file and refuse to replace it. Every name but `config` is new.
+                Ok(false) if name != Name::Config => _ = files.remove(name),
+                _ => {}
+            }
+            Err(error)
+        });
+        self.retry(&format!("write {name}"), time, &call)
     }
 
     pub(crate) fn remove(&self, name: Name) -> Result<()> {
-        optional(self.attempt(&format!("delete {name}"), || self.files.remove(name))).map(drop)
+        optional(self.request(&format!("delete {name}"), move |files, _| {
+            files.remove(name)
+        }))
+        .map(drop)
     }
 
     /// Removes the partial files of killed workers. Needs the exclusive lock.
     pub(crate) fn remove_partial(&self) -> Result<()> {
-        self.attempt("delete partial files", || {
-            self.files.remove_partial();
+        self.request("delete partial files", |files, _| {
+            files.remove_partial();
             Ok(())
         })
     }
 
-    /// Runs a request. A destination that has not responded yet gets no retries, so a wrong address fails at once.
-    fn attempt<T>(&self, action: &str, request: impl Fn() -> Result<T>) -> Result<T> {
-        let mut failures = 0;
+    fn request<T: Send + 'static>(
+        &self,
+        action: &str,
+        call: impl Fn(&dyn Files, &Arc<Meter>) -> Result<T> + Send + Sync + 'static,
+    ) -> Result<T> {
+        self.retry(action, self.retry_time, &(Arc::new(call) as Call<T>))
+    }
+
+    /// Repeats a request to a server until it has failed for `time`. A directory gets one attempt, which may hang as long.
+    fn retry<T: Send + 'static>(&self, action: &str, time: Duration, call: &Call<T>) -> Result<T> {
+        let (mut delay, mut waited) = (Duration::from_secs(1), Duration::ZERO);
+        let mut stall = if self.is_server { limits::STALL } else { time };
         loop {
-            self.meter.count(0);
-            self.running.fetch_add(1, SeqCst);
-            let result = request();
-            self.running.fetch_sub(1, SeqCst);
-            let responded = self.responded.swap(true, SeqCst);
-            match result {
-                Err(error)
-                    if error.kind == ErrorKind::Unreachable
-                        && responded
-                        && failures < self.retries =>
-                {
-                    pause(Duration::from_secs(1 << failures));
-                    failures += 1;
+            let (started, timeout) = (
+                now(),
+                stall
+                    .min(time.saturating_sub(waited))
+                    .max(limits::FIRST_RESPONSE),
+            );
+            let result = self.attempt(call.clone(), timeout);
+            let has_stalled = result.is_none();
+            let mut error = match result.unwrap_or_else(|| Err(silence(timeout))) {
+                Err(error) if self.is_server && error.kind == ErrorKind::Unreachable => error,
+                result => {
+                    self.responded.store(true, SeqCst);
+                    *self.retrying.lock() = None;
+                    return result.map_err(|error| explain(&self.location, action, &error));
                 }
-                result => return result.map_err(|error| explain(&self.location, action, &error)),
+            };
+            // The time of a long transfer that made progress does not count.
+            waited += started.elapsed().min(timeout);
+            let is_outage = match http::status_of(&error) {
+                Some(status) => status != 404,
+                None => has_stalled || self.responded.load(SeqCst),
+            };
+            if waited >= time || (!is_outage && waited >= limits::SHORT_RETRY) {
+                if delay.as_secs() > 1 {
+                    error.message += &format!(" (retried for {} s)", waited.as_secs());
+                }
+                return Err(explain(&self.location, action, &error));
+            }
+            *self.retrying.lock() = Some(error.message);
+            pause(delay);
+            waited += delay;
+            delay = limits::RETRY_PAUSE.min(delay * 2);
+            if has_stalled {
+                stall *= 2;
             }
         }
     }
+
+    /// Runs a request on its own thread. Returns `None` if it makes no progress for `timeout`.
+    fn attempt<T: Send + 'static>(&self, call: Call<T>, timeout: Duration) -> Option<Result<T>> {
+        let meter = Arc::new(Meter {
+            rate: self.rate.clone(),
+            active: Mutex::new(now()),
+            abandoned: AtomicBool::new(false),
+        });
+        let (files, shared) = (self.files.clone(), meter.clone());
+        let running = background(move || call(&*files, &shared));
+        while meter.active.lock().elapsed() < timeout {
+            match running.recv_timeout(limits::TICK) {
+                Ok(result) => return Some(result),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Some(Err(Error::new(ErrorKind::Worker, "the request crashed")));
+                }
+            }
+        }
+        meter.abandoned.store(true, SeqCst);
+        None
+    }
+}
+
+fn list_once(files: &dyn Files, meter: &Meter, folder: &str) -> Result<Vec<(Id, u64)>> {
+    let mut found = Vec::new();
+    files.list(folder, &mut |name, size| {
+        meter.count(0);
+        found.extend(name.parse::<Id>().ok().map(|id| (id, size)));
+    })?;
+    Ok(found)
 }
 
 fn optional<T>(result: Result<T>) -> Result<Option<T>> {
@@ -261,14 +335,15 @@ fn missing_as_unreachable(mut error: Error) -> Error {
 }
 
 fn read_limited(stream: impl Read, expected: usize) -> Result<Vec<u8>> {
+    read_all(stream, expected).map_err(classify)
+}
+
+fn read_all(stream: impl Read, expected: usize) -> io::Result<Vec<u8>> {
     let mut data = Vec::with_capacity(expected);
-    stream
-        .take(limits::READ_BYTES + 1)
-        .read_to_end(&mut data)
-        .map_err(classify)?;
+    stream.take(limits::READ_BYTES + 1).read_to_end(&mut data)?;
     if data.len() as u64 > limits::READ_BYTES {
         let message = format!("it is larger than {} bytes", limits::READ_BYTES);
-        return Err(Error::new(ErrorKind::Invalid, message));
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(data)
 }
@@ -279,7 +354,9 @@ fn classify(error: impl Into<io::Error>) -> Error {
         io::ErrorKind::NotFound => ErrorKind::NotFound,
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::Full,
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::Denied,
-        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => ErrorKind::Invalid,
+        io::ErrorKind::NotADirectory
+        | io::ErrorKind::AlreadyExists
+        | io::ErrorKind::FileTooLarge => ErrorKind::Invalid,
         _ => ErrorKind::Unreachable,
     };
     Error::new(kind, root_cause(&error))
@@ -294,7 +371,7 @@ fn explain(location: impl Display, action: &str, cause: &Error) -> Error {
     let (state, advice) = match cause.kind {
         ErrorKind::Full => (
             "is full",
-            "Free some space there, or delete old backups with `sanctum backup prune`",
+            "Free some space there, or delete old backups with `sanctum backup prune --free-now`",
         ),
         ErrorKind::Denied if action.starts_with("delete") => (
             "refuses deletions",
@@ -317,9 +394,12 @@ fn explain(location: impl Display, action: &str, cause: &Error) -> Error {
 }
 
 pub(crate) fn no_response(location: impl Display, waited: Duration) -> Error {
-    let cause = Error::new(
+    explain(location, "access the repository", &silence(waited))
+}
+
+fn silence(waited: Duration) -> Error {
+    Error::new(
         ErrorKind::Unreachable,
         format!("no response for {} s", waited.as_secs()),
-    );
-    explain(location, "access the repository", &cause)
+    )
 }

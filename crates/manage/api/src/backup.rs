@@ -24,6 +24,9 @@ pub struct NewRepository {
     /// Replace the settings and secrets of the repository with this name.
     #[serde(default)]
     pub replace: bool,
+    /// If true, only connect to an existing repository. If false, only create a new one. Default: whichever applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub existing: Option<bool>,
 }
 
 /// The result of adding a repository.
@@ -45,6 +48,27 @@ pub struct RepositoryView {
     /// The last verification. Damage stays here until a verification that reads all data succeeds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
+    /// Damage that a job found. It stays until a repair or a verification of all data succeeds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
+    /// How the repository differs from what this host remembers: backups are missing, or it is another repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mismatch: Option<String>,
+    /// Space in the file system of a directory repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub space: Option<RepositorySpace>,
+    /// Why a directory repository cannot be accessed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
+}
+
+/// Space in the file system of a repository.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema, Serialize)]
+pub struct RepositorySpace {
+    /// Free bytes.
+    pub free: u64,
+    /// Used and free bytes.
+    pub total: u64,
 }
 
 /// The last backup results of a device in one repository.
@@ -158,7 +182,18 @@ pub struct VerifyBackups {
     pub test_restore: bool,
 }
 
-/// A backup to restore as a new device.
+/// A repair to run.
+#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RepairBackups {
+    /// Read only the data that is known to be damaged. This deletes no incomplete backup, and leaves `damage` set.
+    pub quick: bool,
+    /// Accept the repository as it is: forget missing backups, and delete those that cannot be repaired. A device's
+    /// incomplete backups are deleted only if it also has a complete backup.
+    pub accept_loss: bool,
+}
+
+/// A backup to restore.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
@@ -181,6 +216,13 @@ pub struct RestoreBackup {
     /// Keep the original serial number and NAA identifier. The original device must not exist any more.
     #[serde(default)]
     pub keep_identity: bool,
+    /// Restore into the existing device `name` (default: the original device), which keeps its identity, LUNs and
+    /// schedules. The device gets a new image file, and its previous file is kept. Needs the administrator role.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_place: bool,
+    /// Restore the intact part of a damaged backup. Lost ranges read as zeros, and the report lists them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub salvage: bool,
 }
 
 /// Backups to delete. Without `backups` and `keep`, pruning only frees unused space.
@@ -194,6 +236,18 @@ pub struct PruneBackups {
     /// Apply `keep` only to the backups of this device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
+    /// Delete unused data at once, without the grace period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub free_now: bool,
+}
+
+/// A range of a device that a salvage could not restore.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub struct LostRange {
+    /// Offset in bytes.
+    pub offset: u64,
+    /// Length in bytes.
+    pub length: u64,
 }
 
 /// The result of a backup, verification, restore or prune task.
@@ -212,4 +266,7 @@ pub struct BackupTaskReport {
     /// The VM definition that was stored with the restored backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm_definition: Option<String>,
+    /// The ranges that a salvage filled with zeros.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<LostRange>,
 }

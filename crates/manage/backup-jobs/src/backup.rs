@@ -132,21 +132,6 @@ impl Job {
         self.results.save(&self.admin).await;
         result
     }
-
-    fn warn_if_damaged(&self) {
-        let is_suspect = self.results.edit(&self.worker.repository, |record| {
-            record
-                .verification
-                .as_ref()
-                .is_some_and(|last| last.error.is_some())
-        });
-        if is_suspect {
-            let warning = "warning: the repository failed its last verification, and this backup can share the \
-                           damaged data. Repair the repository, then back up and verify again";
-            self.task
-                .report(|report| report.summary.push(warning.to_owned()));
-        }
-    }
 }
 
 async fn open(service: Service, request: NewBackup) -> Result<Vec<Opened>, SnapshotError> {
@@ -291,6 +276,7 @@ impl Run<'_> {
         job.task
             .report(|all| *all.read_bytes.get_or_insert(0) += report.read_bytes);
         job.results.edit(&job.worker.repository, |record| {
+            record.integrity.add(&backup.id);
             let status = record.device(&backup.device, &backup.naa);
             let is_newest =
                 self.request.snapshot.is_none() || status.last_success <= Some(backup.created);

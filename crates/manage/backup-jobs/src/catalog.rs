@@ -137,7 +137,7 @@ pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
 }
 
 /// The backups that a prune request deletes.
-pub fn to_prune(
+pub(crate) fn to_prune(
     mut backups: Vec<BackupInfo>,
     request: &PruneBackups,
 ) -> Result<Vec<BackupInfo>, Problem> {

@@ -5,7 +5,7 @@ use san_config::snapshot::SnapshotLabels;
 use serde::{Deserialize, Serialize};
 
 /// What a restore needs besides the data. The manifest's version covers this format. Give new fields a default.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Details {
     pub(crate) block_size: u32,
     pub(crate) physical_blocks: bool,

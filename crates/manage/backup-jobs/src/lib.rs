@@ -3,8 +3,9 @@
 //! [`Jobs::begin`] waits in a repository's queue and returns a [`Job`], which has the repository to itself. Each
 //! operation of a job starts one worker process. Listings do not wait in the queue.
 //!
-//! The repository is the only record of its backups: the worker finds the parent backup there, and with it the base
-//! checkpoint. This host stores only the last results, for the health checks.
+//! The repository is the record of its backups: the worker finds the parent backup there, and with it the base
+//! checkpoint. This host stores the last results, the known backups and any damage. [`Job::expire`] and the health
+//! checks depend on them.
 
 #![forbid(unsafe_code)]
 
@@ -12,6 +13,8 @@ mod backup;
 pub mod catalog;
 mod details;
 mod directory;
+mod expiry;
+mod integrity;
 mod limits;
 mod maintenance;
 mod queue;

@@ -11,6 +11,28 @@ pub(crate) const QUERIES_MAX: usize = 4;
 /// Time for listing or creating a repository, including the wait for a worker.
 pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(100);
 
+/// Time for which a job retries a failing request to its destination, in seconds, as in restic.
+pub(crate) const JOB_RETRY_SECONDS: u32 = 15 * 60;
+
+/// Time for which listing or creating a repository retries a failing request, in seconds.
+pub(crate) const QUERY_RETRY_SECONDS: u32 = 3;
+
+/// Time without a message from the worker after which a job fails. A worker reports every few seconds, unless it
+/// waits for the device.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// Hours for which a prune keeps unused data. It is less than a day, so that the next daily run frees the space.
+pub(crate) const GRACE_HOURS: u32 = 20;
+
+/// The grace period while the clock is in doubt: 1,000 years.
+pub(crate) const ENDLESS_GRACE_HOURS: u32 = 1000 * 365 * 24;
+
+/// Corrupt packs that are remembered for one repository. With more, each backup reads all packs until a repair.
+pub(crate) const CORRUPT_PACKS_MAX: usize = 1000;
+
+/// Missing backups or lost ranges that a message names.
+pub(crate) const NAMED_MAX: usize = 20;
+
 /// Shortest accepted prefix of a backup ID.
 pub(crate) const ID_DIGITS_MIN: usize = 8;
 

@@ -1,12 +1,12 @@
-//! Verifies and prunes a repository.
+//! Verifies and repairs a repository.
 
-use api::backup::{BackupInfo, Verification, VerifyBackups};
+use api::backup::{RepairBackups, Verification, VerifyBackups};
 use api::{Code, Problem};
 use backup_protocol::{Operation, Outcome};
 use jiff::Timestamp;
-use user_text::size;
 
 use crate::catalog;
+use crate::expiry::check_match;
 use crate::queue::Job;
 use crate::worker::unexpected;
 
@@ -15,17 +15,30 @@ impl Job {
     #[boxed::future]
     pub async fn verify(&self, request: VerifyBackups) -> Result<(), Problem> {
         let result = self.check(request).await;
-        let error = match &result {
-            Err(problem) if problem.code == Code::Cancelled => return result,
-            result => result.as_ref().err().map(|problem| problem.what.clone()),
-        };
+        match &result {
+            Err(problem) if problem.code == Code::Cancelled => {}
+            Err(problem) => {
+                self.record_verification(request.quick, Some(problem.what.clone()))
+                    .await
+            }
+            Ok(()) => self.record_verification(request.quick, None).await,
+        }
+        result
+    }
+
+    async fn record_verification(&self, quick: bool, error: Option<String>) {
+        let has_passed = error.is_none();
         self.results.edit(&self.worker.repository, |record| {
             let failed_before = record
                 .verification
                 .as_ref()
                 .is_some_and(|last| last.error.is_some());
             // A quick check cannot show that damaged data was repaired.
-            if !(request.quick && failed_before) {
+            if has_passed && !quick {
+                record.integrity.clear_damage();
+            }
+            let hides_damage = has_passed && record.integrity.known.damage.is_some();
+            if !(quick && (failed_before || hides_damage)) {
                 record.verification = Some(Verification {
                     time: Timestamp::now(),
                     error,
@@ -33,7 +46,9 @@ impl Job {
             }
         });
         self.results.save(&self.admin).await;
-        result
+        if has_passed {
+            self.warn_if_damaged();
+        }
     }
 
     async fn check(&self, request: VerifyBackups) -> Result<(), Problem> {
@@ -43,6 +58,7 @@ impl Job {
         else {
             return Err(unexpected());
         };
+        check_match(&self.view()?)?;
         let (name, scope) = (
             self.name(),
             if read_data {
@@ -56,7 +72,7 @@ impl Job {
             count(backups)
         );
         let mut tested = Vec::new();
-        if request.test_restore {
+        if request.test_restore && backups > 0 {
             for mut device in catalog::by_device(&self.list().await?) {
                 tested.extend(device.pop().cloned());
             }
@@ -65,6 +81,7 @@ impl Job {
                     .run(Operation::Restore {
                         id: backup.id.clone(),
                         test: true,
+                        salvage: false,
                     })
                     .await?;
             }
@@ -77,51 +94,42 @@ impl Job {
         Ok(())
     }
 
-    /// Deletes these backups and frees unused space.
+    /// Repairs the repository. A repair that succeeds also counts as a verification.
     #[boxed::future]
-    pub async fn prune(&self, backups: &[BackupInfo]) -> Result<(), Problem> {
-        let forget = backups.iter().map(|backup| backup.id.clone()).collect();
-        let outcome = self.worker.run(Operation::Prune { forget }).await;
-        self.forget_deleted(backups).await;
-        let Outcome::Pruned { freed_bytes } = outcome? else {
+    pub async fn repair(&self, request: RepairBackups) -> Result<(), Problem> {
+        let (RepairBackups { quick, accept_loss }, name) = (request, self.name());
+        let operation = Operation::Repair {
+            read_data: !quick,
+            accept_loss,
+        };
+        let Outcome::Repaired { deleted } = self.worker.run(operation).await? else {
             return Err(unexpected());
         };
-        let (name, deleted, freed) = (
-            self.name(),
-            count(backups.len() as u64),
-            size::show(freed_bytes),
-        );
-        let what = format!("pruned repository {name}: {deleted} deleted, {freed} freed");
-        let line = |backup: &BackupInfo| {
-            format!("deleted backup {} of {}", backup.short_id(), backup.device)
-        };
-        self.task
-            .report(|report| report.summary.extend(backups.iter().map(line)));
-        self.announce("repository-pruned", name, what, backups);
-        Ok(())
-    }
-
-    /// A deleted backup must not remain the last success of its device.
-    async fn forget_deleted(&self, deleted: &[BackupInfo]) {
-        let repository = &self.worker.repository;
-        let mut newest = Vec::from_iter(deleted);
-        self.results.edit(repository, |record| {
-            newest.retain(|backup| record.is_last_success(backup))
-        });
-        if newest.is_empty() {
-            return;
+        if accept_loss && let Some(mismatch) = self.view()?.mismatch {
+            self.results.edit(&self.worker.repository, |record| {
+                record.integrity.forget_content()
+            });
+            self.list().await?;
+            let what = format!("accepted repository {name} although {mismatch}");
+            self.announce("repository-loss-accepted", name, what, &[]);
         }
-        let remaining = self.list().await.unwrap_or_default();
-        self.results.edit(repository, |record| {
-            for BackupInfo { device, naa, .. } in newest {
-                let previous = remaining.iter().rfind(|backup| backup.naa == *naa);
-                record.device(device, naa).last_success = previous.map(|backup| backup.created);
-            }
-        });
-        self.results.save(&self.admin).await;
+        check_match(&self.view()?)?;
+        let deleted = Vec::from_iter(
+            deleted
+                .into_iter()
+                .map(|backup| catalog::info(name, backup)),
+        );
+        let scope = if quick { "the structure of " } else { "" };
+        let what = format!(
+            "repaired {scope}repository {name}: {} deleted",
+            count(deleted.len() as u64)
+        );
+        self.announce_deletion("repository-repaired", what, &deleted);
+        self.record_verification(quick, None).await;
+        Ok(())
     }
 }
 
-fn count(backups: u64) -> String {
+pub(crate) fn count(backups: u64) -> String {
     format!("{backups} backup{}", if backups == 1 { "" } else { "s" })
 }

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::backup::{BackupInfo, Location, NewRepository, Repository, RepositoryView};
+use api::backup::{
+    BackupInfo, Location, NewRepository, Repository, RepositorySpace, RepositoryView,
+};
 use api::{Code, Problem};
 use backup_protocol::{Operation, Outcome, Secret};
 use changes::{Admin, AuditEntry, By};
@@ -23,7 +25,7 @@ pub struct Jobs {
     /// By repository name.
     queues: Arc<Mutex<HashMap<String, Queue>>>,
     queries: Arc<Semaphore>,
-    results: Arc<Results>,
+    pub(crate) results: Arc<Results>,
 }
 
 #[derive(Clone, Debug)]
@@ -76,6 +78,12 @@ impl Jobs {
         self.results.views(admin)
     }
 
+    /// Records the space of a directory repository, or why it is unavailable.
+    pub fn record_space(&self, repository: &Repository, space: Result<RepositorySpace, String>) {
+        self.results
+            .edit(repository, |record| record.space = Some(space));
+    }
+
     /// Whether a job of the repository is running or waiting.
     pub fn is_busy(&self, name: &str) -> bool {
         let queues = self.queues.lock();
@@ -100,8 +108,30 @@ impl Jobs {
             user_secret: Secret(user_secret.to_owned()),
             key: self.queue(admin, &new.settings.name).key,
             task: None,
+            results: None,
         };
-        match self.query(&worker, Operation::Create).await? {
+        // If the location of known backups is empty, its disk is probably not mounted.
+        let had_backups = repository(admin, &new.settings.name).is_ok_and(|old| {
+            old.location == new.settings.location
+                && self
+                    .results
+                    .edit(&old, |record| !record.integrity.known.backups.is_empty())
+        });
+        let opened = match new.existing.unwrap_or(had_backups) {
+            false => self.query(&worker, Operation::Create).await,
+            true => self.query(&worker, Operation::Connect).await.map_err(|problem| match problem.code {
+                Code::NotFound => problem.next("to start an empty repository there, use `sanctum backup repository create --new`"),
+                _ => problem,
+            }),
+        };
+        match opened? {
+            Outcome::Opened { created: false, .. } if new.existing == Some(false) => {
+                Err(Problem::new(
+                    Code::InvalidRequest,
+                    format!("{} already holds a repository", new.settings.location),
+                )
+                .next("give another location, or use `sanctum backup repository connect`"))
+            }
             Outcome::Opened { created, .. } => Ok(created),
             _ => Err(unexpected()),
         }
@@ -117,7 +147,9 @@ impl Jobs {
     /// The backups in a repository, oldest first.
     #[boxed::future]
     pub async fn list(&self, admin: &Admin, name: &str) -> Result<Vec<BackupInfo>, Problem> {
-        let worker = self.worker(admin, name)?;
+        let mut worker = self.worker(admin, name)?;
+        // On some servers, a file that a running job is uploading looks corrupt.
+        worker.results.take_if(|_| self.is_busy(name));
         let listed = self.query(&worker, Operation::List).await;
         let listed = listed.map_err(|mut problem| {
             problem.what = format!(
@@ -199,6 +231,7 @@ impl Jobs {
             user_secret: secret(repository.login_secret()),
             key: self.queue(admin, name).key,
             task: None,
+            results: Some((admin.clone(), Arc::clone(&self.results))),
             repository,
         })
     }

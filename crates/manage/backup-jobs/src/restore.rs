@@ -1,22 +1,24 @@
 //! Restores a backup into a new image file or RBD image.
 
+mod in_place;
+
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use api::backup::{BackupInfo, RestoreBackup};
+use api::backup::{BackupInfo, LostRange, RestoreBackup};
 use api::{Code, Problem};
 use backup_protocol::{Handler, Operation, Outcome};
 use changes::errors;
 use disk::{FileId, Key};
 use san_config::schedule::Schedule;
-use san_config::{Backing, Device, Provisioning};
+use san_config::{Backing, Device, Naa, Provisioning};
 use secrecy::{ExposeSecret, SecretString};
 
-use crate::catalog;
 use crate::details::Details;
 use crate::queue::Job;
 use crate::worker::unexpected;
+use crate::{catalog, limits};
 
 /// A planned restore. The caller checks `device`, calls [`Job::restore`], and then adds `device` to the settings.
 #[derive(Debug)]
@@ -27,6 +29,9 @@ pub struct Restore {
     pub device: Device,
     /// The new encryption key.
     pub key: Option<SecretString>,
+    /// The existing device that `device` replaces.
+    pub replaces: Option<Device>,
+    salvage: bool,
     /// The image file, or `POOL/IMAGE`.
     path: PathBuf,
     notes: Vec<String>,
@@ -42,7 +47,71 @@ impl Job {
         let naa = self.live(&request.backup).map(|live| live.naa);
         let host = &current.document.service.name;
         let backup = catalog::find(&backups, &request.backup, host, naa.as_deref())?.clone();
-        let details = self.details(&backup).await?;
+        let (details, mut notes) = match self.details(&backup).await {
+            Err(problem)
+                if request.salvage
+                    && problem.code == Code::Internal
+                    && self.view()?.damage.is_some() =>
+            {
+                self.substitute_details(&backups, &backup).await?
+            }
+            details => (details?, Vec::new()),
+        };
+        notes.extend(group_notes(&backups, &backup, &details.group));
+        match request.in_place {
+            true => self.plan_in_place(request, backup, details, notes).await,
+            false => self.plan_new(request, backup, details, notes).await,
+        }
+    }
+
+    /// Replaces a lost manifest with that of the device's newest other backup, or with the device's settings.
+    async fn substitute_details(
+        &self,
+        backups: &[BackupInfo],
+        backup: &BackupInfo,
+    ) -> Result<(Details, Vec<String>), Problem> {
+        let (current, live) = (
+            self.admin.current()?,
+            self.live(&backup.device)
+                .filter(|live| live.naa == backup.naa),
+        );
+        let settings = current.document.iscsi.device(&backup.device);
+        let mut details = Details {
+            block_size: live
+                .as_ref()
+                .map_or(san_config::limits::BLOCK_SIZE_DEFAULT, |live| {
+                    live.block_size
+                }),
+            serial: live.map(|live| live.serial).unwrap_or_default(),
+            encrypted: settings.is_none_or(|device| device.encryption.is_some()),
+            ..Details::default()
+        };
+        if let Some(other) = backups
+            .iter()
+            .rfind(|other| other.naa == backup.naa && other.id != backup.id)
+            && let Ok(other) = self.details(other).await
+        {
+            details = Details {
+                group: details.group,
+                snapshot: details.snapshot,
+                ..other
+            };
+        }
+        let note = format!(
+            "warning: the backup's manifest is lost; check the serial number and the block size of {} bytes",
+            details.block_size
+        );
+        Ok((details, vec![note]))
+    }
+
+    async fn plan_new(
+        &self,
+        request: RestoreBackup,
+        backup: BackupInfo,
+        details: Details,
+        mut notes: Vec<String>,
+    ) -> Result<Restore, Problem> {
+        let current = self.admin.current()?;
         let original = current.document.iscsi.device(&backup.device);
         let suffix = if original.is_some() { "-restored" } else { "" };
         let name = request
@@ -63,18 +132,12 @@ impl Job {
             {
                 let what = format!("device {} still has the identity of this backup", live.name);
                 return Err(Problem::new(Code::InUse, what)
-                    .next("delete that device first, or omit --keep-identity"));
+                    .next("restore into that device with --in-place, or omit --keep-identity"));
             }
-            device.serial = Some(details.serial.clone());
-            device.naa = Some(
-                backup
-                    .naa
-                    .parse()
-                    .map_err(|reason: String| Problem::new(Code::Refused, reason))?,
-            );
+            device.serial = Some(details.serial.clone()).filter(|serial| !serial.is_empty());
+            device.naa = Some(parse_naa(&backup.naa)?);
         }
         let encrypt = request.encrypt.unwrap_or(details.encrypted);
-        let mut notes = group_notes(&backups, &backup, &details.group);
         if encrypt {
             notes.push("the new device is encrypted with a new key".to_owned());
         } else if details.encrypted {
@@ -91,6 +154,8 @@ impl Job {
             backup,
             device,
             key: encrypt.then(changes::new_key).transpose()?,
+            replaces: None,
+            salvage: request.salvage,
             path,
             notes,
             vm_definition: details.snapshot.vm_definition,
@@ -146,7 +211,7 @@ impl Job {
         Ok((backing, path))
     }
 
-    /// `NAME.img`, or `NAME-ID.img` if a deleted device has left its image or sidecar file there.
+    /// `NAME.img`, or `NAME-ID.img` if that is taken. The original's own path counts as taken: its disk may return.
     async fn default_path(
         &self,
         name: &str,
@@ -154,22 +219,28 @@ impl Job {
         backup: &BackupInfo,
     ) -> Result<PathBuf, Problem> {
         // The caller's check of the device refuses a name that is not a plain file name.
-        let (file, other) = (
-            format!("{name}.img"),
-            format!("{name}-{}.img", backup.short_id()),
-        );
-        let original = original.map(|device| device.backing.clone());
+        let stem = format!("{name}-{}", backup.short_id());
+        let files = [format!("{name}.img"), format!("{stem}.img")];
+        let last = format!("{stem}-{}.img", jiff::Timestamp::now().as_millisecond());
+        let original = match original.map(|device| &device.backing) {
+            Some(Backing::Image { path, .. }) => Some(path.clone()),
+            _ => None,
+        };
         let found = self.admin.look(move |admin| {
-            let path = match original {
-                Some(Backing::Image { path, .. }) => path.with_file_name(file),
-                _ => admin.data_dir().images()?.join(file),
-            };
+            // Without the image and its sidecar file, the directory may be the mount point of a lost disk.
             let is_taken = |path: &Path| path.exists() || disk::document_of_image(path).exists();
-            Ok(if admin.paths().look(&path, is_taken)? {
-                path.with_file_name(other)
-            } else {
-                path
-            })
+            let directory = match &original {
+                Some(path) if admin.paths().look(path, is_taken).unwrap_or(false) => {
+                    path.with_file_name("")
+                }
+                _ => admin.data_dir().images()?,
+            };
+            for path in files.map(|file| directory.join(file)) {
+                if original.as_ref() != Some(&path) && !admin.paths().look(&path, is_taken)? {
+                    return Ok(path);
+                }
+            }
+            Ok(directory.join(last))
         });
         found.await
     }
@@ -213,12 +284,17 @@ impl Job {
             restore.device.backing.clone(),
             self.admin.san().running().cloned(),
         );
+        let operation = Operation::Restore {
+            id,
+            test: false,
+            salvage: restore.salvage,
+        };
         let restored = self.worker.start(move |session| {
-            let mut result = Ok(());
+            let mut result = Ok(Vec::new());
             let fill = |write: WriteAt<'_>| {
                 let mut image = Image { write, covered: 0 };
-                result = match session.serve(Operation::Restore { id, test: false }, &mut image) {
-                    Ok(Outcome::Restored { .. }) if image.covered == size => Ok(()),
+                result = match session.serve(operation, &mut image) {
+                    Ok(Outcome::Restored { lost, .. }) if image.covered == size => Ok(lost),
                     Ok(_) => Err(unexpected()),
                     Err(problem) => Err(problem),
                 };
@@ -242,29 +318,64 @@ impl Job {
                         .next("give another device name, or another image file with --path")
                 })
             };
-            result.and(file)
+            Ok((result?, file?))
         });
-        restored.await
+        let (lost, file) = restored.await?;
+        let lost = lost.into_iter().map(|range| LostRange {
+            offset: range.start,
+            length: range.end - range.start,
+        });
+        self.task.report(|report| report.lost.extend(lost));
+        Ok(file)
     }
 
     /// Reports a restore whose device is in the settings.
     pub fn report_restore(&self, restore: Restore) {
         let Restore { backup, device, .. } = restore;
-        let what = format!(
-            "restored backup {} of {} from {} as device {} ({})",
+        let mut lost = Vec::new();
+        self.task.report(|report| lost.clone_from(&report.lost));
+        let mut what = format!(
+            "restored backup {} of {} from {} {} device {} ({})",
             backup.short_id(),
             backup.device,
             backup.created.strftime("%F %T UTC"),
+            if restore.replaces.is_some() {
+                "into"
+            } else {
+                "as"
+            },
             device.name,
             restore.path.display()
         );
+        if !lost.is_empty() {
+            let bytes = user_text::size::show(lost.iter().map(|range| range.length).sum());
+            what = format!("partly {what}: {bytes} is lost and reads as zeros");
+        }
         self.announce("backup-restored", &device.name, what, &[backup]);
         self.task.report(|report| {
+            let line = |range: &LostRange| {
+                format!("lost: {} bytes at offset {}", range.length, range.offset)
+            };
+            report
+                .summary
+                .extend(lost.iter().take(limits::NAMED_MAX).map(line));
+            if lost.len() > limits::NAMED_MAX {
+                report.summary.push(format!(
+                    "the task's JSON report lists all {} lost ranges",
+                    lost.len()
+                ));
+            }
             report.summary.extend(restore.notes);
             report.device = Some(device.name);
             report.vm_definition = restore.vm_definition;
         });
+        self.warn_if_damaged();
     }
+}
+
+fn parse_naa(text: &str) -> Result<Naa, Problem> {
+    text.parse()
+        .map_err(|reason: String| Problem::new(Code::Refused, reason))
 }
 
 fn new_device(name: String, backing: Backing, details: &Details) -> Device {

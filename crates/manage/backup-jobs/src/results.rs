@@ -1,22 +1,31 @@
-//! The last results of the jobs, kept across restarts for the health checks.
+//! The last results of the jobs, kept across restarts for the health checks and for expiry.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use api::backup::{BackupInfo, DeviceBackupStatus, Repository, RepositoryView, Verification};
+use api::Problem;
+use api::backup::{DeviceBackupStatus, Repository, RepositorySpace, RepositoryView, Verification};
+use backup_protocol::{Backup, Finding};
 use changes::Admin;
+use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+use crate::integrity::Integrity;
 
 const FILE: &str = "backup-results.json";
 const VERSION: u32 = 1;
 
 #[derive(Debug)]
 pub(crate) struct Results {
-    /// Locked while the file is written.
-    path: Mutex<PathBuf>,
+    path: PathBuf,
+    /// What this process last wrote. Locked during a write.
+    saved: Mutex<Vec<u8>>,
+    /// The file was unreadable, and the records do not say so yet.
+    lost: AtomicBool,
     records: Mutex<Vec<Record>>,
 }
 
@@ -37,6 +46,11 @@ pub(crate) struct Record {
     /// The devices of the running backup job. After a crash, their backups count as failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) running: Vec<String>,
+    #[serde(default)]
+    pub(crate) integrity: Integrity,
+    /// The last measurement of a directory repository.
+    #[serde(skip)]
+    pub(crate) space: Option<Result<RepositorySpace, String>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -53,15 +67,38 @@ impl DeviceRecord {
 }
 
 impl Record {
-    fn is_of(&self, repository: &Repository) -> bool {
-        self.name == repository.name && self.location == repository.location
+    /// `in_job` says that no other job can have changed the repository since the finding.
+    pub(crate) fn apply(&mut self, finding: &Finding, in_job: bool) {
+        let knew_none = self.integrity.is_new();
+        self.integrity.apply(finding);
+        let Finding::Inventory { present, .. } = finding else {
+            return;
+        };
+        let missing = &mut self.integrity.missing_devices;
+        if knew_none {
+            let backed_up = self
+                .devices
+                .iter()
+                .filter(|(_, device)| device.status.last_success.is_some());
+            missing.extend(backed_up.map(|(name, _)| name.clone()));
+        }
+        missing.retain(|name| present.iter().all(|backup| backup.source.device != *name));
+        if in_job {
+            self.correct_last_successes(present);
+        }
     }
 
-    pub(crate) fn is_last_success(&self, backup: &BackupInfo) -> bool {
-        let record = self.devices.get(&backup.device);
-        record.is_some_and(|record| {
-            record.naa == backup.naa && record.status.last_success == Some(backup.created)
-        })
+    /// A backup that is gone must not remain the last success of its device.
+    fn correct_last_successes(&mut self, present: &[Backup]) {
+        for DeviceRecord { naa, status } in self.devices.values_mut() {
+            let own = present
+                .iter()
+                .filter(|backup| backup.source.identity == *naa);
+            let times =
+                own.filter_map(|backup| Timestamp::from_millisecond(backup.source.time_ms).ok());
+            let limit = status.last_success.max(Some(Timestamp::now()));
+            status.last_success = times.filter(|time| Some(*time) <= limit).max();
+        }
     }
 
     pub(crate) fn device(&mut self, name: &str, naa: &str) -> &mut DeviceBackupStatus {
@@ -87,25 +124,63 @@ fn decode(bytes: &[u8]) -> io::Result<Vec<Record>> {
     }
 }
 
+/// The record of a repository. A new location may hold a copy of the same repository, so its content is remembered.
+fn record_of<'a>(records: &'a mut Vec<Record>, repository: &Repository) -> &'a mut Record {
+    let new = || Record {
+        name: repository.name.clone(),
+        location: repository.location.clone(),
+        ..Record::default()
+    };
+    let index = records
+        .iter()
+        .position(|record| record.name == repository.name);
+    let index = index.unwrap_or_else(|| {
+        records.push(new());
+        records.len() - 1
+    });
+    let record = &mut records[index];
+    if record.location != repository.location {
+        *record = Record {
+            integrity: std::mem::take(&mut record.integrity),
+            ..new()
+        };
+        record.integrity.moved = true;
+    }
+    record
+}
+
 impl Results {
-    /// An unreadable file counts as no results: no backup depends on it.
     pub(crate) fn load(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
         let records = std::fs::read(&path).and_then(|bytes| decode(&bytes));
+        let mut lost = false;
         if let Err(error) = &records
             && error.kind() != io::ErrorKind::NotFound
         {
+            lost = true;
             tracing::warn!(%error, path = %path.display(), "cannot read the last backup results");
         }
         let mut records = records.unwrap_or_default();
         for record in &mut records {
+            // Earlier releases stored damage only as a failed verification.
+            if record.integrity.is_new()
+                && let Some(Verification {
+                    error: Some(error), ..
+                }) = &record.verification
+                && error.contains(" is damaged: ")
+            {
+                record.integrity.apply(&Finding::Damage(error.clone()));
+                record.integrity.apply(&Finding::ScanNeeded);
+            }
             for device in std::mem::take(&mut record.running) {
                 let failure = "the service stopped during the backup".to_owned();
                 record.device(&device, "").last_failure = Some(failure);
             }
         }
         Self {
-            path: Mutex::new(path),
+            path,
+            saved: Mutex::default(),
+            lost: lost.into(),
             records: Mutex::new(records),
         }
     }
@@ -118,19 +193,41 @@ impl Results {
         };
         let live = admin.san().devices().into_iter();
         let live: HashMap<_, _> = live.map(|device| (device.name, device.naa)).collect();
-        let records = self.records.lock();
+        let mut records = self.records.lock();
+        self.mark_if_lost(&mut records, &current.document.repositories);
         let view = |settings: &Repository| {
-            let record = records.iter().find(|record| record.is_of(settings));
-            let devices = (record.iter().flat_map(|record| &record.devices))
+            let record = record_of(&mut records, settings);
+            let devices = record
+                .devices
+                .iter()
                 .filter(|(name, device)| live.get(*name).is_some_and(|naa| device.is_of(naa)))
                 .map(|(_, device)| device.status.clone());
             RepositoryView {
                 settings: settings.clone(),
                 devices: devices.collect(),
-                verification: record.and_then(|record| record.verification.clone()),
+                verification: record.verification.clone(),
+                damage: record.integrity.known.damage.clone(),
+                mismatch: record.integrity.mismatch(),
+                space: record.space.clone().and_then(Result::ok),
+                unavailable: record.space.clone().and_then(Result::err),
             }
         };
         current.document.repositories.iter().map(view).collect()
+    }
+
+    /// The unreadable file may have recorded damage, so each repository needs a verification.
+    fn mark_if_lost(&self, records: &mut Vec<Record>, repositories: &[Repository]) {
+        if self.lost.swap(false, Relaxed) {
+            for repository in repositories {
+                let error = Some(format!(
+                    "the results of earlier jobs are lost, because {FILE} was unreadable"
+                ));
+                record_of(records, repository).verification = Some(Verification {
+                    time: Timestamp::now(),
+                    error,
+                });
+            }
+        }
     }
 
     /// Changes a record in memory. Call [`Self::save`] afterwards.
@@ -139,18 +236,7 @@ impl Results {
         repository: &Repository,
         edit: impl FnOnce(&mut Record) -> T,
     ) -> T {
-        let mut records = self.records.lock();
-        let index = records.iter().position(|record| record.is_of(repository));
-        let index = index.unwrap_or_else(|| {
-            let Repository { name, location, .. } = repository.clone();
-            records.push(Record {
-                name,
-                location,
-                ..Record::default()
-            });
-            records.len() - 1
-        });
-        edit(&mut records[index])
+        edit(record_of(&mut self.records.lock(), repository))
     }
 
     pub(crate) async fn forget(self: &Arc<Self>, admin: &Admin, name: &str) {
@@ -161,30 +247,44 @@ impl Results {
     /// Saves the records of the configured repositories and devices. A failure does not fail the job.
     pub(crate) async fn save(self: &Arc<Self>, admin: &Admin) {
         let results = Arc::clone(self);
-        let saved = admin.look(move |admin| {
-            let path = results.path.lock();
-            let document = &admin.current()?.document;
-            let mut records = results.records.lock();
-            records.retain_mut(|record| {
-                record
-                    .devices
-                    .retain(|name, _| document.iscsi.device(name).is_some());
-                document
-                    .repositories
-                    .iter()
-                    .any(|repository| record.is_of(repository))
-            });
-            let stored = Stored {
-                version: VERSION,
-                repositories: records.clone(),
-            };
-            drop(records);
-            let json =
-                serde_json::to_vec_pretty(&stored).map_err(|error| tasks::internal(&error))?;
-            atomic_file::write(&path, &json).map_err(|error| tasks::internal(&error))
+        warn_unsaved(admin.look(move |admin| results.write(admin)).await);
+    }
+
+    /// Like [`Self::save`]. Blocks.
+    pub(crate) fn save_now(&self, admin: &Admin) {
+        warn_unsaved(self.write(admin));
+    }
+
+    fn write(&self, admin: &Admin) -> Result<(), Problem> {
+        let mut saved = self.saved.lock();
+        let document = &admin.current()?.document;
+        let mut records = self.records.lock();
+        self.mark_if_lost(&mut records, &document.repositories);
+        records.retain_mut(|record| {
+            record
+                .devices
+                .retain(|name, _| document.iscsi.device(name).is_some());
+            document
+                .repositories
+                .iter()
+                .any(|repository| record.name == repository.name)
         });
-        if let Err(error) = saved.await {
-            tracing::warn!(%error, "cannot save the last backup results");
+        let stored = Stored {
+            version: VERSION,
+            repositories: records.clone(),
+        };
+        drop(records);
+        let json = serde_json::to_vec_pretty(&stored).map_err(|error| tasks::internal(&error))?;
+        if json != *saved {
+            atomic_file::write(&self.path, &json).map_err(|error| tasks::internal(&error))?;
+            *saved = json;
         }
+        Ok(())
+    }
+}
+
+fn warn_unsaved(result: Result<(), Problem>) {
+    if let Err(error) = result {
+        tracing::warn!(%error, "cannot save the last backup results");
     }
 }

@@ -12,12 +12,17 @@ use std::sync::Arc;
 use api::backup::{Location, Repository};
 use api::{Code, Problem};
 use backup_protocol::{
-    Destination, EXIT_TIMEOUT, ErrorKind, Handler, Operation, Outcome, PROGRAM, Plan, Progress,
-    Secret,
+    Destination, EXIT_TIMEOUT, ErrorKind, Finding, Handler, Operation, Outcome, PROGRAM, Plan,
+    Progress, Secret,
 };
+use changes::Admin;
 use parking_lot::Mutex;
 use tasks::Running;
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
+
+use crate::limits;
+use crate::results::Results;
 
 /// Everything that a worker needs to open a repository.
 #[derive(Clone, Debug)]
@@ -29,12 +34,16 @@ pub(crate) struct Worker {
     pub(crate) key: Arc<Mutex<Option<Secret>>>,
     /// Receives the progress, and can cancel the worker.
     pub(crate) task: Option<Arc<Running>>,
+    /// Stores the worker's findings.
+    pub(crate) results: Option<(Admin, Arc<Results>)>,
 }
 
 /// The connection to a started worker.
 pub(crate) struct Session {
     worker: Worker,
     socket: Arc<UnixStream>,
+    /// Set at each progress report and transfer. It is false while none is expected.
+    reporting: watch::Sender<bool>,
 }
 
 impl Worker {
@@ -57,9 +66,11 @@ impl Worker {
             ))
         })?;
         let socket = Arc::new(socket);
+        let (reporting, reports) = watch::channel(false);
         let session = Session {
             worker: self.clone(),
             socket: Arc::clone(&socket),
+            reporting,
         };
         let mut served = Box::pin(tasks::blocking(move || serve(&session)));
         let finished = match &self.task {
@@ -68,6 +79,7 @@ impl Worker {
                 biased;
                 () = task.cancelled() => None,
                 result = &mut served => Some(result),
+                problem = stalled(reports) => Some(Err(problem)),
             },
         };
         socket.shutdown(Shutdown::Both).ok();
@@ -106,6 +118,25 @@ impl Worker {
     }
 }
 
+/// Ends when the worker has stopped reporting.
+async fn stalled(mut reports: watch::Receiver<bool>) -> Problem {
+    loop {
+        match tokio::time::timeout(limits::SILENCE_MAX, reports.changed()).await {
+            Ok(Err(_)) => std::future::pending().await,
+            Err(_) if *reports.borrow() => break,
+            _ => {}
+        }
+    }
+    let minutes = limits::SILENCE_MAX.as_secs() / 60;
+    Problem::new(
+        Code::TimedOut,
+        format!(
+            "the job stalled: no response from the device or from {PROGRAM} for {minutes} minutes"
+        ),
+    )
+    .next("check the system log for disk errors, then run the job again")
+}
+
 fn spawn() -> io::Result<(Child, UnixStream)> {
     let (ours, theirs) = UnixStream::pair()?;
     let child = Command::new(std::env::current_exe()?.with_file_name(PROGRAM))
@@ -128,48 +159,96 @@ impl Session {
         operation: Operation,
         device: &mut dyn Handler,
     ) -> Result<Outcome, Problem> {
-        let worker = &self.worker;
+        let (worker, reporting) = (&self.worker, &self.reporting);
+        let known = worker.results.as_ref().map(|(_, results)| {
+            results.edit(&worker.repository, |record| record.integrity.known.clone())
+        });
+        let remedy = match operation {
+            Operation::Restore {
+                test: false,
+                salvage: false,
+                ..
+            }
+            | Operation::Describe { .. } => {
+                "restore another backup, or the intact part of this one with `sanctum backup restore --salvage`; then run `sanctum backup repair`"
+            }
+            Operation::Repair { .. } => {
+                "back up the devices again, then repeat the repair with --accept-loss to delete the backups that are still \
+                 incomplete; `sanctum backup restore --salvage` restores their intact part"
+            }
+            _ => "run `sanctum backup repair`",
+        };
         let job = backup_protocol::Job {
             destination: worker.destination(),
             password: worker.password.clone(),
             key: worker.key.lock().clone(),
             device_rate: NonZeroU64::new(worker.repository.device_rate),
             transfer_rate: NonZeroU64::new(worker.repository.transfer_rate),
+            retry_seconds: if worker.task.is_some() {
+                limits::JOB_RETRY_SECONDS
+            } else {
+                limits::QUERY_RETRY_SECONDS
+            },
+            known: known.unwrap_or_default(),
             operation,
         };
-        backup_protocol::serve(&*self.socket, &job, &mut Relay { worker, device }).map_err(
-            |error| {
-                let code = match error.kind {
-                    ErrorKind::WrongPassword => {
-                        let next = "give the password that the repository was created with";
-                        return Problem::new(Code::InvalidRequest, error.message).next(next);
-                    }
-                    ErrorKind::Full => Code::NoSpace,
-                    ErrorKind::Locked => Code::InUse,
-                    ErrorKind::NotFound => Code::NotFound,
-                    ErrorKind::Invalid | ErrorKind::Denied => Code::InvalidRequest,
-                    ErrorKind::Damaged
-                    | ErrorKind::Unreachable
-                    | ErrorKind::Device
-                    | ErrorKind::Worker => Code::Internal,
-                };
-                Problem::new(code, error.message)
+        reporting.send_replace(true);
+        let result = backup_protocol::serve(
+            &*self.socket,
+            &job,
+            &mut Relay {
+                worker,
+                device,
+                reporting,
             },
-        )
+        );
+        reporting.send_replace(false);
+        result.map_err(|error| {
+            let code = match error.kind {
+                ErrorKind::WrongPassword => {
+                    let next = "give the password that the repository was created with";
+                    return Problem::new(Code::InvalidRequest, error.message).next(next);
+                }
+                ErrorKind::Full => Code::NoSpace,
+                ErrorKind::Locked => Code::InUse,
+                ErrorKind::NotFound => Code::NotFound,
+                ErrorKind::Invalid | ErrorKind::Denied => Code::InvalidRequest,
+                ErrorKind::Damaged => {
+                    return Problem::new(Code::Internal, error.message).next(remedy);
+                }
+                ErrorKind::Unreachable | ErrorKind::Device | ErrorKind::Worker => Code::Internal,
+            };
+            Problem::new(code, error.message)
+        })
     }
 }
 
-/// Handles progress and the key, and forwards the other requests.
+/// Handles progress, findings and the key, and forwards the other requests.
 struct Relay<'a> {
     worker: &'a Worker,
+    reporting: &'a watch::Sender<bool>,
     device: &'a mut dyn Handler,
 }
 
 impl Handler for Relay<'_> {
     fn progress(&mut self, progress: Progress) {
+        self.reporting.send_replace(true);
         if let Some(task) = &self.worker.task {
             task.step(&progress.phase);
             task.progress(progress.done, progress.total);
+        }
+    }
+
+    fn finding(&mut self, finding: Finding) {
+        let Worker {
+            repository,
+            task,
+            results,
+            ..
+        } = self.worker;
+        if let Some((admin, results)) = results {
+            results.edit(repository, |record| record.apply(&finding, task.is_some()));
+            results.save_now(admin);
         }
     }
 
@@ -178,7 +257,11 @@ impl Handler for Relay<'_> {
     }
 
     fn plan(&mut self, checkpoint: Option<&str>) -> io::Result<Plan> {
-        self.device.plan(checkpoint)
+        // Listing the extents of a large device is one long request.
+        self.reporting.send_replace(false);
+        let plan = self.device.plan(checkpoint);
+        self.reporting.send_replace(true);
+        plan
     }
 
     fn release(&mut self, bytes: Range<u64>) {
@@ -186,10 +269,12 @@ impl Handler for Relay<'_> {
     }
 
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.reporting.send_replace(true);
         self.device.read(offset, buffer)
     }
 
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.reporting.send_replace(true);
         self.device.write(offset, data)
     }
 

@@ -21,6 +21,7 @@ mod keys;
 mod policy;
 mod pools;
 mod reconcile;
+mod replacement;
 mod scheduling;
 mod sharing;
 mod snapshot_locks;

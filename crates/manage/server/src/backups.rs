@@ -1,11 +1,14 @@
 //! Runs backup jobs as tasks, for requests and for schedules.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use api::backup::{BackupInfo, NewBackup, RepositoryView, VerifyBackups};
+use api::Problem;
+use api::backup::{
+    BackupInfo, Location, NewBackup, RepositorySpace, RepositoryView, VerifyBackups,
+};
 use api::schedule::Expiring;
 use api::view::Task;
-use api::{Code, Problem};
 use backup_jobs::{Job, catalog};
 use changes::By;
 use futures_util::future::BoxFuture;
@@ -13,7 +16,7 @@ use san_config::schedule::{Schedule, ScheduleJob};
 use tasks::Running;
 
 use crate::app::App;
-use crate::snapshots;
+use crate::{limits, snapshots};
 
 /// The repositories and their last results, from memory.
 pub(crate) fn views(app: &App) -> Vec<RepositoryView> {
@@ -75,7 +78,7 @@ pub(crate) async fn run_scheduled(
     };
     job.back_up(snapshots::service(app)?, &request, Some(&schedule.name))
         .await?;
-    // The policy and the clock can have changed during a long backup.
+    // The policy can have changed during a long backup. A clock jump has its own health check, and fails no run.
     if schedule.paused
         || snapshots::is_expiry_suspended(app).await
         || schedule.keep.keeps_all()
@@ -83,56 +86,95 @@ pub(crate) async fn run_scheduled(
     {
         return Ok(());
     }
-    check_verified(app, repository)?;
-    let pruned = match job
-        .list()
-        .await
-        .map(|backups| expired(app, schedule, backups))
-    {
-        Ok(expired) if !expired.is_empty() => job.prune(&expired).await,
-        other => other.map(drop),
-    };
+    let pruned = job.expire(&schedule.keep, &made_by(app, schedule)).await;
     pruned.map_err(|mut problem| {
         problem.what = format!("the backup succeeded, but pruning failed: {}", problem.what);
         problem
     })
 }
 
-/// Refuses expiry in a damaged repository. New backups can share the damaged data, so an old backup may be the only good one.
-pub(crate) fn check_verified(app: &App, repository: &str) -> Result<(), Problem> {
+/// Whether repeating a failed run can help. It cannot if only the expiry failed, or if a verification found a fault.
+pub(crate) fn is_worth_retrying(app: &App, schedule: &Schedule) -> bool {
     let view = views(app)
         .into_iter()
-        .find(|view| view.settings.name == repository);
-    if view.and_then(|view| view.verification?.error).is_some() {
-        let what = "the backup was stored, but old backups are kept because the repository failed verification";
-        let next = format!("repair it, then run `sanctum backup verify --repository {repository}`");
-        return Err(Problem::new(Code::Refused, what).next(next));
+        .find(|view| schedule.repository.as_ref() == Some(&view.settings.name));
+    view.is_some_and(|view| match schedule.job {
+        ScheduleJob::Verify => view.damage.is_none() && view.mismatch.is_none(),
+        _ => view.devices.iter().any(|status| {
+            status.last_failure.is_some() && schedule.devices.contains(&status.device)
+        }),
+    })
+}
+
+/// Measures the file systems of the directory repositories until the future is dropped.
+pub(crate) async fn follow_space(app: &App) {
+    let (mut ticks, mut changes) = (
+        tasks::ticks(limits::REPOSITORY_SPACE_TICK),
+        app.watch_changes(),
+    );
+    loop {
+        for RepositoryView { settings, .. } in views(app) {
+            let Location::Directory(path) = settings.destination() else {
+                continue;
+            };
+            let (shared, config) = (app.clone(), path.join("config"));
+            let space = tasks::blocking(move || shared.paths().look(&config, space_of))
+                .await
+                .and_then(|looked| looked);
+            if backup_jobs::repository(app, &settings.name)
+                .is_ok_and(|now| now.location == settings.location)
+            {
+                app.backups()
+                    .record_space(&settings, space.unwrap_or_else(|problem| Err(problem.what)));
+            }
+        }
+        tokio::select! {
+            _ = ticks.tick() => {}
+            _ = changes.changed() => {}
+        }
     }
-    Ok(())
+}
+
+fn space_of(config: &Path) -> Result<RepositorySpace, String> {
+    let system = match rustix::fs::statvfs(config) {
+        // On NFS, root can be denied what the worker, as the directory's owner, may read.
+        Err(rustix::io::Errno::ACCESS) => rustix::fs::statvfs(config.with_file_name("")),
+        other => other,
+    };
+    let system = system.map_err(|error| format!("cannot access {}: {error}", config.display()))?;
+    let [free, used] = [
+        system.f_bavail,
+        system.f_blocks.saturating_sub(system.f_bfree),
+    ]
+    .map(|blocks| blocks.saturating_mul(system.f_frsize));
+    Ok(RepositorySpace {
+        free,
+        total: free.saturating_add(used),
+    })
 }
 
 /// The backups that the retention policy of a schedule would delete now.
 pub(crate) async fn expiring(app: &App, schedule: &Schedule) -> Result<Vec<Expiring>, Problem> {
     let repository = schedule.repository.as_deref().unwrap_or_default();
-    let backups = app.backups().list(app, repository).await?;
+    let mut backups = app.backups().list(app, repository).await?;
+    backups.retain(made_by(app, schedule));
     let expiring = |backup: BackupInfo| Expiring {
         name: backup.short_id().to_owned(),
         device: backup.device,
         created: backup.created,
     };
-    Ok(expired(app, schedule, backups)
+    Ok(catalog::expired(&backups, &schedule.keep)
         .into_iter()
         .map(expiring)
         .collect())
 }
 
 /// Matches devices by NAA, because another host can use the same repository with the same names.
-fn expired(app: &App, schedule: &Schedule, mut backups: Vec<BackupInfo>) -> Vec<BackupInfo> {
+fn made_by(app: &App, schedule: &Schedule) -> impl Fn(&BackupInfo) -> bool {
     let mut devices = app.san().devices();
     devices.retain(|device| schedule.devices.contains(&device.name));
-    backups.retain(|backup| {
+    move |backup| {
         backup.schedule.as_ref() == Some(&schedule.name)
             && devices.iter().any(|device| device.naa == backup.naa)
-    });
-    catalog::expired(&backups, &schedule.keep)
+    }
 }

@@ -115,6 +115,12 @@ pub(crate) const AUDIT_TIME: Duration = Duration::from_secs(2);
 /// How often schedules and free space are checked.
 pub(crate) const SCHEDULE_TICK: Duration = Duration::from_secs(60);
 
+/// Pauses before the retries of a scheduled backup or verification that failed, in minutes.
+pub(crate) const SCHEDULE_RETRY_MINUTES: [i64; 4] = [2, 15, 60, 240];
+
+/// Interval at which the free space of directory repositories is measured.
+pub(crate) const REPOSITORY_SPACE_TICK: Duration = Duration::from_secs(10);
+
 /// Scheduled snapshots that run at once. Scheduled backups have the same limit.
 pub(crate) const SCHEDULE_RUNS_MAX: usize = 2;
 

@@ -31,6 +31,9 @@ pub(crate) struct Record {
     pub(crate) last_run: Timestamp,
     pub(crate) last_success: Option<Timestamp>,
     pub(crate) problem: Option<Problem>,
+    /// Consecutive failed runs that a retry may fix, since the last regular run time.
+    #[serde(default)]
+    pub(crate) failures: usize,
     /// The task of the run in progress.
     #[serde(skip)]
     pub(crate) task: Option<u64>,
@@ -47,6 +50,7 @@ impl Record {
             last_run: now,
             last_success: None,
             problem: None,
+            failures: 0,
             task: None,
             retry: None,
         }

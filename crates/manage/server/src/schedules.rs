@@ -47,7 +47,11 @@ pub async fn follow_schedules(app: App) {
             snapshot_job::free_space(&app).await;
         }
     };
-    tokio::join!(Box::pin(run), Box::pin(free_space));
+    tokio::join!(
+        Box::pin(run),
+        Box::pin(free_space),
+        Box::pin(backups::follow_space(&app))
+    );
 }
 
 /// Brings the state up to date with the settings and the clock.
@@ -70,6 +74,7 @@ pub(crate) fn views(app: &App) -> Vec<ScheduleView> {
             schedule: schedule.clone(),
             created: record.created,
             next_run: next_run(schedule, record.last_run)
+                .map(|next| next.min(retry_time(record).unwrap_or(next)))
                 .map(|next| next.max(record.retry.unwrap_or(next))),
             last_success: record.last_success,
             problem: record.problem.clone(),
@@ -83,6 +88,15 @@ pub(crate) fn views(app: &App) -> Vec<ScheduleView> {
 fn next_run(schedule: &Schedule, after: Timestamp) -> Option<Timestamp> {
     let next = tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, after);
     next.filter(|_| !schedule.paused)
+}
+
+/// When a failed backup or verification is repeated.
+fn retry_time(record: &Record) -> Option<Timestamp> {
+    let minutes = limits::SCHEDULE_RETRY_MINUTES.get(record.failures.checked_sub(1)?)?;
+    record
+        .last_run
+        .checked_add(jiff::SignedDuration::from_mins(*minutes))
+        .ok()
 }
 
 /// The service as the author of a schedule's actions.
@@ -164,6 +178,8 @@ async fn run(app: App, by: By, schedule: Schedule, running: Arc<Running>) -> Res
 
 fn record_result(app: &App, schedule: &Schedule, started: Timestamp, problem: Option<&Problem>) {
     let (name, now) = (&schedule.name, Timestamp::now());
+    let is_retried = problem.is_some_and(|problem| problem.code != Code::Cancelled)
+        && backups::is_worth_retrying(app, schedule);
     let mut records = app.schedules().records.lock();
     let record = records.entry(name.clone()).or_insert_with(Record::new);
     record.task = None;
@@ -190,6 +206,12 @@ fn record_result(app: &App, schedule: &Schedule, started: Timestamp, problem: Op
     if is_temporary {
         return;
     }
+    let was_regular = next_run(schedule, record.last_run).is_some_and(|next| next <= started);
+    record.failures = match (is_retried, was_regular) {
+        (false, _) => 0,
+        (true, true) => 1,
+        (true, false) => record.failures + 1,
+    };
     record.last_run = now;
     if next_run(schedule, started).is_some_and(|next| next <= now) {
         let what = format!("Schedule {name} skipped a run, because its previous run had not ended");

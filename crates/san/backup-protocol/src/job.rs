@@ -1,5 +1,6 @@
 //! What the service asks a worker to do.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -30,8 +31,26 @@ pub struct Job {
     pub device_rate: Option<NonZeroU64>,
     /// Limit on transfers to and from the repository, in bytes per second.
     pub transfer_rate: Option<NonZeroU64>,
+    /// Time for which a failing request is retried, in seconds.
+    pub retry_seconds: u32,
+    /// What earlier jobs found in the repository.
+    pub known: Known,
     /// What to do.
     pub operation: Operation,
+}
+
+/// What the service remembers from the [`Finding`](crate::Finding)s of earlier jobs. The service stores this type.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Known {
+    /// IDs of the backups that should exist.
+    pub backups: BTreeSet<String>,
+    /// The first damage found since the last successful verification or repair.
+    pub damage: Option<String>,
+    /// IDs of the packs that were found corrupt.
+    pub corrupt_packs: BTreeSet<String>,
+    /// Whether other packs may be corrupt too. The next backup then reads all packs.
+    pub needs_scan: bool,
 }
 
 /// Where a repository is.
@@ -71,11 +90,13 @@ pub enum Destination {
 pub enum Operation {
     /// Opens the repository, or creates it if the destination is empty. Returns `Opened`.
     Create,
+    /// Opens an existing repository. Returns `Opened`.
+    Connect,
     /// Backs up a LUN. Returns `BackedUp`.
     Backup(BackupJob),
     /// Lists Sanctum's backups, oldest first. Takes no lock. Returns `Listed`.
     List,
-    /// Reads a backup's manifest. Takes no lock. Returns `Described`.
+    /// Reads a backup's manifest. Returns `Described`.
     Describe {
         /// The backup.
         id: String,
@@ -91,11 +112,23 @@ pub enum Operation {
         id: String,
         /// Test restore: read and check the data, but write nothing.
         test: bool,
+        /// Zero the ranges whose data is lost, instead of failing.
+        #[serde(default)]
+        salvage: bool,
     },
     /// Deletes backups, then frees unused space. Refuses restic snapshots that are not Sanctum's. Returns `Pruned`.
     Prune {
         /// The backups to delete. May be empty.
         forget: Vec<String>,
+        /// Unused packs are marked, and deleted by a prune at least this much later. With 0, they are deleted at once.
+        grace_hours: u32,
+    },
+    /// Rebuilds the index from the intact data. Returns `Repaired` only if every remaining backup is complete.
+    Repair {
+        /// Read all packs, not only the suspect ones.
+        read_data: bool,
+        /// Delete unreadable snapshot files, and the incomplete backups of devices that have a complete backup.
+        accept_loss: bool,
     },
 }
 

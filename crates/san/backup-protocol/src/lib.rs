@@ -14,15 +14,15 @@ mod wire;
 
 use std::time::Duration;
 
-pub use job::{BackupJob, Destination, Job, Operation, Secret, Source};
-pub use outcome::{Backup, BackupReport, Error, ErrorKind, Outcome, Progress};
+pub use job::{BackupJob, Destination, Job, Known, Operation, Secret, Source};
+pub use outcome::{Backup, BackupReport, Error, ErrorKind, Finding, Outcome, Progress};
 pub use wire::{Handler, PieceRanges, Plan, Reply, Request, pieces_of, receive, send, serve};
 
 /// File name of the worker, which is installed next to `sanctumd`.
 pub const PROGRAM: &str = "sanctum-backup";
 
 /// Protocol version. It is the first message, and the worker refuses any other version.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 
 /// A backup stores a LUN as files of this size. The last one can be shorter.
 pub const PIECE_SIZE: u64 = 4 << 20;

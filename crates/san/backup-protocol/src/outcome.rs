@@ -1,6 +1,7 @@
 //! What a worker reports.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -27,16 +28,50 @@ pub enum Outcome {
         /// Number of backups checked.
         backups: u64,
     },
-    /// Every piece was read and matched its checksums.
+    /// All data outside `lost` was read and matched its checksums.
     Restored {
         /// Bytes of data, without unallocated pieces.
         bytes: u64,
+        /// The byte ranges that a salvage zeroed, in order.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        lost: Vec<Range<u64>>,
     },
     /// The backups are deleted.
     Pruned {
         /// Bytes by which the repository shrank.
         freed_bytes: u64,
+        /// Bytes of unused packs in their grace period.
+        pending_bytes: u64,
     },
+    /// The repository is consistent.
+    Repaired {
+        /// The incomplete backups that were deleted.
+        deleted: Vec<Backup>,
+    },
+}
+
+/// A fact about the repository. The service stores it at once, even if the job later fails.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Finding {
+    /// The result of listing the backups.
+    Inventory {
+        /// The repository's ID.
+        repository: String,
+        /// The readable backups, oldest first.
+        present: Vec<Backup>,
+        /// Known backups that are absent or unreadable, and that no Sanctum host deleted.
+        missing: Vec<String>,
+    },
+    /// A Sanctum host deleted these backups.
+    Deleted(Vec<String>),
+    /// The first damage that the job found.
+    Damage(String),
+    /// The ID of a pack with corrupt data.
+    CorruptPack(String),
+    /// The damage may be in any pack.
+    ScanNeeded,
+    /// All packs were read, and the corrupt ones reported.
+    Scanned,
 }
 
 /// A complete backup.

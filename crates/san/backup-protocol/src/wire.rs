@@ -8,7 +8,7 @@ use std::ops::Range;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, ErrorKind, Job, Outcome, PIECE_SIZE, Progress, Secret, VERSION};
+use crate::{Error, ErrorKind, Finding, Job, Outcome, PIECE_SIZE, Progress, Secret, VERSION};
 
 /// Longest message. It holds the plan of a 32 TiB LUN in which every second piece has changed.
 const MAX_MESSAGE: u32 = 256 << 20;
@@ -47,6 +47,8 @@ pub enum Request {
     Progress(Progress),
     /// Has no reply.
     Key(Secret),
+    /// Has no reply.
+    Finding(Finding),
     /// The reply holds a [`Plan`].
     Plan(Option<String>),
     /// Has no reply.
@@ -71,6 +73,9 @@ pub trait Handler {
 
     /// Offers a value for [`Job::key`]. It is as secret as the password; keep it in memory only.
     fn key(&mut self, _key: Secret) {}
+
+    /// Reports a fact about the repository.
+    fn finding(&mut self, _finding: Finding) {}
 
     /// Backup: returns the allocated pieces, and those changed since the parent's checkpoint.
     fn plan(&mut self, _checkpoint: Option<&str>) -> io::Result<Plan> {
@@ -143,6 +148,7 @@ fn answer_requests(
         match receive(socket)? {
             Request::Progress(progress) => handler.progress(progress),
             Request::Key(key) => handler.key(key),
+            Request::Finding(finding) => handler.finding(finding),
             Request::Plan(checkpoint) => reply(socket, &handler.plan(checkpoint.as_deref()))?,
             Request::Release(bytes) => handler.release(bytes),
             Request::Read(bytes) => {

@@ -32,7 +32,7 @@ pub(super) fn parse_url(text: &str) -> Result<Url> {
     Ok(url)
 }
 
-/// The client has no timeout, because a slow transfer is not an error. `Store::check` detects stalls.
+/// The client has no timeout, because a slow transfer is not an error. `Store::attempt` detects stalls.
 pub(super) fn client(url: &Url, ca: Option<&str>) -> Result<Client> {
     _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut builder = Client::builder()
@@ -102,6 +102,11 @@ fn successful(response: Response) -> Result<Response> {
         _ => ErrorKind::Invalid,
     };
     Err(Error::new(kind, format!("HTTP {status} {code}").trim_end()))
+}
+
+/// The status of an error from [`successful`].
+pub(super) fn status_of(error: &Error) -> Option<u16> {
+    error.message.strip_prefix("HTTP ")?.get(..3)?.parse().ok()
 }
 
 pub(super) fn download(request: RequestBuilder, range: Option<Range<u64>>) -> Result<Stream> {

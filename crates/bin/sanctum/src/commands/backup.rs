@@ -6,7 +6,8 @@ mod repository;
 use std::path::PathBuf;
 
 use api::backup::{
-    BackupInfo, BackupTaskReport, NewBackup, PruneBackups, RestoreBackup, VerifyBackups,
+    BackupInfo, BackupTaskReport, NewBackup, PruneBackups, RepairBackups, RestoreBackup,
+    VerifyBackups,
 };
 use api::view::Task;
 use api::{Code, Problem};
@@ -71,11 +72,26 @@ pub(crate) enum Command {
         #[arg(long)]
         test_restore: bool,
     },
-    /// Restore a backup as a new device
+    /// Repair a damaged repository
     ///
-    /// No existing device is changed. The new device is a thin image, and no initiator has access to it.
+    /// Reads all data, recovers what is intact and rebuilds the index. Fails if a backup remains incomplete or missing.
+    #[command(after_help = "Examples:\n  sanctum backup repair --repository nas")]
+    Repair {
+        #[command(flatten)]
+        repository: RepositoryArg,
+        /// Read only the data that is known to be damaged
+        #[arg(long)]
+        quick: bool,
+        /// Forget missing backups, and delete incomplete backups of devices that also have a complete one
+        #[arg(long)]
+        accept_loss: bool,
+    },
+    /// Restore a backup as a new device, or into the existing device
+    ///
+    /// Without --in-place, no existing device is changed. The new device is a thin image, and no initiator has access to it.
     #[command(
         after_help = "Examples:\n  sanctum backup restore data --repository nas\n  \
+        sanctum backup restore data --in-place --repository nas\n  \
         sanctum backup restore 4f2a91c7 data-monday --repository nas"
     )]
     Restore(Restore),
@@ -104,7 +120,7 @@ pub(crate) struct RepositoryArg {
 pub(crate) struct Restore {
     /// A backup ID, or a device name for the newest backup of that device
     backup: String,
-    /// Name of the new device (default: the original name, or NAME-restored if that is in use)
+    /// Name of the new device (default: the original name, or NAME-restored if that is in use), or the device for --in-place
     new: Option<String>,
     #[command(flatten)]
     repository: RepositoryArg,
@@ -123,6 +139,14 @@ pub(crate) struct Restore {
     /// Keep the original serial number and NAA identifier, to replace a lost device
     #[arg(long)]
     keep_identity: bool,
+    /// Restore into the existing device, which keeps its identity, LUNs and schedules; its previous image file is kept
+    #[arg(long, conflicts_with = "pool")]
+    in_place: bool,
+    /// Restore the intact part of a damaged backup, and list the lost ranges, which read as zeros
+    #[arg(long)]
+    salvage: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// Arguments of `backup prune`.
@@ -141,6 +165,9 @@ pub(crate) struct Prune {
     /// List the backups that would be deleted, and change nothing
     #[arg(long, alias = "preview")]
     dry_run: bool,
+    /// Free unused space at once, without the grace period
+    #[arg(long)]
+    free_now: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -166,6 +193,16 @@ impl Command {
                 };
                 client
                     .run_backup(&repository.name(context).await?, &request)
+                    .await?
+            }
+            Self::Repair {
+                repository,
+                quick,
+                accept_loss,
+            } => {
+                let request = RepairBackups { quick, accept_loss };
+                client
+                    .repair_backups(&repository.name(context).await?, &request)
                     .await?
             }
             Self::Verify {
@@ -283,6 +320,11 @@ async fn list(
 
 impl Restore {
     async fn run(self, context: &Context) -> Result<(), Failure> {
+        let what =
+            "This replaces the device's data with the backup. Its previous image file is kept.";
+        if self.in_place && !self.consent.unless_declined(what, "Continue?")? {
+            return nothing_done(context);
+        }
         let request = RestoreBackup {
             backup: self.backup,
             name: self.new,
@@ -290,6 +332,8 @@ impl Restore {
             pool: self.pool,
             encrypt: (self.encrypt || self.no_encrypt).then_some(self.encrypt),
             keep_identity: self.keep_identity,
+            in_place: self.in_place,
+            salvage: self.salvage,
         };
         let repository = self.repository.name(context).await?;
         let mut report = follow(
@@ -302,10 +346,12 @@ impl Restore {
                 .summary
                 .push(format!("definition of its VM: {definition}"));
         }
-        let device = shell::posix(report.device.as_deref().unwrap_or_default());
-        report
-            .summary
-            .push(format!("serve it with `sanctum lun add TARGET {device}`"));
+        if !self.in_place {
+            let device = shell::posix(report.device.as_deref().unwrap_or_default());
+            report
+                .summary
+                .push(format!("serve it with `sanctum lun add TARGET {device}`"));
+        }
         print(context, &report)
     }
 }
@@ -317,6 +363,7 @@ impl Prune {
             backups: self.backups,
             keep: self.keep.retention(),
             device: self.device,
+            free_now: self.free_now,
         };
         let backups = progress::waiting(
             "read the repository",
@@ -345,6 +392,7 @@ impl Prune {
             let backups = backups.into_iter().map(|backup| backup.id).collect();
             request = PruneBackups {
                 backups,
+                free_now: self.free_now,
                 ..PruneBackups::default()
             };
         }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use api::Code;
-use api::backup::{DeviceBackupStatus, RepositoryView};
+use api::backup::{DeviceBackupStatus, RepositorySpace, RepositoryView};
 use api::health::HealthStatus::{Critical, Warning};
-use api::health::{DeviceSpace, HealthCheck};
+use api::health::{DeviceSpace, HealthCheck, HealthStatus};
 use api::schedule::{Schedule, ScheduleJob, ScheduleView};
 use jiff::Timestamp;
 use san_config::snapshot::{
@@ -79,7 +79,10 @@ impl Protection {
         }
         for repository in &self.repositories {
             checks.extend(backup_failed(repository, &self.schedules));
-            checks.extend(verification_failed(repository));
+            checks.extend(backups_missing(repository));
+            checks.extend(verification_failed(repository).or_else(|| damage(repository)));
+            checks.extend(repository_space(repository, previous));
+            checks.extend(self.unavailable(repository));
             checks.extend(repository.devices.iter().filter_map(tracking_mismatch));
         }
         for view in self.schedules.iter().filter(|view| !view.schedule.paused) {
@@ -102,6 +105,24 @@ impl Protection {
         self.repositories
             .iter()
             .find(|view| view.settings.name == *name)
+    }
+
+    /// A repository without an active schedule may be a disk that is connected only for backups.
+    fn unavailable(&self, repository: &RepositoryView) -> Option<HealthCheck> {
+        let (cause, name) = (repository.unavailable.as_ref()?, &repository.settings.name);
+        let mut schedules = self.schedules.iter().map(|view| &view.schedule);
+        let is_used = schedules
+            .any(|schedule| !schedule.paused && schedule.repository.as_ref() == Some(name));
+        (is_used && backup_failed(repository, &[]).is_none()).then(|| {
+            HealthCheck::new(
+                Warning,
+                "backup-unavailable",
+                name,
+                format!("repository {name} is not accessible"),
+            )
+            .cause(cause)
+            .remedy("check that its disk is mounted")
+        })
     }
 
     fn backup(&self, schedule: &Schedule, device: &str) -> Option<&DeviceBackupStatus> {
@@ -220,22 +241,7 @@ fn space(
             .display()
             .to_string(),
     };
-    let before = previous
-        .iter()
-        .find(|check| check.name == NAME && check.subject == place);
-    let thresholds = [
-        (Critical, FREE_PERCENT_MIN),
-        (Warning, FREE_PERCENT_WARNING),
-    ];
-    let (severity, _) = thresholds.into_iter().find(|(severity, percent)| {
-        let was_reached = before.is_some_and(|check| check.severity >= *severity);
-        let margin = if was_reached {
-            limits::SPACE_HYSTERESIS
-        } else {
-            0
-        };
-        space.is_below(percent + u64::from(margin))
-    })?;
+    let severity = space_severity(space, NAME, &place, previous)?;
     let message = format!(
         "only {} of {} is free for snapshots in {place}",
         show(space.free),
@@ -248,6 +254,80 @@ fn space(
     let remedy = "delete snapshots with `sanctum snapshot delete`, or enlarge the file system";
     Some(
         HealthCheck::new(severity, NAME, &place, message)
+            .cause(cause)
+            .remedy(remedy),
+    )
+}
+
+fn space_severity(
+    space: SnapshotSpace,
+    name: &str,
+    subject: &str,
+    previous: &[HealthCheck],
+) -> Option<HealthStatus> {
+    let before = previous
+        .iter()
+        .find(|check| check.name == name && check.subject == subject);
+    let thresholds = [
+        (Critical, FREE_PERCENT_MIN),
+        (Warning, FREE_PERCENT_WARNING),
+    ];
+    thresholds.into_iter().find_map(|(severity, percent)| {
+        let was_reached = before.is_some_and(|check| check.severity >= severity);
+        let margin = if was_reached {
+            limits::SPACE_HYSTERESIS
+        } else {
+            0
+        };
+        space
+            .is_below(percent + u64::from(margin))
+            .then_some(severity)
+    })
+}
+
+fn repository_space(repository: &RepositoryView, previous: &[HealthCheck]) -> Option<HealthCheck> {
+    const NAME: &str = "backup-space";
+    let (RepositorySpace { free, total }, name) = (repository.space?, &repository.settings.name);
+    let severity = space_severity(SnapshotSpace { free, total }, NAME, name, previous)?;
+    let message = format!(
+        "only {} of {} is free for backups in repository {name}",
+        show(free),
+        show(total)
+    );
+    Some(
+        HealthCheck::new(severity, NAME, name, message)
+            .cause(format!(
+                "the file system of {} is nearly full",
+                repository.settings.location
+            ))
+            .remedy(
+                "enlarge the file system, or delete backups with `sanctum backup prune --free-now`",
+            ),
+    )
+}
+
+fn damage(repository: &RepositoryView) -> Option<HealthCheck> {
+    let (cause, name) = (repository.damage.as_ref()?, &repository.settings.name);
+    let message = format!(
+        "repository {name} is damaged; some backups may not be restorable, and none expire"
+    );
+    Some(
+        HealthCheck::new(Critical, "backup-damage", name, message)
+            .cause(cause)
+            .remedy(format!(
+                "back up the devices again, then run `sanctum backup repair --repository {name}`"
+            )),
+    )
+}
+
+fn backups_missing(repository: &RepositoryView) -> Option<HealthCheck> {
+    let (cause, name) = (repository.mismatch.as_ref()?, &repository.settings.name);
+    let message = format!("repository {name} is not as this host left it, so no backups expire");
+    let remedy = format!(
+        "check that the right disk is mounted and complete, and list its backups. If they are gone for good, run `sanctum backup repair --accept-loss --repository {name}`"
+    );
+    Some(
+        HealthCheck::new(Critical, "backup-missing", name, message)
             .cause(cause)
             .remedy(remedy),
     )
@@ -327,9 +407,12 @@ fn verification_failed(repository: &RepositoryView) -> Option<HealthCheck> {
     let name = &repository.settings.name;
     let message =
         format!("repository {name} failed verification; its backups may not be restorable");
-    let remedy = format!(
-        "back up to another repository. After a repair, run `sanctum backup verify --repository {name}`"
-    );
+    let remedy = match repository.damage {
+        Some(_) => format!(
+            "back up the devices again, then run `sanctum backup repair --repository {name}`"
+        ),
+        None => format!("fix the cause, then run `sanctum backup verify --repository {name}`"),
+    };
     Some(
         HealthCheck::new(Critical, "backup-verification", name, message)
             .cause(cause)

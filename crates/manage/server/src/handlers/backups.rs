@@ -1,8 +1,8 @@
 //! `/repositories`
 
 use api::backup::{
-    BackupInfo, NewBackup, NewRepository, PruneBackups, RepositoryAdded, RepositoryView,
-    VerifyBackups,
+    BackupInfo, NewBackup, NewRepository, PruneBackups, RepairBackups, RepositoryAdded,
+    RepositoryView, VerifyBackups,
 };
 use api::operations::table::backups as op;
 use api::view::{Applied, Task};
@@ -10,7 +10,6 @@ use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::middleware::from_fn;
-use backup_jobs::catalog;
 use changes::{By, NewSecrets, errors};
 use san_config::Backing;
 use san_config::snapshot::SnapshotState;
@@ -33,6 +32,7 @@ pub(super) fn routes() -> Routes {
         .on(op::backups(), list)
         .on(op::run_backup(), run)
         .on(op::verify_backups(), verify)
+        .on(op::repair_backups(), repair)
         .on(op::restore_backup(), super::devices::restore::add)
         .on(op::prune_backups(), prune)
         .on(op::preview_prune(), preview)
@@ -69,6 +69,18 @@ async fn add(
         })
     });
     checked.await?;
+    if new.replace
+        && app.backups().is_busy(&new.settings.name)
+        && backup_jobs::repository(&app, &new.settings.name)?.location != new.settings.location
+    {
+        let what = format!(
+            "cannot change the location of repository {}: a job is using it",
+            new.settings.name
+        );
+        return Err(Problem::new(Code::InUse, what)
+            .next("wait for the job, or cancel it")
+            .into());
+    }
     let name = new.settings.name.clone();
     let what = format!(
         "{} backup repository {name}",
@@ -88,6 +100,8 @@ async fn add(
     if created {
         app.backups().forget(&app, &name).await;
     }
+    // A listing records the ID and the backups. If this one fails, the first job does that.
+    _ = app.backups().list(&app, &name).await;
     Ok(Json(RepositoryAdded {
         generation,
         created,
@@ -283,12 +297,7 @@ async fn prune(
         by,
         name,
         (what, "repository-prune-failed"),
-        move |job| {
-            Box::pin(async move {
-                job.prune(&catalog::to_prune(job.list().await?, &request)?)
-                    .await
-            })
-        },
+        move |job| Box::pin(async move { job.prune_as(&request).await }),
     );
     Ok(Json(task?))
 }
@@ -298,6 +307,24 @@ async fn preview(
     Names(name): Names<String>,
     Body(request): Body<PruneBackups>,
 ) -> Answer<Vec<BackupInfo>> {
-    let backups = app.backups().list(&app, &name).await?;
-    Ok(Json(catalog::to_prune(backups, &request)?))
+    Ok(Json(
+        app.backups().preview_prune(&app, &name, &request).await?,
+    ))
+}
+
+async fn repair(
+    State(app): State<App>,
+    Names(name): Names<String>,
+    by: By,
+    Body(request): Body<RepairBackups>,
+) -> Answer<Task> {
+    let what = format!("repair repository {name}");
+    let task = backups::start(
+        app,
+        by,
+        name,
+        (what, "repository-repair-failed"),
+        move |job| Box::pin(async move { job.repair(request).await }),
+    );
+    Ok(Json(task?))
 }

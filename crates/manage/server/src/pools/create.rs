@@ -315,7 +315,7 @@ impl Job {
             path: backing.path().map(ToOwned::to_owned),
             pool: pool.ceph_pool.clone(),
             encrypt: Some(false),
-            keep_identity: false,
+            ..RestoreBackup::default()
         };
         let job = app
             .backups()

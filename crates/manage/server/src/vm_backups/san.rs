@@ -7,7 +7,7 @@ use api::schedule::Retention;
 use api::view::Task;
 use api::{Code, Problem};
 use axum::body::Bytes;
-use backup_jobs::{Job, VmDisk, catalog, sets};
+use backup_jobs::{Job, VmDisk, sets};
 use changes::{By, errors};
 use futures_util::future::BoxFuture;
 use iscsi_target::Signed;
@@ -25,7 +25,7 @@ use super::limits;
 use super::remote::{BackupOrder, ROUTE, Request, TaskRef};
 use crate::app::App;
 use crate::snapshots::{self, Creation, call};
-use crate::{backups, pools, vm_snapshot};
+use crate::{pools, vm_snapshot};
 
 type Work = BoxFuture<'static, Result<(), Problem>>;
 
@@ -373,29 +373,17 @@ impl Access {
     ) -> Result<Task, Problem> {
         let what = format!("delete old backups of VM schedule {schedule}");
         self.start_job(
-            repository.clone(),
+            repository,
             &what,
             "repository-prune-failed",
             move |own, job| {
                 Box::pin(async move {
-                    if snapshots::is_expiry_suspended(&own.app).await {
-                        return Err(Problem::new(
-                            Code::Refused,
-                            "old backups are kept because the SAN's clock jumped",
-                        )
-                        .next(own.app.how_to_resume_expiry()));
-                    }
-                    backups::check_verified(&own.app, &repository)?;
-                    let mut backups = job.list().await?;
-                    backups.retain(|backup| {
+                    let is_own = |backup: &BackupInfo| {
                         own.own_labels(backup).is_some_and(|vm| {
                             vm.schedule.as_ref() == Some(&schedule) && uuids.contains(&vm.uuid)
                         })
-                    });
-                    match catalog::expired(&backups, &keep).as_slice() {
-                        [] => Ok(()),
-                        expired => job.prune(expired).await,
-                    }
+                    };
+                    job.expire(&keep, &is_own).await
                 })
             },
         )

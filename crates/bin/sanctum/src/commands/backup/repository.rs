@@ -29,7 +29,18 @@ pub(crate) enum Command {
         sanctum backup repository create nas --path /mnt/backup/san1 --password-file password.txt\n  \
         sanctum backup repository create vault --rest https://backup.example.com:8000/san1 --user san1\n  \
         sanctum backup repository create cloud --s3 https://s3.example.com/bucket/san1 --access-key KEY")]
-    Create(Box<Create>),
+    Create {
+        #[command(flatten)]
+        settings: Box<Settings>,
+        /// Fail if the location already holds a repository
+        #[arg(long)]
+        new: bool,
+    },
+    /// Connect to an existing repository; fails if the location holds none
+    #[command(
+        after_help = "Examples:\n  sanctum backup repository connect nas --path /mnt/backup/san1 --password-file password.txt"
+    )]
+    Connect(Box<Settings>),
     /// Remove a repository and its password from this host; its backups are kept
     #[command(after_help = "Examples:\n  sanctum backup repository delete nas")]
     Delete {
@@ -40,10 +51,10 @@ pub(crate) enum Command {
     },
 }
 
-/// Arguments of `backup repository create`.
+/// Arguments of `backup repository create` and `connect`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("destination").required(true).args(["path", "rest", "s3"])))]
-pub(crate) struct Create {
+pub(crate) struct Settings {
     /// Repository name: letters, digits, "-", "_" and "."
     name: String,
     /// Directory on the SAN host, such as a mounted disk or NFS share
@@ -93,7 +104,8 @@ fn rate(text: &str) -> Result<u64, String> {
 impl Command {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Self::Create(create) => create.run(context).await,
+            Self::Create { settings, new } => settings.run(context, new.then_some(false)).await,
+            Self::Connect(settings) => settings.run(context, Some(true)).await,
             Self::List => {
                 let views = context.client.repositories().await?;
                 let header = ["name", "location", "last backup", "verified", "problems"];
@@ -137,6 +149,17 @@ fn row(view: &RepositoryView) -> Vec<String> {
     if view.verification.is_some() && verified.is_none() {
         problems.push("verification failed".to_owned());
     }
+    let faults = [
+        (&view.damage, "damaged"),
+        (&view.mismatch, "backups missing"),
+        (&view.unavailable, "not accessible"),
+    ];
+    problems.extend(
+        faults
+            .iter()
+            .filter(|(cause, _)| cause.is_some())
+            .map(|(_, text)| (*text).to_owned()),
+    );
     vec![
         view.settings.name.clone(),
         view.settings.location.clone(),
@@ -148,8 +171,8 @@ fn row(view: &RepositoryView) -> Vec<String> {
     ]
 }
 
-impl Create {
-    async fn run(&self, context: &Context) -> Result<(), Failure> {
+impl Settings {
+    async fn run(&self, context: &Context, existing: Option<bool>) -> Result<(), Failure> {
         let (name, location) = (&self.name, self.location()?);
         let ca = self
             .ca_file
@@ -180,6 +203,7 @@ impl Create {
             password,
             user_secret,
             replace: self.replace,
+            existing,
         };
         let added = progress::waiting(
             &format!("open repository {name}"),
@@ -187,6 +211,10 @@ impl Create {
         )
         .await?;
         let done = match added.created {
+            true if existing.is_none() => format!(
+                "new repository {name} created in {location}\nIt is empty. If you expected backups there, check the location and use \
+                 `sanctum backup repository connect --replace`.\n{SAVE_PASSWORD}"
+            ),
             true => format!("new repository {name} created in {location}\n{SAVE_PASSWORD}"),
             false => format!(
                 "connected to the existing repository in {location} as {name}; see its backups with `sanctum backup list`"

@@ -2,8 +2,8 @@
 
 use super::{Delete, Operation, Post, action, get, govern, operate, operations};
 use crate::backup::{
-    BackupInfo, NewBackup, NewRepository, PruneBackups, RepositoryAdded, RepositoryView,
-    RestoreBackup, VerifyBackups,
+    BackupInfo, NewBackup, NewRepository, PruneBackups, RepairBackups, RepositoryAdded,
+    RepositoryView, RestoreBackup, VerifyBackups,
 };
 use crate::view::{Applied, Task};
 
@@ -20,7 +20,9 @@ operations! {
     run_backup(repository: &str) body(NewBackup) -> Task = operate(Post, "/repositories/{repository}/backups");
     /// Verify a repository
     verify_backups(repository: &str) body(VerifyBackups) -> Task = operate(Post, "/repositories/{repository}/verify");
-    /// Restore a backup as a new device; no initiator has access to it
+    /// Repair a repository
+    repair_backups(repository: &str) body(RepairBackups) -> Task = govern(Post, "/repositories/{repository}/repair");
+    /// Restore a backup as a new device, or into an existing device
     restore_backup(repository: &str) body(RestoreBackup) -> Task = operate(Post, "/repositories/{repository}/restore");
     /// Delete backups and free unused space
     prune_backups(repository: &str) body(PruneBackups) -> Task = govern(Post, "/repositories/{repository}/prune");

@@ -1,4 +1,4 @@
-//! Creates a device from a backup.
+//! Restores a backup as a new device or into an existing device.
 
 use api::Problem;
 use api::backup::RestoreBackup;
@@ -6,12 +6,14 @@ use api::people::UserRole;
 use api::view::Task;
 use axum::Json;
 use axum::extract::State;
-use backup_jobs::Job;
+use backup_jobs::{Job, Restore};
 use changes::{Admin, By};
 use iscsi_target::snapshot::Cloned;
+use san_config::Device;
 
 use super::clone::register;
-use super::{foresee, needs};
+use super::deletion::remove_unused;
+use super::{foresee, free_name, needs};
 use crate::app::App;
 use crate::backups;
 use crate::extract::{Body, Names};
@@ -32,6 +34,15 @@ pub(in crate::handlers) async fn add(
             next,
         )?;
     }
+    if request.in_place {
+        let next = "restore the backup as a new device, or ask an administrator";
+        needs(
+            &by,
+            UserRole::Administrator,
+            "replace the data of a device",
+            next,
+        )?;
+    }
     let what = format!(
         "restore backup {} from repository {repository}",
         request.backup
@@ -49,6 +60,11 @@ pub(in crate::handlers) async fn add(
 
 async fn run(admin: Admin, by: By, job: Job, request: RestoreBackup) -> Result<(), Problem> {
     let restore = job.plan_restore(request).await?;
+    if let Some(old) = restore.replaces.clone() {
+        Box::pin(replace(&admin, by, &job, &restore, old)).await?;
+        job.report_restore(restore);
+        return Ok(());
+    }
     let device = restore.device.clone();
     let device = admin
         .look(move |admin| foresee(admin, &device).map(|()| device))
@@ -69,4 +85,51 @@ async fn run(admin: Admin, by: By, job: Job, request: RestoreBackup) -> Result<(
     .await?;
     job.report_restore(restore);
     Ok(())
+}
+
+async fn replace(
+    admin: &Admin,
+    by: By,
+    job: &Job,
+    restore: &Restore,
+    old: Device,
+) -> Result<(), Problem> {
+    let (mut new, key, mut keys) = (restore.device.clone(), restore.key.clone(), Vec::new());
+    admin.check_replacement(&old, &new, &keys).await?;
+    let image = job
+        .restore(restore)
+        .await?
+        .zip(new.backing.path().map(ToOwned::to_owned));
+    // The precondition was checked before the copy, which can take hours.
+    let (by, name) = (By { expect: None, ..by }, new.name.clone());
+    let what = format!(
+        "restore device {name} from backup {}",
+        restore.backup.short_id()
+    );
+    let replaced = admin.alone_at_last(move |admin| async move {
+        if let Some(key) = key {
+            let secret = free_name(
+                &admin.current()?.document,
+                &format!("disk-key.{name}"),
+                |name| admin.has_secret(name),
+            );
+            new.encryption = Some(secret.clone());
+            keys.push((secret, key));
+        }
+        Ok(
+            match (
+                admin.replace_device_alone(&by, &what, old, new, keys).await,
+                image,
+            ) {
+                (Err(problem), Some((file, path))) => {
+                    (Err(problem), remove_unused(&admin, name, path, file).await)
+                }
+                (changed, _) => (changed, None),
+            },
+        )
+    });
+    match replaced.await? {
+        (Err(problem), Some(deleting)) => Err(deleting.after(problem).await),
+        (changed, _) => changed?.settled().map(drop),
+    }
 }

@@ -1,0 +1,180 @@
+//! Repairs a repository. A repair deletes no pack: a damaged pack only leaves the index, and a later prune frees it.
+
+use std::collections::{HashMap, HashSet};
+
+use backup_protocol::Outcome;
+use rustic_core::Id;
+
+use crate::catalogue::{self, Entry};
+use crate::damage::unless_damaged;
+use crate::deletions::Deletions;
+use crate::index::{Index, IndexFile, stored_packs};
+use crate::layout::{Checker, Reader};
+use crate::pack::{Blob, Pack};
+use crate::repository::{Context, Opened};
+use crate::store::{INDEX, Name, SNAPSHOTS};
+use crate::{Result, limits, maintenance};
+
+/// Indexes every intact blob and no damaged one. Returns the index files that this replaces, and hides them.
+pub(crate) fn rebuild_index(context: &Context, read_all: bool) -> Result<Vec<Id>> {
+    let (backend, index) = (&context.backend, Index::load(context)?);
+    let (corrupt, stored) = (index.scan(context, read_all)?, stored_packs(context)?);
+    let is_good =
+        |pack: &Pack| stored.get(&pack.id) == Some(&pack.size()) && !corrupt.contains(&pack.id);
+    let (kept, replaced): (Vec<_>, Vec<_>) = index
+        .files
+        .iter()
+        .partition(|(_, file)| file.packs().iter().all(is_good) && file.packs_to_delete.is_empty());
+    let mut listed: HashSet<_> = kept
+        .iter()
+        .flat_map(|(_, file)| file.packs())
+        .map(|pack| pack.id)
+        .collect();
+    let (good, mut candidates): (Vec<_>, Vec<_>) = index.packs().partition(|pack| is_good(pack));
+    let mut blobs: HashSet<_> = good
+        .iter()
+        .flat_map(|pack| &pack.blobs)
+        .map(Blob::key)
+        .collect();
+    let mut packs = Vec::from_iter(
+        good.into_iter()
+            .filter(|pack| listed.insert(pack.id))
+            .cloned(),
+    );
+
+    let others = index.other_packs(context, &stored)?;
+    candidates.retain(|pack| stored.contains_key(&pack.id));
+    candidates.extend(&others);
+    context.service.phase(
+        "recovering data",
+        candidates.iter().map(|pack| pack.size()).sum(),
+    );
+    for pack in candidates {
+        if pack.blobs.iter().any(|blob| !blobs.contains(&blob.key())) {
+            let (is_intact, mut found) = pack.inspect(backend)?;
+            found.retain(|(blob, _)| blobs.insert(blob.key()));
+            if is_intact {
+                packs.push(pack.clone());
+            } else if !found.is_empty() {
+                packs.push(Pack::write(backend, found)?);
+            }
+        }
+        context.service.advance(pack.size());
+    }
+    write_index(context, packs, |packs| IndexFile {
+        packs: Some(packs),
+        ..IndexFile::default()
+    })?;
+    record_absent(context, &index, &stored)?;
+    let obsolete = Vec::from_iter(
+        replaced
+            .iter()
+            .map(|(id, _)| id)
+            .chain(&index.corrupt)
+            .copied(),
+    );
+    backend.hidden.lock().extend(&obsolete);
+    Ok(obsolete)
+}
+
+fn record_absent(context: &Context, index: &Index, stored: &HashMap<Id, u64>) -> Result<()> {
+    let files = || index.files.iter().map(|(_, file)| file);
+    let mut recorded: HashSet<_> = files()
+        .flat_map(|file| &file.sanctum_absent)
+        .map(|pack| pack.id)
+        .collect();
+    let all = index
+        .packs()
+        .chain(files().flat_map(|file| &file.packs_to_delete));
+    let absent = all.filter(|pack| !stored.contains_key(&pack.id) && recorded.insert(pack.id));
+    write_index(context, absent.cloned().collect(), |sanctum_absent| {
+        IndexFile {
+            sanctum_absent,
+            ..IndexFile::default()
+        }
+    })
+}
+
+fn write_index(
+    context: &Context,
+    mut packs: Vec<Pack>,
+    file: fn(Vec<Pack>) -> IndexFile,
+) -> Result<()> {
+    while !packs.is_empty() {
+        let mut count = 0;
+        let start = packs.iter().rposition(|pack| {
+            count += pack.blobs.len();
+            count >= limits::INDEX_BLOBS
+        });
+        file(packs.split_off(start.unwrap_or(0))).write(context)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn delete_index_files(context: &Context, files: &[Id]) -> Result<()> {
+    context.lock.confirm()?;
+    files
+        .iter()
+        .try_for_each(|id| context.backend.delete(Name::In(INDEX, *id)))
+}
+
+pub(crate) fn run(
+    context: &Context,
+    repository: Opened,
+    read_data: bool,
+    accept_loss: bool,
+) -> Result<Outcome> {
+    let (backend, listed) = (&context.backend, catalogue::list(context, &repository)?);
+    // An incomplete backup is deleted only for another one whose data was just read.
+    let may_delete = accept_loss && read_data;
+    delete_index_files(context, &rebuild_index(context, read_data)?)?;
+    context.service.phase("checking the backups", 0);
+    let repository = context.checked(repository.to_indexed())?;
+    let (mut checker, mut protected, mut incomplete) =
+        (Checker::new(context)?, HashSet::new(), Vec::new());
+    for entry in &listed.entries {
+        let reader = Reader::new(context, &repository, entry);
+        match unless_damaged(
+            checker
+                .check(&reader)
+                .and_then(|()| reader.check_size_file()),
+        )? {
+            Some(()) => _ = protected.insert(&entry.backup.source.identity),
+            None => incomplete.push(entry),
+        }
+    }
+    let is_replaced =
+        |entry: &Entry| may_delete && protected.contains(&entry.backup.source.identity);
+    let mut lost = Vec::new();
+    if !incomplete.iter().all(|entry| is_replaced(entry)) {
+        lost.extend(
+            incomplete
+                .iter()
+                .map(|entry| format!("{} of {}", entry.id, entry.backup.source.device)),
+        );
+    }
+    let unreadable = listed
+        .corrupt
+        .iter()
+        .filter(|(_, size)| *size > 0 && !accept_loss);
+    lost.extend(unreadable.map(|(id, _)| format!("{id} (unreadable)")));
+    if !lost.is_empty() {
+        let detail = format!(
+            "the intact data was recovered, but these backups remain incomplete: {}",
+            lost.join(", ")
+        );
+        return Err(context.damaged(detail));
+    }
+    let ids = Vec::from_iter(incomplete.iter().map(|entry| *entry.id));
+    Deletions::of(context, &Index::load(context)?).delete(context, &ids)?;
+    for (id, _) in &listed.corrupt {
+        backend.delete(Name::In(SNAPSHOTS, *id))?;
+    }
+    backend.damage.reset();
+    maintenance::verify(context, repository.drop_index(), false)?;
+    let deleted = incomplete
+        .iter()
+        .map(|entry| entry.backup.clone())
+        .collect();
+    Ok(Outcome::Repaired { deleted })
+}

@@ -1,0 +1,127 @@
+//! Plans a restore into an existing device. The device gets a new image file, so its previous data is never overwritten.
+
+use api::backup::{BackupInfo, RestoreBackup};
+use api::{Code, Problem};
+use san_config::{Backing, Device, Provisioning};
+
+use super::{Restore, parse_naa};
+use crate::details::Details;
+use crate::queue::Job;
+
+impl Job {
+    pub(super) async fn plan_in_place(
+        &self,
+        request: RestoreBackup,
+        backup: BackupInfo,
+        details: Details,
+        mut notes: Vec<String>,
+    ) -> Result<Restore, Problem> {
+        let old = self.replaced_device(&request, &backup)?;
+        let name = &old.name;
+        let (serial, naa) = match self.live(name).filter(|live| !live.naa.is_empty()) {
+            Some(live) if live.naa != backup.naa && request.name.is_none() => {
+                let what = format!(
+                    "backup {} is of another device that was also named {name}",
+                    backup.short_id()
+                );
+                return Err(Problem::new(Code::Refused, what).next(format!(
+                    "to use it anyway, run `sanctum backup restore {} {name} --in-place`",
+                    backup.short_id()
+                )));
+            }
+            Some(live) => (live.serial, live.naa),
+            None => (details.serial, backup.naa.clone()),
+        };
+        let path = match request.path {
+            Some(path) => path,
+            None => self.default_path(name, Some(&old), &backup).await?,
+        };
+        let device = Device {
+            backing: Backing::Image {
+                path: path.clone(),
+                size: backup.size,
+                provisioning: Provisioning::Thin,
+                block_size: details.block_size,
+                read_only: matches!(
+                    old.backing,
+                    Backing::Image {
+                        read_only: true,
+                        ..
+                    } | Backing::Block {
+                        read_only: true,
+                        ..
+                    }
+                ),
+            },
+            serial: old
+                .serial
+                .clone()
+                .or_else(|| (!serial.is_empty()).then_some(serial)),
+            naa: Some(old.naa.map_or_else(|| parse_naa(&naa), Ok)?),
+            encryption: None,
+            force_raw: true,
+            ..old.clone()
+        };
+        notes.push(format!("{name} keeps its identity, LUNs and schedules. Its new image is thin, and has no snapshots or reservations"));
+        if let Some(previous) = old.backing.path().filter(|previous| *previous != path) {
+            notes.push(format!(
+                "{} and its snapshots were not changed, and are no longer used",
+                previous.display()
+            ));
+        }
+        let encrypt = request
+            .encrypt
+            .unwrap_or_else(|| details.encrypted || old.encryption.is_some());
+        Ok(Restore {
+            backup,
+            device,
+            key: encrypt.then(changes::new_key).transpose()?,
+            replaces: Some(old),
+            salvage: request.salvage,
+            path,
+            notes,
+            vm_definition: details.snapshot.vm_definition,
+        })
+    }
+
+    fn replaced_device(
+        &self,
+        request: &RestoreBackup,
+        backup: &BackupInfo,
+    ) -> Result<Device, Problem> {
+        let (current, name) = (
+            self.admin.current()?,
+            request.name.as_ref().unwrap_or(&backup.device),
+        );
+        let device = current.document.iscsi.device(name).ok_or_else(|| {
+            Problem::new(Code::NotFound, format!("device {name} does not exist"))
+                .next("use --keep-identity instead of --in-place to create it again")
+        })?;
+        let is_offline = self.live(name).is_none_or(|live| live.naa.is_empty());
+        let as_new = "omit --in-place to restore the backup as a new device";
+        let (why, next) = match device.backing {
+            _ if current.document.iscsi.pool_of(name).is_some() => (
+                "it belongs to a pool",
+                "use `sanctum vm restore` on the cluster",
+            ),
+            _ if request.pool.is_some() => {
+                ("the restored data must go to an image file", "omit --pool")
+            }
+            _ if is_offline && *name != backup.device && device.naa.is_none() => (
+                "it is offline, and the backup has another device's identity",
+                as_new,
+            ),
+            Backing::Block { .. } if request.path.is_none() => (
+                "it is a block device",
+                "give --path to replace it with an image file",
+            ),
+            Backing::Image { .. } | Backing::Block { .. } => return Ok(device.clone()),
+            _ => ("it is neither an image file nor a block device", as_new),
+        };
+        Err(Problem::new(
+            Code::Refused,
+            format!("device {name} cannot be restored in place: {why}"),
+        )
+        .next(next))
+    }
+}

@@ -1,0 +1,204 @@
+"""Missing and damaged repository files are reported, stop expiry, and can be repaired."""
+
+import os
+import shutil
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from backup.jobs import Repository, expect_check
+from backup.worker import flip_bit
+from harness import wait
+from harness.model import MIB
+from snapshots.clock import Clock
+from snapshots.site import mount
+
+
+def nightly(site, keep):
+    site.run("schedule", "create", "nightly", "disk", "--repository", "nas", "--every", "year", "--keep-last", keep)
+
+
+def filled(site, size=MIB):
+    disk = site.disk(size=size)
+    disk.write(0, os.urandom(size))
+    return disk, Repository(site)
+
+
+def test_missing_backups_stop_prune_and_fail_verification_until_confirmed(site, new_site):
+    disk, repository = filled(site)
+    lost = repository.back_up("disk")
+    site.restart(crash=True)
+    away = (repository.path / "snapshots").rename(site.directory / "away")
+    for words in (["prune"], ["prune", "--dry-run"], ["prune", "--free-now"], ["verify"], ["repair"]):
+        assert f"missing: {lost[:8]}" in repository.refused(*words)
+    assert "data but no backups" in Repository(new_site("ext4")).refused("prune")
+    expect_check(site, "backup-missing")
+    away.rename(repository.path / "snapshots")
+    assert repository.restored("disk") == disk.read()
+    repository.run("verify")
+
+    (repository.path / "snapshots" / lost).unlink()
+    nightly(site, 1)
+    for _ in range(2):
+        assert "old backups are kept" in site.refused("schedule", "run", "nightly").text
+    repository.run("repair", "--accept-loss", "--quick")
+    assert len(repository.ids()) == 2
+    site.run("schedule", "run", "nightly")
+    assert len(repository.ids()) == 1
+
+
+def test_verification_fails_when_every_backup_is_gone_from_a_moved_repository(site):
+    _, repository = filled(site)
+    lost = repository.back_up("disk")
+    copy = shutil.copytree(repository.path, site.directory / "copy", ignore=shutil.ignore_patterns(lost))
+    assert lost[:8] in Repository(site, "--replace", path=copy).refused("verify", "--test-restore")
+
+
+def test_a_deletion_by_another_host_is_no_loss(site, new_site):
+    _, repository = filled(site)
+    other = Repository(new_site("ext4"))
+    *old, newest = (repository.back_up("disk") for _ in range(3))
+    for backup in old:
+        other.run("prune", backup)
+    repository.run("verify")
+    assert repository.ids() == [newest]
+
+
+def test_long_another_repository_at_the_location_is_noticed(site):
+    _, repository = filled(site)
+    other = Repository(site, name="other", new=True)
+    shutil.rmtree(repository.path)
+    other.path.rename(repository.path)
+    assert "another repository" in repository.run("run", "disk")["summary"][-1]
+    assert "another repository" in repository.refused("prune")
+    repository.run("repair", "--accept-loss")
+    repository.run("prune")
+
+
+def test_damage_that_a_restore_finds_stops_expiry_and_is_replaced(site):
+    disk, repository = site.disk(size=2 * MIB), Repository(site)
+    nightly(site, 2)
+    for offset in (0, MIB):
+        disk.write(offset, os.urandom(MIB))
+        site.run("schedule", "run", "nightly")
+    # The restore stops at the first of the two packs.
+    for pack in repository.packs()[-2:]:
+        flip_bit(pack)
+    assert "damaged" in repository.refused("restore", "disk")
+    site.restart(crash=True)
+    assert "old backups are kept" in site.refused("schedule", "run", "nightly").text
+    expect_check(site, "backup-damage")
+    assert repository.restored("disk") == disk.read()
+    assert "damaged" in repository.refused("prune", "--keep-last", 1)
+    repository.run("repair")
+    assert len(repository.ids()) == 3
+    site.run("schedule", "run", "nightly")
+    assert len(repository.ids()) == 2
+
+
+@pytest.mark.parametrize("finder", ["prune", "full backup"])
+def test_unnoticed_damage_is_found_before_it_is_relied_on(site, finder):
+    disk, repository = site.disk(size=MIB), Repository(site)
+    good = repository.back_up("disk")
+    disk.write(0, os.urandom(MIB))
+    repository.back_up("disk")
+    flip_bit(repository.packs()[-1])
+    if finder == "prune":
+        assert "damaged" in repository.refused("prune", "--keep-last", 1)
+        assert good in repository.ids()
+    else:
+        assert repository.restored(repository.back_up("disk", "--full")) == disk.read()
+    assert repository.status()["damage"]
+
+
+def test_salvage_restores_the_rest_and_repair_keeps_the_last_backup(site):
+    disk, repository = filled(site, 3 * MIB)
+    damaged, expected = repository.back_up("disk"), bytearray(disk.read())
+    flip_bit(repository.packs()[-1])
+    assert "--salvage" in repository.refused("restore", "disk")
+    assert damaged[:8] in repository.refused("repair", "--accept-loss")
+    report = repository.run("restore", "disk", "--salvage")
+    [lost] = report["lost"]
+    assert lost["length"] == MIB
+    expected[lost["offset"] : lost["offset"] + MIB] = bytes(MIB)
+    assert site.serve(report["device"]).read() == expected
+    # These packs also hold the manifest.
+    for pack in repository.packs()[-2:]:
+        pack.unlink()
+    assert repository.run("restore", "disk", "empty", "--salvage")["lost"] == [{"offset": 0, "length": disk.size}]
+    good = repository.back_up("disk")
+    assert damaged[:8] in repository.refused("repair")
+    repository.run("repair", "--accept-loss")
+    assert repository.ids() == [good]
+    assert "damage" not in repository.status()
+
+
+@pytest.mark.parametrize("folder", ["snapshots", "index"])
+def test_an_empty_file_does_not_block_the_repository(site, folder):
+    disk, repository = filled(site)
+    repository.back_up("disk")
+    [file] = (repository.path / folder).iterdir()
+    second = repository.back_up("disk")
+    file.write_bytes(b"")
+    assert repository.restored(second) == disk.read()
+    assert file.name in repository.status()["damage"]
+    repository.refused("prune")
+    assert repository.restored(repository.back_up("disk")) == disk.read()
+    repository.run("repair", *(["--accept-loss"] if folder == "snapshots" else []))
+    repository.restic("check", "--read-data")
+
+
+def test_stored_results_are_compared_with_the_repository(site):
+    site.run("device", "create", "image", "data", "--size", "1M", "--naa", "6" + "1" * 31)
+    repository, file = Repository(site), site.server.data_dir / "backup-results.json"
+    for fixture, reason in [("1", "missing: all of device data"), ("1-integrity", "missing: 11111111")]:
+        stored = Path(__file__).with_name(f"backup-results-{fixture}.json").read_text()
+        file.write_text(stored.replace("/srv/backup", str(repository.path)))
+        site.restart()
+        assert reason in repository.refused("prune")
+    assert repository.status()["damage"] == "a pack is corrupt"
+    file.write_text("")
+    site.restart()
+    assert "was unreadable" in repository.refused("prune")
+
+
+def test_connecting_never_creates_a_repository(site):
+    _, repository = filled(site)
+    repository.back_up("disk")
+    options = ["nas", "--replace", "--password-file", repository.password_file, "--path"]
+    moved = repository.path.rename(site.directory / "moved")
+    repository.path.mkdir()
+    for command in ("create", "connect"):
+        assert "no repository" in site.refused("backup", "repository", command, *options, repository.path).text
+    site.refused("backup", "repository", "connect", *options, repository.path / "typo")
+    assert not list(repository.path.iterdir())
+    assert "already holds" in site.refused("backup", "repository", "create", "--new", *options, moved).text
+    assert not site.run("backup", "repository", "connect", *options, moved)["created"]
+
+
+def test_a_nearly_full_or_unmounted_backup_disk_fails_health(site):
+    place = mount(site.context, "ext4", 24 * MIB)
+    (place / "filler").write_bytes(bytes(shutil.disk_usage(place).free - 2 * MIB))
+    site.disk()
+    repository = Repository(site, path=place / "nas")
+    expect_check(site, "backup-space")
+    shutil.rmtree(repository.path)
+    nightly(site, 1)
+    expect_check(site, "backup-unavailable")
+
+
+def test_a_failed_run_is_retried_and_a_clock_jump_stops_a_manual_policy(site):
+    clock = Clock(site, "2030-06-01T12:00:00")
+    _, repository = filled(site)
+    nightly(site, 1)
+    away = repository.path.rename(site.directory / "away")
+    site.refused("schedule", "run", "nightly")
+    away.rename(repository.path)
+    [view] = site.run("schedule", "list")
+    assert datetime.fromisoformat(view["next_run"]) < datetime.fromisoformat("2030-06-01T12:10:00Z")
+    clock.restart_at("2030-06-01T12:10:00")
+    wait.until("the retry", lambda: "last_success" in site.run("schedule", "list")[0], 60, 0.1)
+    assert site.run("schedule", "list")[0]["next_run"].startswith("2031")
+    clock.jump_to("2030-09-01T12:00:00")
+    assert "clock jumped" in repository.refused("prune", "--keep-last", 1)
