@@ -172,6 +172,14 @@ def test_long_backup_restore_and_prune(context):
         window.act("mail", "Restore", "backups")
         submit(window, "Restore", "Completed: restore backup")
         assert image_of(there, "mail-restored").read_bytes() == DATA
+        original = image_of(there, "mail")
+        window.act("mail", "Restore", "backups")
+        window.press("Replace the existing device")
+        window.press("Salvage a damaged backup")
+        submit(window, "Restore", "into device mail")
+        assert image_of(there, "mail") != original
+        window.act("vault", "Repair")
+        submit(window, "Repair", "Completed: repair repository vault")
         window.act("vault", "Verify")
         window.press("Test restore")
         submit(window, "Verify", "Completed: verify repository vault")

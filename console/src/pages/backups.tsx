@@ -14,15 +14,15 @@ import type { Task } from "../parts/task";
 import { Tasks } from "../parts/tasks";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
-import { moment } from "../parts/words";
-import { Prune, Run, Verify } from "./backups/jobs";
+import { bytes, moment } from "../parts/words";
+import { Prune, Repair, Run, Verify } from "./backups/jobs";
 import { BackupList } from "./backups/list";
 import { RepositoryForm } from "./backups/repository";
 import { Schedules, useScheduleTasks } from "./schedules/list";
 
 type Repository = Schemas["RepositoryView"];
 
-const JOBS = /^(back up|verify repository|restore backup|prune repository) /;
+const JOBS = /^(back up|verify repository|restore backup|prune repository|repair repository) /;
 
 const Fault = ({ label, lines }: { label: string; lines: string[] }) => (
   <div>
@@ -46,8 +46,10 @@ function lastBackup({ devices }: Repository) {
   return times.length ? moment(Math.max(...times)) : "None from this host";
 }
 
-function lastVerification({ verification }: Repository) {
+function lastVerification({ verification, damage, mismatch }: Repository) {
+  if (mismatch) return <Fault label="Backups missing" lines={[mismatch]} />;
   if (verification?.error) return <Fault label="Failed" lines={[verification.error]} />;
+  if (damage) return <Fault label="Damaged" lines={[damage]} />;
   return verification ? moment(verification.time) : "Never";
 }
 
@@ -60,6 +62,11 @@ const COLUMNS: Column<Repository>[] = [
   { title: "Location", cell: ({ settings }) => <span className="exact">{settings.location}</span> },
   { title: "Last backup", cell: lastBackup },
   { title: "Last verified", cell: lastVerification },
+  {
+    title: "Free space",
+    cell: ({ space, unavailable }) =>
+      unavailable ? <Fault label="Not accessible" lines={[unavailable]} /> : space && bytes(space.free),
+  },
 ];
 
 const removal = (repository: string): Question => ({
@@ -90,6 +97,7 @@ export default function Backups() {
     return [
       verify,
       { title: "Prune", onClick: () => setDialog(<Prune {...props} />) },
+      { title: "Repair", onClick: () => setDialog(<Repair {...props} />) },
       { title: "Edit", onClick: () => setDialog(<RepositoryForm settings={settings} onClose={onClose} />) },
       {
         title: "Remove",

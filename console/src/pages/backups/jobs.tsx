@@ -22,11 +22,11 @@ interface Props {
 /** The ID as restic shows it. */
 export const shortId = (backup: Backup) => backup.id.slice(0, 8);
 
-export const deleteBackups = (repository: string, backups: Backup[]) =>
+export const deleteBackups = (repository: string, backups: Backup[], freeNow = false) =>
   answerOf(
     client.POST("/api/v1/repositories/{repository}/prune", {
       params: { path: { repository } },
-      body: { backups: backups.map(({ id }) => id) },
+      body: { backups: backups.map(({ id }) => id), free_now: freeNow },
     }),
   ).then(watch);
 
@@ -90,19 +90,49 @@ export function Verify({ repository, onClose }: Props) {
   );
 }
 
+export function Repair({ repository, onClose }: Props) {
+  const [full, setFull] = useState(true);
+  const [accept, setAccept] = useState(false);
+  const request = { params: { path: { repository } }, body: { quick: !full, accept_loss: accept } };
+  return (
+    <FormDialog
+      title={`Repair repository ${repository}`}
+      about="Recovers the intact data and rebuilds the index. Run a backup first: it stores damaged data again."
+      save="Repair"
+      onSave={() => answerOf(client.POST("/api/v1/repositories/{repository}/repair", request)).then(watch)}
+      onClose={onClose}
+    >
+      <CheckField label="Read all data" help="Required to clear reported damage." value={full} onChange={setFull} />
+      <CheckField
+        label="Accept the loss of backups"
+        help="Forgets missing backups, and permanently deletes incomplete backups of devices that also have a complete one."
+        value={accept}
+        onChange={setAccept}
+      />
+    </FormDialog>
+  );
+}
+
 export function Restore({ repository, backup, onClose }: Props & { backup: Backup }) {
   const administrator = useMay("administrator");
   const [name, setName] = useState(`${backup.device}-restored`);
   const [path, setPath] = useState("");
   const [identity, setIdentity] = useState(false);
-  const body = { backup: backup.id, name: name.trim(), path: path.trim() || undefined, keep_identity: identity };
+  const [inPlace, setInPlace] = useState(false);
+  const [salvage, setSalvage] = useState(false);
+  const target = inPlace ? { in_place: true } : { name: name.trim(), keep_identity: identity };
+  const body = { backup: backup.id, path: path.trim() || undefined, salvage, ...target };
   const params = { path: { repository } };
   return (
     <FormDialog
       title={`Restore backup ${shortId(backup)}`}
-      about={`Creates a new device with the data of ${backup.device} from ${moment(backup.created)}. To give initiators access, add it to a target as a LUN.`}
+      about={
+        inPlace
+          ? `Replaces the data of ${backup.device} with its data from ${moment(backup.created)}. Log out its initiators first.`
+          : `Creates a new device with the data of ${backup.device} from ${moment(backup.created)}. To give initiators access, add it to a target as a LUN.`
+      }
       save="Restore"
-      wrong={!body.name}
+      wrong={!inPlace && !name.trim()}
       onSave={() =>
         once((headers) => client.POST("/api/v1/repositories/{repository}/restore", { params, body, headers })).then(
           watch,
@@ -110,7 +140,15 @@ export function Restore({ repository, backup, onClose }: Props & { backup: Backu
       }
       onClose={onClose}
     >
-      <TextField label="New device name" value={name} onChange={setName} required />
+      {administrator && (
+        <CheckField
+          label="Replace the existing device"
+          help="The device keeps its identity, LUNs and schedules. Its previous image file is kept."
+          value={inPlace}
+          onChange={setInPlace}
+        />
+      )}
+      {!inPlace && <TextField label="New device name" value={name} onChange={setName} required />}
       {administrator && (
         <TextField
           label="Image file"
@@ -120,12 +158,20 @@ export function Restore({ repository, backup, onClose }: Props & { backup: Backu
         />
       )}
       <CheckField
-        label="Keep the serial number and NAA identifier"
-        help="Possible only if the original device no longer exists."
-        value={identity}
-        onChange={setIdentity}
+        label="Salvage a damaged backup"
+        help="Lost ranges read as zeros. The result lists them."
+        value={salvage}
+        onChange={setSalvage}
       />
-      <DuplicateWarning device={backup.device} />
+      {!inPlace && (
+        <CheckField
+          label="Keep the serial number and NAA identifier"
+          help="Possible only if the original device no longer exists."
+          value={identity}
+          onChange={setIdentity}
+        />
+      )}
+      {!inPlace && <DuplicateWarning device={backup.device} />}
     </FormDialog>
   );
 }
@@ -133,10 +179,11 @@ export function Restore({ repository, backup, onClose }: Props & { backup: Backu
 /** Previews a retention policy, and then deletes exactly the backups that the preview returned. */
 export function Prune({ repository, onClose }: Props) {
   const [keep, setKeep] = useState<Retention>({});
+  const [freeNow, setFreeNow] = useState(false);
   const [preview, setPreview] = useState<{ keep: Retention; backups: Backup[] }>();
   const expiring = preview?.keep === keep ? preview.backups : undefined;
   const submit = async () => {
-    if (expiring) return deleteBackups(repository, expiring);
+    if (expiring) return deleteBackups(repository, expiring, freeNow);
     const request = { params: { path: { repository } }, body: { keep } };
     setPreview({
       keep,
@@ -154,6 +201,12 @@ export function Prune({ repository, onClose }: Props) {
       onClose={onClose}
     >
       <RetentionFields keep={keep} onChange={setKeep} />
+      <CheckField
+        label="Skip the grace period"
+        help="Otherwise, unused data is kept until a prune at least 20 hours later."
+        value={freeNow}
+        onChange={setFreeNow}
+      />
       {expiring && <Deletions expiring={expiring.map((backup) => ({ ...backup, name: shortId(backup) }))} />}
     </FormDialog>
   );

@@ -66,7 +66,8 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
   const [form, setForm] = useState(formOf(settings));
   const [savedPassword, setSavedPassword] = useState<string>();
   const bind: Bind = (field) => ({ value: form[field], onChange: (value) => setForm({ ...form, [field]: value }) });
-  const body = requestOf(form, Boolean(settings));
+  const [existing, setExisting] = useState(Boolean(settings));
+  const body = { ...requestOf(form, Boolean(settings)), existing };
   const { name } = body.settings;
   const matches = body.password !== "" && form.password === form.repeated;
   const isSaved = savedPassword === form.password;
@@ -79,7 +80,7 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
   return (
     <FormDialog
       title={settings ? `Edit repository ${name}` : "Add repository"}
-      about="Creates an encrypted restic repository. If the destination already holds one, enter its password."
+      about="Creates an encrypted restic repository, or connects to one that already has backups."
       save={settings ? "Save" : "Add repository"}
       wrong={!name || !form.address || !matches || !isSaved || [form.deviceRate, form.transferRate].some(wrongRate)}
       onSave={submit}
@@ -94,6 +95,7 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
         />
       </Grid>
       <TextField label={TYPES[form.prefix].label} help={TYPES[form.prefix].help} {...bind("address")} required />
+      <CheckField label="Connect to an existing repository" value={existing} onChange={setExisting} />
       {form.prefix && <ServerFields isS3={form.prefix === "s3:"} bind={bind} />}
       <Grid hasGutter md={6}>
         <TextField label="Device rate limit" {...rate("deviceRate")} help="For example, 100 MiB/s." />
