@@ -15,16 +15,17 @@ mod index;
 mod layout;
 mod limits;
 mod lock;
-mod maintenance;
 mod pace;
 mod pack;
 mod plan;
 mod privileges;
+mod prune;
 mod repair;
 mod repository;
 mod restore;
 mod service;
 mod store;
+mod verify;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -156,14 +157,14 @@ fn run(context: &Context, job: &Job) -> Result<Outcome> {
         }
         Operation::Verify { read_data } => {
             lock(Access::Read)?;
-            maintenance::verify(context, repository, *read_data)
+            verify::run(context, repository, *read_data)
         }
         Operation::Prune {
             forget,
             grace_hours,
         } => {
             lock(Access::Exclusive)?;
-            maintenance::prune(context, repository, forget, *grace_hours)
+            prune::run(context, repository, forget, *grace_hours)
         }
         Operation::Repair {
             read_data,

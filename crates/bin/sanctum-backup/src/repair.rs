@@ -13,7 +13,7 @@ use crate::layout::{Checker, Reader};
 use crate::pack::{Blob, Pack};
 use crate::repository::{Context, Opened};
 use crate::store::{INDEX, Name, SNAPSHOTS};
-use crate::{Result, limits, maintenance};
+use crate::{Result, limits, verify};
 
 /// Indexes every intact blob and no damaged one. Returns the index files that this replaces, and hides them.
 pub(crate) fn rebuild_index(context: &Context, read_all: bool) -> Result<Vec<Id>> {
@@ -171,7 +171,7 @@ pub(crate) fn run(
         backend.delete(Name::In(SNAPSHOTS, *id))?;
     }
     backend.damage.reset();
-    maintenance::verify(context, repository.drop_index(), false)?;
+    verify::run(context, repository.drop_index(), false)?;
     let deleted = incomplete
         .iter()
         .map(|entry| entry.backup.clone())

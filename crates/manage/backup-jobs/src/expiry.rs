@@ -10,7 +10,6 @@ use changes::Admin;
 use san_config::schedule::Retention;
 use user_text::size;
 
-use crate::maintenance::count;
 use crate::queue::{Job, Jobs};
 use crate::results::Results;
 use crate::worker::unexpected;
@@ -232,4 +231,8 @@ impl Job {
             self.task.report(|report| report.summary.extend(warnings));
         }
     }
+}
+
+pub(crate) fn count(backups: u64) -> String {
+    format!("{backups} backup{}", if backups == 1 { "" } else { "s" })
 }

@@ -6,7 +6,7 @@ use backup_protocol::{Operation, Outcome};
 use jiff::Timestamp;
 
 use crate::catalog;
-use crate::expiry::check_match;
+use crate::expiry::{check_match, count};
 use crate::queue::Job;
 use crate::worker::unexpected;
 
@@ -128,8 +128,4 @@ impl Job {
         self.record_verification(quick, None).await;
         Ok(())
     }
-}
-
-pub(crate) fn count(backups: u64) -> String {
-    format!("{backups} backup{}", if backups == 1 { "" } else { "s" })
 }
