@@ -215,7 +215,9 @@ fn mishaps(root: &Path) -> Vec<Figure> {
             run.command.envs([seeds]);
             suite(root, run, 12 * 3600)
         }),
-        measured("evicted, replaced and restored nodes", || unit(root, "test(guests_of_evicted)", "replacements: ", seeds)),
+        measured("evicted, replaced and restored nodes", || {
+            unit(root, "test(guests_of_evicted)", "replacements: ", seeds)
+        }),
     ]
 }
 
@@ -227,8 +229,12 @@ fn slow_work(root: &Path) -> Vec<Figure> {
         suite(root, run, 3600)
     };
     vec![
-        measured("a slow migration, disk move and import", || slowly(["vms", "-k", "test_slow_work"])),
-        measured("a slow backup and restore", || slowly(["backup", "-k", "test_slow_jobs"])),
+        measured("a slow migration, disk move and import", || {
+            slowly(["vms", "-k", "test_slow_work"])
+        }),
+        measured("a slow backup and restore", || {
+            slowly(["backup", "-k", "test_slow_jobs"])
+        }),
     ]
 }
 

@@ -145,6 +145,10 @@ pub(crate) fn event_log(fault: String) -> HealthCheck {
 pub(crate) fn node_inactive(host: &str, error: &cluster_ops::Error) -> HealthCheck {
     let message = format!("{host} cannot take part in a cluster");
     HealthCheck::new(Critical, "node-inactive", host, message)
-        .cause(error.to_string())
+        .cause(
+            error
+                .detail()
+                .map_or_else(|| error.to_string(), str::to_owned),
+        )
         .remedy(error.next_step())
 }

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::claims::Operation;
 use super::error::{ErrorKind, Result, refuse};
+use super::usage::{check_growth, rollback_growth};
 use super::{NewSnapshot, Progress, on_thread};
 use crate::apply::to_the_end;
 use crate::limits::SNAPSHOT_WAIT_MAX;
@@ -101,6 +102,7 @@ impl Service {
                             .await?
                     }
                 };
+                service.check_room(&device, &name).await?;
                 if recreates {
                     service
                         .recreate_image(&unit, &name, Arc::clone(&progress))
@@ -113,6 +115,24 @@ impl Service {
             };
             let restored = restored.await;
             service.end_rollback(&unit, medium, restored).await
+        })
+        .await
+    }
+
+    async fn check_room(&self, device: &str, name: &str) -> Result<()> {
+        let image = self
+            .config()
+            .device(device)
+            .and_then(|device| device.backing.path())
+            .map(ToOwned::to_owned);
+        let Some(image) = image else {
+            return Ok(());
+        };
+        let (snapshot, object) = (self.snapshot(device, name)?, format!("device {device}"));
+        on_thread(move || {
+            rollback_growth(&image, &snapshot).map_or(Ok(()), |(growth, space)| {
+                check_growth(&object, growth, space)
+            })
         })
         .await
     }
