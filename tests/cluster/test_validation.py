@@ -107,7 +107,9 @@ def test_an_array_that_cannot_fence_is_refused(context: Context) -> None:
         place.san.run(["truncate", "--size=8M", "/srv/lun"])
 
         def configure(words: str) -> bool:
-            return place.san.run([*tgt, "tgtadm", "--lld=iscsi", "--tid=1", *words.split()], check=False).returncode == 0
+            return (
+                place.san.run([*tgt, "tgtadm", "--lld=iscsi", "--tid=1", *words.split()], check=False).returncode == 0
+            )
 
         wait.until("tgtd starts", lambda: configure(f"--op new --mode target -T {target}"), 30)
         assert configure("--op new --mode logicalunit --lun 1 -b /srv/lun")

@@ -61,7 +61,9 @@ def begin(place, size):
         "disk move": (one, "disk move files files-disk0 --pool=other --bandwidth=1MiB"),
         "import": (three, "import new /srv/new.raw --memory=32M --pool=main"),
     }
-    return {name: node.start([str(node.programs / "sanctum"), "vm", *line.split()]) for name, (node, line) in lines.items()}
+    return {
+        name: node.start([str(node.programs / "sanctum"), "vm", *line.split()]) for name, (node, line) in lines.items()
+    }
 
 
 @pytest.mark.timeout(2 * SECONDS + 500)
@@ -83,7 +85,9 @@ def test_long_slow_work_finishes(context, record_property):
         record_property("note", f"seconds: {took}")
         assert min(took.values()) >= SECONDS, took
         assert role(place.nodes[0], "large")["node"] == place.nodes[1].label
-        assert has_blocks(disk_file(place, "files-disk0", "other"), size) and has_blocks(disk_file(place, "new-disk0"), size)
+        assert has_blocks(disk_file(place, "files-disk0", "other"), size) and has_blocks(
+            disk_file(place, "new-disk0"), size
+        )
 
 
 @pytest.mark.timeout(600)

@@ -122,7 +122,12 @@ function Overview({ cluster }: { cluster: Cluster }) {
 }
 
 function Change({ cluster, onClose }: { cluster: Cluster; onClose: () => void }) {
-  const settable = ({ name, addresses, sensitivity, freeze_timeout }: Cluster) => ({ name, addresses, sensitivity, freeze_timeout });
+  const settable = ({ name, addresses, sensitivity, freeze_timeout }: Cluster) => ({
+    name,
+    addresses,
+    sensitivity,
+    freeze_timeout,
+  });
   const [values, setValues] = useState(settable(cluster));
   const [addresses, setAddresses] = useState(cluster.addresses.join(" "));
   const wanted = addresses.split(/[\s,]+/).filter(Boolean);

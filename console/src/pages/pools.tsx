@@ -122,7 +122,11 @@ const Disks = ({ pools }: { pools: Pool[] }) => (
 
 function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
   const known = api.useQuery("get", "/api/v1/repositories").data?.map(({ settings }) => settings.name) ?? [];
-  const before = { quota: optionalBytes(pool?.quota, ""), repositories: pool?.repositories ?? [], others: pool?.other_clusters ?? false };
+  const before = {
+    quota: optionalBytes(pool?.quota, ""),
+    repositories: pool?.repositories ?? [],
+    others: pool?.other_clusters ?? false,
+  };
   const { values, bind } = useForm({ name: "", kind: "path", location: "", ...before });
   const { name, kind, location, repositories } = values;
   const quota = diskSize(values.quota);
@@ -172,7 +176,9 @@ function PoolForm({ pool, onClose }: { pool?: Pool; onClose: () => void }) {
       {known.length > 0 && (
         <ChecksField label="Backup repositories that the cluster may use" {...bind("repositories")} names={known} />
       )}
-      {pool && repositories.length > 0 && <CheckField label="Allow restoring the VM backups of other clusters" {...bind("others")} />}
+      {pool && repositories.length > 0 && (
+        <CheckField label="Allow restoring the VM backups of other clusters" {...bind("others")} />
+      )}
     </FormDialog>
   );
 }

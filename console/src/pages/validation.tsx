@@ -176,8 +176,24 @@ export function Validate({ tokens }: { tokens?: string[] }) {
           placeholder="10.0.0.10"
           help="Optional: a portal whose LUNs are tested for use as cluster disks."
         />
-        {portal && <TextField label="CHAP user" value={user} onChange={setUser} help="Only if the storage requires CHAP." autoComplete="off" />}
-        {portal && user && <TextField label="CHAP secret" type="password" value={secret} onChange={setSecret} autoComplete="new-password" />}
+        {portal && (
+          <TextField
+            label="CHAP user"
+            value={user}
+            onChange={setUser}
+            help="Only if the storage requires CHAP."
+            autoComplete="off"
+          />
+        )}
+        {portal && user && (
+          <TextField
+            label="CHAP secret"
+            type="password"
+            value={secret}
+            onChange={setSecret}
+            autoComplete="new-password"
+          />
+        )}
         {portal && (
           <CheckField
             label="Allow reservation and write tests"

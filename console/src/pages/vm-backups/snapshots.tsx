@@ -27,7 +27,11 @@ export function VmSnapshots({ role }: { role: string }) {
       notes={<VmNotes role={role} />}
       list={api.useQuery("get", "/api/v1/cluster/machines/{role}/snapshots", { params })}
       take={(name) => client.POST("/api/v1/cluster/machines/{role}/snapshots", { params, body: { name } })}
-      rollBack={(name, query) => client.POST("/api/v1/cluster/machines/{role}/snapshots/{snapshot}/rollback", { params: { ...at(name).params, query } })}
+      rollBack={(name, query) =>
+        client.POST("/api/v1/cluster/machines/{role}/snapshots/{snapshot}/rollback", {
+          params: { ...at(name).params, query },
+        })
+      }
       remove={(name) => client.DELETE("/api/v1/cluster/machines/{role}/snapshots/{snapshot}", at(name))}
     />
   );
@@ -64,7 +68,11 @@ export function DiskSnapshots({ disk }: { disk: string }) {
       notes={<p>The snapshot is crash-consistent.</p>}
       list={api.useQuery("get", "/api/v1/cluster/disks/{disk}/snapshots", { params })}
       take={(name) => client.POST("/api/v1/cluster/disks/{disk}/snapshots", { params, body: { name } })}
-      rollBack={(name, query) => client.POST("/api/v1/cluster/disks/{disk}/snapshots/{snapshot}/rollback", { params: { ...at(name).params, query } })}
+      rollBack={(name, query) =>
+        client.POST("/api/v1/cluster/disks/{disk}/snapshots/{snapshot}/rollback", {
+          params: { ...at(name).params, query },
+        })
+      }
       remove={(name) => client.DELETE("/api/v1/cluster/disks/{disk}/snapshots/{snapshot}", at(name))}
     />
   );
@@ -99,7 +107,13 @@ function Snapshots(props: Props) {
       work: () => completed(remove(name)),
     };
     return [
-      ...(administrator ? ["Roll back", "Roll back without safety snapshot"].map((title, index) => ({ title, isDisabled: Boolean(problem), onClick: () => ask(rollback(index > 0)) })) : []),
+      ...(administrator
+        ? ["Roll back", "Roll back without safety snapshot"].map((title, index) => ({
+            title,
+            isDisabled: Boolean(problem),
+            onClick: () => ask(rollback(index > 0)),
+          }))
+        : []),
       { title: "Delete", isDanger: true, onClick: () => ask(deletion) },
     ];
   };
