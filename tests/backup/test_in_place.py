@@ -56,3 +56,13 @@ def test_a_running_device_is_replaced_only_when_idle_and_keeps_its_old_file(site
         assert (disk.read(), identity(site), image.read_bytes()) == (data, before, stored)
     assert data[:512] not in Path(site.run("device", "show", "disk")["live"]["path"]).read_bytes()
     assert repository.restored(repository.back_up("disk")) == data
+
+
+def test_a_deleted_image_that_is_still_open_is_not_discarded(site):
+    image = site.images / "disk.img"
+    disk, repository = site.disk(size=MIB, path=image), Repository(site)
+    repository.back_up("disk")
+    disk.write(0, newer := os.urandom(MIB))
+    image.unlink()
+    assert "was deleted or moved" in repository.refused("restore", "disk", "--in-place")
+    assert disk.read() == newer

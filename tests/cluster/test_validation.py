@@ -118,5 +118,7 @@ def test_an_array_that_cannot_fence_is_refused(context: Context) -> None:
         assert "cannot fence" in said and status(node)["disks"] == [] and "abort" in said.lower(), said
 
         add_disk(place, "good", ours=False)
-        report = json.loads(sanctum(node, "cluster", "validate", "--only=cluster-disks", "--json"))
+        validate = ("cluster", "validate", "--only=cluster-disks", "--json")
+        assert json.loads(sanctum(node, *validate))["summary"].startswith("Validation is incomplete")
+        report = json.loads(sanctum(node, *validate, "--yes"))
         assert [one["verdict"] for one in report["findings"] if one["subject"] == "good"] == ["ok"], report

@@ -9,6 +9,7 @@ from cluster.site import NETS, site
 from harness import wait
 from harness.runner import case
 from unattended.test_host_backup import FIXTURES, with_passphrase
+from vms.protection import failing
 
 SECONDS = 90
 RESTORE = ("cluster", "restore", "/srv/backup", "--yes")
@@ -122,9 +123,8 @@ def test_long_a_surviving_node_of_the_same_name_is_fenced(context):
         writer = old.start(["sh", "-c", "echo stale-write >/mnt/data/file && sync /mnt/data/file"])
         place.mend()
         assert writer.popen.wait(SECONDS) != 0
-        wait.until(
-            "the SAN refuses the old node", lambda: "outdated" in str(ask(place.san, "event", "list")), SECONDS, 1
-        )
+        wait.until("the SAN reports the old node", lambda: "former-node" in failing(new), SECONDS, 1)
+        wait.until("the old node stands down", lambda: "node-inactive" in failing(old), SECONDS, 1)
         new.run(["sh", "-c", "echo current-write >/mnt/data/file && sync /mnt/data/file"])
         content = image_of(place, "data").read_bytes()
         assert (b"current-write" in content, b"stale-write" in content) == (True, False)

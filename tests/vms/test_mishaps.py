@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.clustered import add_disk, ask, form, role, sanctum, status, token
+from cluster.judge import image_of
 from cluster.site import site
 from harness import wait
 from harness.model import MIB
@@ -168,6 +169,19 @@ def test_a_restored_cluster_does_not_start_a_vm_on_the_old_copy_of_its_disk(cont
     output = with_passphrase(new, "cluster", "restore", "/srv/backup", "--yes")
     assert "mail stays stopped: disk mail-disk0 was moved" in output
     assert role(new, "mail")["state"] == "offline"
+
+
+def test_a_lost_cluster_disk_is_not_restored_without_its_fencing(context):
+    place, _ = cluster_of_one(context)
+    grant_repository(place.san, Path("/srv/nas"))
+    add_disk(place, "data")
+    sanctum(place.san, "backup", "run", "data")
+    image = image_of(place, "data")
+    place.san.kill_service()
+    for file in (image, Path(f"{image}.sanctum")):
+        file.unlink()
+    place.san.serve()
+    assert "belongs to a cluster" in refused(place.san, "backup", "restore", "data", "--in-place", "--yes")
 
 
 def test_a_vm_leaves_the_mtu_and_address_of_its_bridge_alone(context):

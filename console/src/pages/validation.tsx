@@ -194,7 +194,7 @@ export function Validate({ tokens }: { tokens?: string[] }) {
             autoComplete="new-password"
           />
         )}
-        {portal && (
+        {(portal || !tokens) && (
           <CheckField
             label="Allow reservation and write tests"
             help="The original data is restored afterward. Disks that are in use are skipped."

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use backup_protocol::Outcome;
 use rustic_core::Id;
 
+use crate::backend::id_of;
 use crate::catalogue::{self, Entry};
 use crate::damage::unless_damaged;
 use crate::deletions::Deletions;
@@ -156,7 +157,7 @@ pub(crate) fn run(
     let unreadable = listed
         .corrupt
         .iter()
-        .filter(|(_, size)| *size > 0 && !accept_loss);
+        .filter(|(_, size)| *size > 0 && !may_delete);
     lost.extend(unreadable.map(|(id, _)| format!("{id} (unreadable)")));
     if !lost.is_empty() {
         let detail = format!(
@@ -165,6 +166,7 @@ pub(crate) fn run(
         );
         return Err(context.damaged(detail));
     }
+    confirm_corrupt(context, &listed.corrupt)?;
     let ids = Vec::from_iter(incomplete.iter().map(|entry| *entry.id));
     Deletions::of(context, &Index::load(context)?).delete(context, &ids)?;
     for (id, _) in &listed.corrupt {
@@ -177,4 +179,19 @@ pub(crate) fn run(
         .map(|entry| entry.backup.clone())
         .collect();
     Ok(Outcome::Repaired { deleted })
+}
+
+/// Reads corrupt snapshot files again before they are deleted. An I/O error does not show that the content is lost.
+fn confirm_corrupt(context: &Context, files: &[(Id, u64)]) -> Result<()> {
+    for (id, size) in files {
+        let name = Name::In(SNAPSHOTS, *id);
+        let data = context.backend.store.read(name, None)?.unwrap_or_default();
+        if *size > 0 && (data.is_empty() || id_of(&data) == *id) {
+            let detail = format!(
+                "{name} cannot be read reliably; check the disk, and move that file away if it stays unreadable"
+            );
+            return Err(context.damaged(detail));
+        }
+    }
+    Ok(())
 }

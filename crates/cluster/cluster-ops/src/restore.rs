@@ -105,7 +105,7 @@ pub async fn restore(
 }
 
 /// Verifies that the old cluster is not running. Returns the highest epoch that its members have seen, and what they
-/// know about it, or `None` if it has SANs and none of them answered.
+/// know about it, or `None` if it has SANs and none of them has a record.
 async fn survey(
     host: &ClusterHost,
     backup: &ClusterBackup,
@@ -144,11 +144,15 @@ async fn survey(
             "it has no witness or Sanctum SAN to ask".to_owned(),
         ));
     }
-    let answered = state.helpers.is_empty() || answers.iter().any(|(_, answer)| answer.is_ok());
-    let known = answers
-        .into_iter()
-        .filter_map(|(_, answer)| answer.ok()?.known);
-    Ok((Epoch(epoch), answered.then(|| known.collect())))
+    let known = Vec::from_iter(
+        answers
+            .into_iter()
+            .filter_map(|(_, answer)| answer.ok()?.known),
+    );
+    Ok((
+        Epoch(epoch),
+        (state.helpers.is_empty() || !known.is_empty()).then_some(known),
+    ))
 }
 
 /// Keeps the roles stopped that would start on the old copy of a disk, or might.

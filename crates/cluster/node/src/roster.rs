@@ -75,6 +75,9 @@ pub struct Known {
     /// The configuration version of `roster`.
     changes: u64,
     roster: Roster,
+    /// Former members from before the last restore, which its backup may lack.
+    #[serde(default)]
+    barred_earlier: Vec<String>,
     /// Identities of LUNs whose cluster disk has moved, each with the configuration version after the move.
     old_copies: BTreeMap<String, u64>,
 }
@@ -85,6 +88,9 @@ impl Known {
             // The restored database may name old copies again, which is not a move.
             (self.restore, self.changes) = (report.restore, 0);
             self.roster.disks.clear();
+            self.barred_earlier
+                .splice(..0, self.roster.barred.drain(..));
+            self.barred_earlier.truncate(cluster::limits::BARRED_MAX);
         }
         let is_current = report.restore == self.restore && report.changes >= self.changes;
         let Some(roster) = report
@@ -114,7 +120,7 @@ impl Known {
             .roster
             .disks
             .get(disk)
-            .is_some_and(|now| now != identity);
+            .is_some_and(|now| now != identity && !self.old_copies.contains_key(now));
         differs && self.changes >= changes
             || self
                 .old_copies
@@ -203,10 +209,11 @@ impl Rosters {
         else {
             return false;
         };
-        self.known
-            .lock()
-            .get(cluster)
-            .is_some_and(|known| known.roster.barred.contains(&certificate.to_string()))
+        self.known.lock().get(cluster).is_some_and(|known| {
+            [&known.roster.barred, &known.barred_earlier]
+                .iter()
+                .any(|list| list.contains(&certificate.to_string()))
+        })
     }
 
     /// The nodes from before a restore that are still switched on.
@@ -275,6 +282,7 @@ mod tests {
         }
         known.update(&report(Some(9), 20, "old"));
         assert!(known.has_moved("data", "old", 1) && !known.has_moved("data", "old", 20));
+        assert!(!known.has_moved("data", "new", 5));
     }
 
     #[test]

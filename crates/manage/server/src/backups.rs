@@ -76,8 +76,18 @@ pub(crate) async fn run_scheduled(
         devices: schedule.devices.clone(),
         ..NewBackup::default()
     };
-    job.back_up(snapshots::service(app)?, &request, Some(&schedule.name))
-        .await?;
+    let result = job
+        .back_up(snapshots::service(app)?, &request, Some(&schedule.name))
+        .await;
+    if result
+        .as_ref()
+        .is_err_and(|problem| problem.code == api::Code::NoSpace)
+        && !schedule.keep.keeps_all()
+    {
+        // This deletes no backup. Data whose grace period has ended may make room for the retry.
+        let _ = job.prune(&[]).await;
+    }
+    result?;
     // The policy can have changed during a long backup. A clock jump has its own health check, and fails no run.
     if schedule.paused
         || snapshots::is_expiry_suspended(app).await

@@ -230,8 +230,6 @@ fn role_view(
         Some(_) => stands(state, name, standing),
         None => nowhere(state, name, standing, obstacles),
     };
-    let rollback = state.check_rollback(name, "start").err();
-    let why = rollback.map(|refusal| refusal.to_string()).or(why);
     RoleView {
         name: name.to_owned(),
         state: word.to_owned(),
@@ -294,6 +292,9 @@ fn nowhere(
     standing: &Standing,
     obstacles: &dyn Fn(&Standing) -> String,
 ) -> (&'static str, Option<String>) {
+    if let Err(refusal) = state.check_rollback(name, "start") {
+        return ("offline", Some(refusal.to_string()));
+    }
     if standing.role.wish == Wish::Offline || state.is_stopped(name) {
         return ("offline", None);
     }

@@ -38,6 +38,14 @@ impl Service {
         }
     }
 
+    /// Checks the file of an open image now. Blocks.
+    pub fn find_image_fault(&self, device: &str) -> Option<ImageFault> {
+        match &self.config().device(device)?.backing {
+            san_config::Backing::Image { path, .. } => check(path, &*self.unit(device).ok()?),
+            _ => None,
+        }
+    }
+
     /// The devices in which the last check found a fault. Does no I/O.
     pub fn image_faults(&self) -> HashMap<String, ImageFault> {
         let exports = self.shared().exports.load();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::script::{RESERVATIONS, RESERVATIONS_ALONE};
 use super::{Host, Run, strange};
 use crate::evidence::Fencing;
+use crate::performer::Trouble;
 use crate::request::{Answer, DiskAt, Outcome, Request, Step};
 
 /// The run number in the reservation keys.
@@ -23,6 +24,17 @@ async fn ask(hosts: &[&dyn Host], host: u8, disk: &DiskAt, step: Step) -> Result
     }
 }
 
+/// A disk that a role or another test is using says nothing about its array.
+fn failure(why: String) -> Fencing {
+    match [Trouble::InUse, Trouble::Busy]
+        .iter()
+        .any(|busy| why.contains(&busy.to_string()))
+    {
+        true => Fencing::Untested(why),
+        false => Fencing::Fails(why),
+    }
+}
+
 /// Tests with the first two hosts, or with the first alone if the second does not reach the disk.
 async fn test(hosts: &[&dyn Host], disk: &DiskAt) -> Fencing {
     match ask(hosts, 0, disk, Step::Look).await {
@@ -32,7 +44,7 @@ async fn test(hosts: &[&dyn Host], disk: &DiskAt) -> Fencing {
                 "other initiators have registered keys on the disk".to_owned(),
             );
         }
-        Err(why) => return Fencing::Fails(format!("cannot read the reservations: {why}")),
+        Err(why) => return failure(format!("cannot read the reservations: {why}")),
     }
     let is_pair = hosts.len() > 1 && ask(hosts, 1, disk, Step::Look).await.is_ok();
     let mut result = match is_pair || hosts.len() == 1 {
@@ -48,7 +60,7 @@ async fn test(hosts: &[&dyn Host], disk: &DiskAt) -> Fencing {
             .await
             .map_or_else(Some, |came| one.wanted.missed(&came).map(str::to_owned));
         if let Some(wrong) = wrong {
-            result = Fencing::Fails(format!(
+            result = failure(format!(
                 "{} {}: {wrong}",
                 hosts[usize::from(one.host)].name(),
                 one.step
@@ -94,6 +106,10 @@ impl Run<'_> {
         for (name, disk) in cluster.disks.iter().filter(|(_, disk)| disk.gate.is_none()) {
             let result = if let Some(in_use) = Fencing::of_role(cluster, name) {
                 in_use
+            } else if !self.plan.consent {
+                Fencing::Untested(
+                    "the test reserves the disk, which was not confirmed (use --yes)".to_owned(),
+                )
             } else if good_targets.contains(&&disk.target) {
                 Fencing::Works
             } else {

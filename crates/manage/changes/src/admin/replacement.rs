@@ -4,6 +4,7 @@
 //! always have the device and its LUNs: after a crash, the service starts with either the old or the new storage.
 
 use api::{Code, Problem};
+use iscsi_target::provision::ImageFault;
 use san_config::Device;
 use settings::Document;
 
@@ -42,16 +43,19 @@ impl Admin {
             .devices()
             .iter()
             .any(|live| live.name == *name && live.cluster.is_some())
+            || is_granted_to_cluster(&document, name)
         {
             return Err(
                 Problem::new(Code::InUse, format!("device {name} belongs to a cluster"))
-                    .next("remove the disk from the cluster first"),
+                    .next("restore it as a new device, and add that to the cluster"),
             );
         }
         self.check_logged_out(&document, name)?;
         replace(&mut document, old, new.clone())?;
         let secrets = secrets.clone();
+        let old = old.clone();
         let checked = self.look(move |admin| {
+            check_image_stays(admin, &old)?;
             admin
                 .check_with(&document, &secrets)
                 .map_err(|error| errors::settings_refused(&[error.to_string()]))
@@ -152,4 +156,37 @@ fn without(document: &Document, device: &str) -> Document {
         }
     }
     document
+}
+
+/// Whether a cluster's access rule names the device. The rule outlasts a lost sidecar file.
+fn is_granted_to_cluster(document: &Document, device: &str) -> bool {
+    document.iscsi.targets.iter().any(|target| {
+        let rules = target.access.iter().filter(|rule| {
+            rule.initiator
+                .starts_with("iqn.2026-11.local.sanctum:cluster.")
+        });
+        let mut granted = rules.flat_map(|rule| rule.luns.iter().flatten());
+        granted.any(|seen| {
+            target
+                .luns
+                .iter()
+                .any(|lun| lun.number == seen.lun && lun.device == device)
+        })
+    })
+}
+
+/// Refuses to close an image that is no longer at its path: the open file may be the only copy of its data. Blocks.
+fn check_image_stays(admin: &Admin, device: &Device) -> Result<(), Problem> {
+    match admin
+        .san()
+        .running()
+        .and_then(|service| service.find_image_fault(&device.name))
+    {
+        Some(fault @ (ImageFault::Missing | ImageFault::Replaced)) => {
+            let (name, remedy) = (&device.name, fault.remedy(&device.name));
+            Err(Problem::new(Code::InUse, format!("cannot replace device {name}: {}", fault.cause()))
+                .next(format!("to discard that data, restart the service and repeat the restore. Otherwise: {remedy}")))
+        }
+        _ => Ok(()),
+    }
 }

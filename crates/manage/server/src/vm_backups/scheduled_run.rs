@@ -42,12 +42,12 @@ fn may_expire(node: &Node, schedule: &VmSchedule) -> bool {
         && schedules::view(node, &schedule.name).is_ok_and(|view| view.schedule == *schedule)
 }
 
-/// A VM that fails does not stop the others. If it got no snapshot or backup, it is added to `failed`.
+/// A VM that fails does not stop the others. If it got no snapshot or backup, it is added to `retry`.
 pub(super) async fn run(
     node: &Node,
     schedule: &VmSchedule,
     vms: &[String],
-    failed: &mut Vec<String>,
+    retry: &mut schedules::Retry,
     running: &Running,
 ) -> Result<(), Problem> {
     let (mut failures, mut by_san) = (Vec::new(), BTreeMap::new());
@@ -83,7 +83,7 @@ pub(super) async fn run(
                 None
             }
             Err(problem) => {
-                failed.push(vm.clone());
+                retry.vms.push(vm.clone());
                 Some(problem)
             }
         };
@@ -106,6 +106,7 @@ pub(super) async fn run(
             );
         }
     }
+    retry.is_partial |= failures.len() > retry.vms.len();
     match failures.is_empty() {
         true => Ok(()),
         false => Err(

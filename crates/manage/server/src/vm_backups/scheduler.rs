@@ -127,22 +127,17 @@ pub(crate) async fn start(
             vms.retain(|vm| retry.as_ref().is_none_or(|retry| retry.vms.contains(vm)));
             let mut next = Retry {
                 vms: Vec::new(),
+                after: Timestamp::now(),
+                is_partial: retry.as_ref().is_some_and(|retry| retry.is_partial),
                 number: retry.map_or(1, |retry| retry.number + 1),
             };
             let result = Box::pin(scheduled_run::run(
-                &node,
-                &schedule,
-                &vms,
-                &mut next.vms,
-                &running,
+                &node, &schedule, &vms, &mut next, &running,
             ))
             .await;
             // A run that a stop of the service interrupts stays due.
             if result.is_ok() || !tasks.is_closed() {
-                let retries = !next.vms.is_empty()
-                    && next.number <= limits::RUN_RETRIES
-                    && !running.is_cancelled();
-                record(&node, &name, result.as_ref().err(), retries.then_some(next)).await?;
+                record(&node, &name, result.as_ref().err(), &next).await?;
             }
             let mut lines = vec![format!(
                 "ran VM schedule {name} for {} VM{}",
@@ -159,25 +154,38 @@ pub(crate) async fn start(
     )
 }
 
+/// Ends a run. `next` is the retry that would follow it.
 async fn record(
     node: &Node,
     name: &str,
     problem: Option<&Problem>,
-    retry: Option<Retry>,
+    next: &Retry,
 ) -> Result<(), Problem> {
+    let retries = !next.vms.is_empty()
+        && next.number <= limits::RUN_RETRIES
+        && problem.is_some_and(|problem| problem.code != Code::Cancelled);
     schedules::update(node, RUNS, &|runs: &mut Runs| {
         if let Some(run) = runs.get_mut(name).filter(|run| run.node == node.id()) {
-            (run.node, run.ended) = (None, Some(Timestamp::now()));
-            run.retry.clone_from(&retry);
-            run.problem = problem.map(|problem| {
-                problem
-                    .what
-                    .chars()
-                    .take(limits::PROBLEM_CHARS_MAX)
-                    .collect()
+            let now = Timestamp::now();
+            run.node = None;
+            run.retry = retries.then(|| Retry {
+                after: now,
+                ..next.clone()
             });
-            if problem.is_none() {
-                run.last_success = run.ended;
+            // A retry does not take the place of a regular run that became due meanwhile.
+            if next.number == 1 {
+                run.ended = Some(now);
+            }
+            if let Some(problem) = problem {
+                run.problem = Some(
+                    problem
+                        .what
+                        .chars()
+                        .take(limits::PROBLEM_CHARS_MAX)
+                        .collect(),
+                );
+            } else if !next.is_partial {
+                (run.problem, run.last_success) = (None, Some(now));
             }
         }
         Ok(())

@@ -32,7 +32,7 @@ struct Stored {
 pub(super) struct Run {
     /// The node that has started a run and not yet ended it.
     pub(super) node: Option<NodeId>,
-    /// End of the last run.
+    /// End of the last run that was not a retry.
     pub(super) ended: Option<Timestamp>,
     pub(super) last_success: Option<Timestamp>,
     pub(super) problem: Option<String>,
@@ -45,6 +45,10 @@ pub(crate) struct Retry {
     pub(super) vms: Vec<String>,
     /// Counts from 1.
     pub(super) number: u8,
+    /// End of the run before it.
+    pub(super) after: Timestamp,
+    /// The regular run also had a failure that a retry does not cover.
+    pub(super) is_partial: bool,
 }
 
 /// The retry of a due schedule, unless its regular run is due too.
@@ -108,7 +112,7 @@ pub(crate) fn views(node: &Node) -> Result<Vec<VmScheduleView>, Problem> {
         let retry = run
             .retry
             .as_ref()
-            .and_then(|_| since.checked_add(limits::RUN_RETRY_PAUSE).ok());
+            .and_then(|retry| retry.after.checked_add(limits::RUN_RETRY_PAUSE).ok());
         let next_run = next_run.into_iter().chain(retry).min();
         VmScheduleView {
             next_run: next_run.filter(|_| !schedule.paused),

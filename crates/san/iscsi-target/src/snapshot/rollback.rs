@@ -89,6 +89,7 @@ impl Service {
             let recreates = service.needs_new_image(&unit).await?;
             service.check_usable(&unit).await?;
             service.check_rollback(&unit, fenced).await?;
+            service.check_room(&device, &name).await?;
             let medium = service.go_not_ready(&unit, &name).await?;
             let restored = async {
                 // An initiator may have logged in before the LUN became NOT READY.

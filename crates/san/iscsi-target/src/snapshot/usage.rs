@@ -52,7 +52,8 @@ impl Comparison {
 
 impl Usage {
     /// The bytes that the snapshots use in addition to their images. Each device has its image's path and its complete
-    /// snapshots, oldest first. A snapshot that cannot be measured counts in full.
+    /// snapshots, oldest first. A snapshot that cannot be compared counts in full. Until its first comparison ends, it
+    /// counts with the bytes found so far.
     pub fn bytes(&mut self, devices: &[(Option<PathBuf>, Vec<SnapshotInfo>)]) -> u64 {
         let (mut known, now, mut total) = (std::mem::take(&mut self.0), Instant::now(), 0_u64);
         for (image, snapshots) in devices {
