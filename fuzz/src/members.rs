@@ -18,6 +18,7 @@ use trust::Fingerprint;
 /// A small cluster, to which commands are sent.
 static FOUNDED: LazyLock<State> = LazyLock::new(|| {
     let host = wire::Introduction {
+        unique_initiator: true,
         name: "n1".to_owned(),
         public_key: String::new(),
         addresses: Vec::new(),

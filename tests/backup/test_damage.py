@@ -198,7 +198,7 @@ def test_a_failed_run_is_retried_and_a_clock_jump_stops_a_manual_policy(site):
     [view] = site.run("schedule", "list")
     assert datetime.fromisoformat(view["next_run"]) < datetime.fromisoformat("2030-06-01T12:10:00Z")
     clock.restart_at("2030-06-01T12:10:00")
-    wait.until("the retry", lambda: "last_success" in site.run("schedule", "list")[0], 60, 0.1)
+    wait.until("the retry", lambda: site.run("schedule", "list")[0]["last_success"], 60, 0.1)
     assert site.run("schedule", "list")[0]["next_run"].startswith("2031")
     clock.jump_to("2030-09-01T12:00:00")
     assert "clock jumped" in repository.refused("prune", "--keep-last", 1)

@@ -79,6 +79,7 @@ def test_an_old_node_learns_of_a_restore_and_stands_down(context, has_san):
         place.power_on(old)
         old.serve()
         wait.until("the old node stands down", has_stood_down, SECONDS, 1)
+        assert "inactive" in sanctum(old, "cluster", "status", check=False)
         named = wait.until("health names it", lambda: checks(new).get("former-node"), SECONDS, 1)
         assert old.label in named["message"]
 

@@ -8,7 +8,7 @@ import struct
 import time
 
 from cluster import ledger
-from cluster.clustered import install_writer, is_whole, sanctum
+from cluster.clustered import install_writer, is_whole, sanctum, status
 from cluster.gateways import SECONDS, Gateways, gateway_site
 from cluster.guests import add_machine, boot_sector, definition, owner
 from cluster.site import ROLE, Site
@@ -54,7 +54,7 @@ def test_a_vm_runs_and_migrates_while_a_gateway_is_dead(context: Context) -> Non
             guest.keeps_running()
             assert owner(place, "vm") is there
             (writer,) = survivor.cli.device("vm")["live"]["cluster"]["writers"]
-            assert writer.endswith(there.label)
+            assert [node["name"] for node in status(there)["nodes"] if node["initiator"] == writer] == [there.label]
         sanctum(place.nodes[0], "vm", "snapshot", "vm", "degraded", "--yes")
         assert "degraded" in sanctum(survivor, "snapshot", "list")
 

@@ -29,7 +29,10 @@ def disk_image(node, vm, disk):
 
 def test_objects_are_listed_and_commands_keep_their_results(network):
     format2.stored_cluster(network)
-    assert transcript.replay(network, "read-cluster-2") == []
+    # The release charged the quota for blocks that a snapshot shares with its disk.
+    assert transcript.replay(network, "read-cluster-2") == [
+        "node1$ sanctum cluster pool show main: $.provisioned: was 22376448, is 22020096"
+    ]
 
 
 def test_vm_has_its_firmware_and_tpm_also_after_a_rollback(shared_network, node):

@@ -38,7 +38,11 @@ def served(san, device):
 
 def test_objects_are_listed_and_commands_keep_their_results(network):
     format2.stored_san(network)
-    assert transcript.replay(network, "read-san-2") == []
+    # The release charged the quota for blocks that a snapshot shares with its disk.
+    assert transcript.replay(network, "read-san-2") == [
+        "san$ sanctum pool show main: $.provisioned: was 22376448, is 22020096",
+        "san$ sanctum pool show main: $.snapshots: was 356352, is 0",
+    ]
 
 
 @pytest.mark.parametrize(("device", "name"), [("data", "monday"), ("data", "tuesday"), ("secret", "monday")])

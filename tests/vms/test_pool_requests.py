@@ -211,7 +211,12 @@ def test_the_quota_holds_under_concurrent_requests(context: Context) -> None:
     others = cluster.ids() - {disk["id"]}
     assert _race(*(partial(cluster.call, "grow", id=one, size=11 * MIB) for one in others)) == 1
     site.run("snapshot", "create", _device(cluster, disk), "one")
-    assert cluster.call("status")["provisioned"] == 39 * MIB + len(DATA)
+    assert cluster.call("status")["provisioned"] == 39 * MIB
+    with cluster.log_in(disk) as session:
+        pr.register_and_ignore(session, key(5), aptpl=True).good()
+        write(session, 4 * MIB // 512 - 8, DATA).good()
+    subprocess.run(["sync", "--file-system", site.images], check=True, timeout=60)
+    wait.until("the overwritten block counts", lambda: cluster.call("status")["provisioned"] == 39 * MIB + len(DATA), 60)
     assert _race(partial(cluster.create, volume(MIB))) == 0
     site.run("pool", "create", "large", "--path", site.images / "large", "--quota", "1T")
     wait.until("both warnings", lambda: {"pool-quota", "pool-overcommitted"} <= _checks(site), 30, 0.5)

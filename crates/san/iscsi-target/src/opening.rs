@@ -452,7 +452,7 @@ fn check_unassigned(config: &Config, device: &Device, unit: &LogicalUnit) -> Res
     config.devices.iter().find(owns).map_or(Ok(()), |owner| {
         Err(format!(
             "its identity is the same as that of device {}, to which the settings assign it. To read this older disk \
-             or copy, add it as a new device with another --serial and --naa",
+             or copy, add it as a new device with another --serial and --naa. Keep its sidecar file",
             owner.name
         ))
     })

@@ -62,12 +62,39 @@ pub(super) async fn run(context: &Context, at: Option<IpAddr>) -> Result<(), Fai
                 .cluster_view(&ClusterQuery { at: Some(address) })
                 .await?
         }
-        None => context.client.cluster().await?,
+        None => match context.client.cluster().await {
+            Ok(view) => view,
+            Err(error) => {
+                if matches!(error, api::ClientError::Problem(_))
+                    && context.output.format == Format::Table
+                {
+                    show_inactive(context).await?;
+                }
+                return Err(error.into());
+            }
+        },
     };
     match context.output.format {
         Format::Json => context.output.one(&view, Vec::new()),
         Format::Table => output::text(&screen(&view, output::color_on_stdout())),
     }
+}
+
+/// Shows the state of a node that has no view of its cluster, such as a former node of a restored one.
+async fn show_inactive(context: &Context) -> Result<(), Failure> {
+    let mut checks = context
+        .client
+        .health()
+        .await
+        .into_iter()
+        .flat_map(|health| health.checks);
+    let Some(check) = checks.find(|check| check.name == "node-inactive") else {
+        return Ok(());
+    };
+    output::text(&output::block(vec![
+        ("node", check.subject),
+        ("state", "inactive".to_owned()),
+    ]))
 }
 
 fn screen(view: &ClusterView, color: bool) -> String {
