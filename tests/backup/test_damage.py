@@ -65,7 +65,7 @@ def test_a_deletion_by_another_host_is_no_loss(site, new_site):
     assert repository.ids() == [newest]
 
 
-def test_long_another_repository_at_the_location_is_noticed(site):
+def test_another_repository_at_the_location_is_noticed(site):
     _, repository = filled(site)
     other = Repository(site, name="other", new=True)
     shutil.rmtree(repository.path)

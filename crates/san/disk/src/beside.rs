@@ -302,7 +302,7 @@ pub struct Writers {
     #[serde(default)]
     pub everyone: bool,
     /// Who wrote in a boot that did not end cleanly and was not told yet; at most [`WRITERS_MAX`] nexuses.
-    /// Also the name of each of their initiators, until one of its nexuses is told: it may flush on any path.
+    /// Also their initiator names, each until a flush has reported the loss: an initiator may flush on any path.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub owed: BTreeSet<String>,
     /// Every nexus is owed. Each is told once by each process, until a clean stop.
