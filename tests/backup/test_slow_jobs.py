@@ -2,6 +2,7 @@
 
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -14,7 +15,7 @@ STALL_SECONDS = 15 * 60
 
 
 @pytest.mark.timeout(2 * SECONDS + 180)
-def test_long_throttled_jobs_finish_and_stalled_jobs_fail(site, new_site):
+def test_long_throttled_jobs_finish_and_stalled_jobs_fail(site, new_site, record_property):
     disk = site.disk(size=-(-SECONDS * RATE // MIB) * MIB)
     disk.write(0, data := os.urandom(disk.size))
     Repository(site).back_up("disk")
@@ -27,10 +28,16 @@ def test_long_throttled_jobs_finish_and_stalled_jobs_fail(site, new_site):
     reader = Repository(second, "--replace", "--device-rate=4M", name="second")
     with writer.paused("run", "disk", "--full") as backup, reader.paused("restore", "disk") as restore:
         start = time.monotonic()
-        for client in [source.start("restore", "disk"), target.start("run", "disk")]:
+
+        def seconds_of(client):
             client.wait(2 * SECONDS + 60)
             output(client, fails=False)
-        assert time.monotonic() - start > 0.9 * SECONDS
+            return time.monotonic() - start
+
+        with ThreadPoolExecutor() as pool:
+            took = list(pool.map(seconds_of, [source.start("restore", "disk"), target.start("run", "disk")]))
+        record_property("note", f"seconds: restore {took[0]:.0f}, backup {took[1]:.0f}")
+        assert min(took) > 0.9 * SECONDS
     for client in (backup, restore):
         has_stalled = SECONDS > STALL_SECONDS
         assert ("stalled" in output(client, fails=has_stalled)) == has_stalled

@@ -51,10 +51,10 @@ def test_the_guest_of_a_replaced_node_cannot_write(context):
             assert session_of(new)["initiator"] != former
 
             old.thaw()
-            wait.until("the former guest has a session", lambda: session_of(old), SECONDS, 0.5)
+            wait.until("its login is refused", lambda: "former node" in str(ask(place.san, "event", "list")), SECONDS, 0.5)
             for _ in range(10):
                 counter.goes_on()
-            assert counter.starts == 2
+            assert counter.starts == 2 and not session_of(old)
 
 
 @pytest.mark.parametrize("has_san", [True, False], ids=["from_the_san", "from_the_cluster_address"])

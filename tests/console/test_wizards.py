@@ -58,7 +58,12 @@ def _create(window: Window, place: Site) -> None:
     window.press("Next")
     for chapter in ("Storage", "System"):
         window.press(chapter)
-    window.press("Run validation")
+    window.type("Storage portal", place.address(place.san))
+    window.type("CHAP user", "array ")
+    window.type("CHAP secret", "a long secret 12")
+    with window.page.expect_request(lambda one: one.method == "POST" and one.url.endswith("/validation")) as sent:
+        window.press("Run validation")
+    assert sent.value.post_data_json["chap"] == {"user": "array", "secret": "a long secret 12"}
     window.page.get_by_role("grid", name="findings").wait_for(timeout=120_000)
     window.press("Next")
     expect(window.named("Next").is_disabled(), "a cluster without a name")
@@ -176,12 +181,14 @@ def _two_change_the_cluster(anna: Window, ben: Window, first: Machine) -> None:
         window.open("/cluster")
         window.press("Edit")
     anna.type("Name", "green")
+    anna.type("Guest freeze timeout", "90")
     ben.choose("Heartbeat timeout", "Normal (3 s): tolerates brief pauses")
     anna.press("Save")
     anna.done()
     ben.press("Save")
     ben.sees("green", within="[role=dialog] dl")
     expect_equal(status(first)["name"], "green", "what anna has saved")
+    assert status(first)["freeze_timeout"] == 90
     ben.press("Cancel")
 
 

@@ -73,6 +73,19 @@ def test_files_that_an_acl_restricts_are_withheld(tmp_path, server, client, stor
     until("the files are counted", lambda: counts() == [(3, 1)], 120, 0.2)
 
 
+def test_a_share_whose_acls_are_in_a_database_is_withheld(tmp_path, monkeypatch):
+    monkeypatch.setenv("SMB_CONF_PATH", str(tmp_path / "samba/smb.conf"))
+    options = WRITABLE | {"vfs objects": "acl_tdb", "acl_tdb:ignore system acls": "yes"}
+    with Sanctum(tmp_path) as server, Client(server.port) as client:
+        for name in ("public", "staff/denied"):
+            put(server.files / name, DATA)
+        with Samba(tmp_path / "samba", server.files / "staff", options=options) as samba, Client(samba.port) as publisher:
+            set_acl(publisher, "denied", (ALLOW, FULL, STAFF))
+        until("the directory is withheld", lambda: client.names() == ["public"], 30)
+        assert status_of(client.open, r"staff\denied") == "ACCESS_DENIED"
+        assert client.read("public") == DATA
+
+
 @pytest.mark.parametrize("padded", [True, False])
 def test_an_upload_can_be_read_only_when_it_has_ended(tmp_path, server, client, padded):
     with (

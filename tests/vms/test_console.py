@@ -106,9 +106,16 @@ def test_long_a_pool_from_creation_to_deletion(context: Context) -> None:
         node, window = place.nodes[0], desk.window("anna")
         san_desk = Desk(desk.browser, enable_console(place.san, place.address(place.san)))
         san = san_desk.window("anna")
+        grant_repository(place.san, context.directory / "repository")
         san.open("/pools")
         san.press("Create pool")
         submit(san, "Create pool", {"Name": "fast", "Directory": "/srv/fast", "Quota": "16M"})
+        sanctum(place.san, "pool", "set", "fast", "--repository=nas")
+        san.open("/pools")
+        san.act("fast", "Edit")
+        san.press("Allow restoring the VM backups of other clusters")
+        submit(san, "Save")
+        assert [pool["other_clusters"] for pool in ask(place.san, "pool", "list") if pool["name"] == "fast"] == [True]
         san.press("Create pool token")
         san.confirm("Create token")
         token = san.page.get_by_role("textbox", name="Token").input_value()
@@ -230,6 +237,12 @@ def test_long_snapshots_backups_and_schedules(context: Context) -> None:
         window.act("monday", "Roll back", "snapshots")
         confirm(window, "Roll back", "monday")
         assert read(disk_file(place, "mail-disk0")) == b"old"
+        assert len(kept := ask(node, "vm", "snapshots", "mail")) == 2
+        write(disk_file(place, "mail-disk0"), b"new")
+        window.act("monday", "Roll back without safety snapshot", "snapshots")
+        confirm(window, "Roll back", "monday")
+        assert read(disk_file(place, "mail-disk0")) == b"old"
+        assert [one["name"] for one in ask(node, "vm", "snapshots", "mail")] == [one["name"] for one in kept]
         window.act("monday", "Delete", "snapshots")
         submit(window, "Delete")
         assert "monday" not in [snapshot["name"] for snapshot in ask(node, "vm", "snapshots", "mail")]

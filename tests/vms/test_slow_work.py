@@ -111,6 +111,6 @@ def test_long_stalled_work_fails_with_its_cause(context, record_property):
         assert "no data reached the destination" in error_of("migration")
         for node in place.nodes:
             place.segments[STORAGE].cut(node.label, place.san.label, "tcp dport 3260")
-        assert "cannot" in error_of("import")
+        assert "did not respond within the disk timeout" in error_of("import")
         assert "files-disk0" in error_of("disk move")
         assert has_blocks(disk_file(place, "files-disk0"), 128)

@@ -223,19 +223,20 @@ fn mishaps(root: &Path) -> Vec<Figure> {
 
 /// Work that is throttled to take 20 minutes, and work that stalls.
 fn slow_work(root: &Path) -> Vec<Figure> {
-    let slowly = |words: [&str; 3]| {
-        let mut run = Run::suite(root, &words);
-        run.command.env("SANCTUM_SLOW_SECONDS", "1200");
-        suite(root, run, 3600)
-    };
-    vec![
-        measured("a slow migration, disk move and import", || {
-            slowly(["vms", "-k", "test_slow_work"])
-        }),
-        measured("a slow backup and restore", || {
-            slowly(["backup", "-k", "test_slow_jobs"])
-        }),
-    ]
+    vec![measured(
+        "a slow migration, disk move, import, backup and restore",
+        || {
+            let words = [
+                "vms/test_slow_work.py",
+                "tests/backup/test_slow_jobs.py",
+                "-n2",
+                "--dist=loadfile",
+            ];
+            let mut run = Run::suite(root, &words);
+            run.command.env("SANCTUM_SLOW_SECONDS", "1200");
+            suite(root, run, 3600)
+        },
+    )]
 }
 
 /// Initiators in trouble, and devices whose power is cut.

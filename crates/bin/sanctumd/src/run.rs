@@ -400,6 +400,7 @@ fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let (usage, cluster) = (Arc::clone(app.usage()), app.cluster().clone());
     let sampling = monitoring::history::follow(usage, Admin::clone(app), cluster);
     monitors.spawn_on(sampling, runtime);
+    monitors.spawn_on(server::refuse_former_nodes(app.clone()), runtime);
     monitors.spawn_on(server::follow_health(app.clone()), runtime);
     monitors.spawn_on(server::follow_shared_settings(app.clone()), runtime);
     monitors.spawn_on(server::follow_gateway_hosts(app.clone()), runtime);

@@ -109,7 +109,7 @@ impl Restricted {
         Some(Trouble {
             what: self.summary(),
             cause: format!(
-                "for example, the ACL of {example:?} does not let everyone read it, or cannot be decoded"
+                "for example, the ACL of {example:?} does not let everyone read it, cannot be decoded, or is in a database of Samba"
             ),
             next_step: format!(
                 "move the files or change their ACLs; to serve them to every reader of the content, run `sanctum branch content set {} --ignore-acls`",

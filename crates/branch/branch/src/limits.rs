@@ -208,6 +208,10 @@ pub const DISK_PLACES: usize = 32;
 pub const DISK_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long it may take to see where a directory is that the settings name.
 pub const LOOK_TIME_MAX: Duration = Duration::from_secs(5);
+/// Samba's configuration is read again after this time.
+pub const SAMBA_CONFIG_AGE_MAX: Duration = Duration::from_secs(1);
+/// With more included files, Samba's configuration counts as unreadable.
+pub const SAMBA_CONFIG_FILES_MAX: usize = 100;
 /// How long a change of the settings waits for the count of files that an ACL restricts.
 pub const ACL_COUNT_WAIT: Duration = Duration::from_secs(2);
 /// The pause between two such counts is this many times the duration of the first.

@@ -112,10 +112,10 @@ pub const SHUTDOWN_POLL: Duration = Duration::from_millis(250);
 pub const SHUTDOWN_IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// At a shutdown, the remaining roles are stopped after this time, even if they are migrating.
-pub const SHUTDOWN_MOVE_TIME: Duration = Duration::from_secs(600);
+pub const SHUTDOWN_MOVE_TIME: Duration = Duration::from_mins(22);
 
-/// Longest delay of a host's shutdown.
-pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(900);
+/// Longest delay of a host's shutdown. After 30 minutes, systemd's shutdown targets kill all processes.
+pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_mins(27);
 
 /// How long a SAN has to report its portals, and a gateway to accept a membership.
 pub const SAN_QUERY_TIME: Duration = Duration::from_secs(3);

@@ -5,11 +5,12 @@
 
 pub(crate) mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Instant;
 
 use cluster::State;
+use cluster::initiators::initiator_prefix;
 use parking_lot::Mutex;
 use scsi::epoch::Hex;
 use serde::{Deserialize, Serialize};
@@ -32,12 +33,21 @@ struct Roster {
     barred: Vec<String>,
     /// The identity of each cluster disk, by name. A disk that moves keeps its name.
     disks: BTreeMap<String, String>,
+    /// The initiator name of each node, with the fingerprint of its certificate.
+    #[serde(default)]
+    initiators: BTreeMap<String, String>,
 }
 
 impl Roster {
     fn of(state: &State) -> Self {
         Self {
             barred: state.barred.iter().cloned().collect(),
+            initiators: state
+                .nodes
+                .values()
+                .filter(|node| !node.is_vacant())
+                .map(|node| (node.initiator.clone(), node.certificate.clone()))
+                .collect(),
             disks: state
                 .disks
                 .iter()
@@ -78,6 +88,9 @@ pub struct Known {
     /// Former members from before the last restore, which its backup may lack.
     #[serde(default)]
     barred_earlier: Vec<String>,
+    /// Initiator names of former nodes, newest first.
+    #[serde(default)]
+    former_initiators: Vec<String>,
     /// Identities of LUNs whose cluster disk has moved, each with the configuration version after the move.
     old_copies: BTreeMap<String, u64>,
 }
@@ -88,6 +101,8 @@ impl Known {
             // The restored database may name old copies again, which is not a move.
             (self.restore, self.changes) = (report.restore, 0);
             self.roster.disks.clear();
+            self.former_initiators
+                .splice(..0, std::mem::take(&mut self.roster.initiators).into_keys());
             self.barred_earlier
                 .splice(..0, self.roster.barred.drain(..));
             self.barred_earlier.truncate(cluster::limits::BARRED_MAX);
@@ -110,6 +125,18 @@ impl Known {
             self.old_copies
                 .retain(|_, changes| Some(*changes) != oldest);
         }
+        // A name that is merely absent may belong to a renamed node, or be unknown to an outdated leader.
+        let evicted = self
+            .roster
+            .initiators
+            .iter()
+            .filter(|(_, certificate)| roster.barred.contains(certificate));
+        self.former_initiators
+            .splice(..0, evicted.map(|(name, _)| name.clone()));
+        // A host with an earlier release takes the name of the node that it replaces.
+        self.former_initiators
+            .retain(|name| !roster.initiators.contains_key(name));
+        self.former_initiators.truncate(cluster::limits::BARRED_MAX);
         (self.changes, self.roster) = (report.changes, roster.clone());
     }
 
@@ -216,6 +243,23 @@ impl Rosters {
         })
     }
 
+    /// A test for the initiator names of the former nodes known now, and of their VMs.
+    pub fn former_initiators(&self) -> impl Fn(&str) -> bool + use<> {
+        let mut names = BTreeSet::new();
+        for (cluster, known) in self.known.lock().iter() {
+            // A cluster can shut out only its own initiators.
+            let prefix = initiator_prefix(cluster);
+            names.extend(
+                known
+                    .former_initiators
+                    .iter()
+                    .filter(|name| name.starts_with(&prefix))
+                    .cloned(),
+            );
+        }
+        move |initiator| names.contains(node_of(initiator))
+    }
+
     /// The nodes from before a restore that are still switched on.
     #[must_use]
     pub fn former_nodes(&self, cluster: &str) -> Vec<String> {
@@ -226,6 +270,14 @@ impl Rosters {
             .filter(|(own, _)| own == cluster)
             .map(|(_, node)| node.clone())
             .collect()
+    }
+}
+
+/// Removes the suffix that [`cluster::initiators::machine_name`] adds to a node's name.
+fn node_of(initiator: &str) -> &str {
+    match Vec::from_iter(initiator.rsplitn(3, '.'))[..] {
+        [lun, uuid, node] if uuid.len() == 36 && lun.parse::<u16>().is_ok() => node,
+        _ => initiator,
     }
 }
 
@@ -242,8 +294,8 @@ mod tests {
             }),
             changes,
             roster: Some(Roster {
-                barred: Vec::new(),
                 disks: [("data".to_owned(), identity.to_owned())].into(),
+                ..Roster::default()
             }),
         }
     }
@@ -283,6 +335,43 @@ mod tests {
         known.update(&report(Some(9), 20, "old"));
         assert!(known.has_moved("data", "old", 1) && !known.has_moved("data", "old", 20));
         assert!(!known.has_moved("data", "new", 5));
+    }
+
+    #[test]
+    fn only_the_names_of_evicted_and_restored_nodes_are_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let rosters = Rosters::open(directory.path().join("rosters.json"));
+        let name = |node: &str| format!("{}{node}", initiator_prefix("c"));
+        let refused_after = |cluster, restore, nodes: &[&str], barred: &str| {
+            let roster = Some(Roster {
+                barred: vec![barred.to_owned()],
+                initiators: nodes
+                    .iter()
+                    .map(|node| (name(node), (*node).to_owned()))
+                    .collect(),
+                ..Roster::default()
+            });
+            rosters.receive(
+                cluster,
+                &Report {
+                    roster,
+                    ..report(restore, 1, "")
+                },
+                None,
+            );
+            let is_former = rosters.former_initiators();
+            Vec::from_iter(["a", "a.m1", "b"].into_iter().filter(|node| {
+                let vm = cluster::initiators::machine_name(&name(node), &"u".repeat(36), 3);
+                assert_eq!(is_former(&vm), is_former(&name(node)));
+                is_former(&vm)
+            }))
+        };
+        assert!(refused_after("other", None, &["a"], "").is_empty());
+        assert!(refused_after("other", None, &[], "a").is_empty());
+        assert!(refused_after("c", None, &["a", "b"], "").is_empty());
+        assert!(refused_after("c", None, &["a"], "").is_empty());
+        assert_eq!(refused_after("c", None, &["a.m1", "b"], "a"), ["a"]);
+        assert_eq!(refused_after("c", Some(9), &["a"], ""), ["a.m1", "b"]);
     }
 
     #[test]

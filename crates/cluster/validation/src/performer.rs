@@ -166,6 +166,11 @@ impl Performer {
                 }
                 Answer::Step(disk.step(&initiator, step).await?)
             }
+            Request::EndDisk {
+                run,
+                host,
+                identity,
+            } => self.end_disk(run, host, &identity).await?,
             Request::End => {
                 self.end().await;
                 Answer::Ended
@@ -198,6 +203,18 @@ impl Performer {
             sleep_until(until).await;
         }
         self.end().await;
+    }
+
+    async fn end_disk(&self, run: u16, host: u8, identity: &str) -> Result<Answer, Trouble> {
+        let disk = self.0.begun.lock().disks.get(identity).cloned();
+        if let Some(disk) = disk {
+            let mut disk = disk.lock().await;
+            if disk.is_for(run, host) {
+                disk.end(&self.initiator()?).await;
+                self.0.begun.lock().disks.remove(identity);
+            }
+        }
+        Ok(Answer::Ended)
     }
 
     async fn end(&self) {
@@ -331,6 +348,13 @@ mod tests {
         let answer = performer.perform(Request::Doors { on }).await.unwrap();
         assert_eq!(answer, Answer::Doors(vec![address]));
         let connects = || TcpStream::connect((address, limits::DOOR)).is_ok();
+        assert!(connects());
+        let other_test = Request::EndDisk {
+            run: 0,
+            host: 0,
+            identity: "naa.1".to_owned(),
+        };
+        performer.perform(other_test).await.unwrap();
         assert!(connects());
         performer.perform(Request::End).await.unwrap();
         assert!(!connects());

@@ -52,6 +52,15 @@ pub enum Request {
     },
     /// To end everything that it has begun: [`Answer::Ended`].
     End,
+    /// To end one run's test of one disk, and leave other tests running: [`Answer::Ended`].
+    EndDisk {
+        /// The run.
+        run: u16,
+        /// This host's number in the run.
+        host: u8,
+        /// The identity of the disk.
+        identity: String,
+    },
 }
 
 /// What a host answers.

@@ -143,7 +143,10 @@ impl Monitor {
 
     /// This host's answer to a node of its cluster.
     pub fn host_report(&self) -> HostReport {
-        let report = self.last().map(|last| last.report.clone());
+        let report = self
+            .last()
+            .filter(|last| last.is_recent())
+            .map(|last| last.report.clone());
         HostReport {
             clock: node::clock(),
             ..report.unwrap_or_default()
@@ -273,5 +276,49 @@ async fn measure_now(path: PathBuf) -> Result<Usage, Problem> {
             Problem::new(Code::Busy, format!("{what}: the disk does not respond"))
                 .next("check the system log for disk errors"),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::health::HealthStatus;
+
+    use super::*;
+
+    #[test]
+    fn an_outdated_evaluation_is_not_reported_as_complete() {
+        let monitor = Monitor::default();
+        for (age, is_complete) in [(Duration::ZERO, true), (limits::EVALUATION_AGE_MAX, false)] {
+            monitor.snapshot.send_replace(Some(Arc::new(Snapshot {
+                evaluated: tasks::now().checked_sub(age),
+                report: HostReport {
+                    complete: true,
+                    ..HostReport::default()
+                },
+                ..Snapshot::default()
+            })));
+            assert_eq!(monitor.host_report().complete, is_complete);
+        }
+    }
+
+    #[test]
+    fn a_check_that_another_host_cannot_evaluate_is_unknown() {
+        let report = HostReport {
+            unknown: vec![("disk-health".to_owned(), Some("sda".to_owned()))],
+            ..HostReport::default()
+        };
+        let snapshot = Snapshot {
+            members: [("san".to_owned(), Arc::new(report))].into(),
+            ..Snapshot::default()
+        };
+        let is_unknown = |host: &str, disk| {
+            let mut check =
+                HealthCheck::new(HealthStatus::Critical, "disk-health", disk, String::new());
+            (check.scope, check.host) = (CheckScope::Member, Some(host.to_owned()));
+            snapshot.is_unknown(&check)
+        };
+        assert!(
+            is_unknown("san", "sda") && !is_unknown("san", "sdb") && !is_unknown("node", "sda")
+        );
     }
 }

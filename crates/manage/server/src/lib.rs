@@ -54,6 +54,7 @@ pub use ceph::exit;
 pub use gateway_hosts::follow_gateway_hosts;
 pub use health_monitor::follow_health;
 pub use https::Listeners;
+pub use peer_api::membership::refuse_former_nodes;
 pub use response::{Failed, cluster_problem};
 pub use schedules::follow_schedules;
 pub use shared_settings::follow_shared_settings;

@@ -3,7 +3,7 @@
 mod activity;
 pub(crate) mod disk_grant;
 mod history;
-mod membership;
+pub(crate) mod membership;
 mod vm_backups;
 mod vm_console;
 mod vm_snapshot;

@@ -106,6 +106,7 @@ mod door;
 mod epoch;
 mod erasing;
 mod exports;
+mod former_nodes;
 mod group;
 mod image_watch;
 mod isns;

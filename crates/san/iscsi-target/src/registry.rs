@@ -15,6 +15,7 @@ use san_config::access::Origin;
 use scsi::Nexus;
 use tokio::sync::oneshot;
 
+use crate::former_nodes::FormerNodes;
 use crate::info::{SessionInfo, hex};
 use crate::limits;
 use crate::message::{Login, PortalState, Refusal};
@@ -98,7 +99,10 @@ struct Inside {
 
 /// One for the service. The lock is held for look-ups only.
 #[derive(Debug, Default)]
-pub(crate) struct Registry(Mutex<Inside>);
+pub(crate) struct Registry {
+    inside: Mutex<Inside>,
+    pub(crate) former: FormerNodes,
+}
 
 /// What stands in the way of an admission.
 #[derive(Debug)]
@@ -112,7 +116,7 @@ pub(crate) enum Obstacle {
 impl Registry {
     /// A handle for a session that nobody lists (discovery).
     pub(crate) fn spare_handle(&self) -> Option<u16> {
-        self.0.lock().handle()
+        self.inside.lock().handle()
     }
 
     /// Enters a session of a nexus, or says what is in the way: one that has to end `before`, among others.
@@ -124,7 +128,7 @@ impl Registry {
         exclusive: bool,
         now: Instant,
     ) -> Result<Arc<SessionShared>, Obstacle> {
-        let mut inside = self.0.lock();
+        let mut inside = self.inside.lock();
         let of_target = |entry: &&mut Entry| entry.session.target == login.target;
         if let Some(entry) = inside
             .entries
@@ -182,7 +186,7 @@ impl Registry {
 
     /// The session has ended to its last command.
     pub(crate) fn remove(&self, tsih: u16) {
-        let entry = self.0.lock().entries.remove(&tsih);
+        let entry = self.inside.lock().entries.remove(&tsih);
         for waiter in entry.into_iter().flat_map(|entry| entry.waiters) {
             // Nobody listens any more where the wait ran into its bound.
             let _ = waiter.send(());
@@ -192,14 +196,14 @@ impl Registry {
     /// Resolves when the session has ended; at once when there is none.
     pub(crate) fn ended(&self, tsih: u16) -> oneshot::Receiver<()> {
         let (told, ended) = oneshot::channel();
-        if let Some(entry) = self.0.lock().entries.get_mut(&tsih) {
+        if let Some(entry) = self.inside.lock().entries.get_mut(&tsih) {
             entry.waiters.push(told);
         }
         ended
     }
 
     pub(crate) fn find(&self, tsih: u16) -> Option<Arc<SessionShared>> {
-        self.0
+        self.inside
             .lock()
             .entries
             .get(&tsih)
@@ -208,7 +212,7 @@ impl Registry {
 
     /// The session of a nexus with this target, also one that is about to open or to end.
     pub(crate) fn session_of(&self, target: &str, nexus: &Nexus) -> Option<Arc<SessionShared>> {
-        let inside = self.0.lock();
+        let inside = self.inside.lock();
         let mut sessions = inside.entries.values().map(|entry| &entry.session);
         let found = sessions.find(|it| it.target == target && it.nexus == *nexus);
         found.map(Arc::clone)
@@ -216,7 +220,7 @@ impl Registry {
 
     /// ISIDs that an initiator is logged in to a target with.
     pub(crate) fn isids(&self, target: &str, initiator: &str) -> Vec<[u8; 6]> {
-        let inside = self.0.lock();
+        let inside = self.inside.lock();
         let sessions = inside.entries.values().map(|entry| &entry.session);
         let own = sessions.filter(|it| it.target == target && *it.nexus.initiator == *initiator);
         let isids: BTreeSet<_> = own.map(|session| session.nexus.isid).collect();
@@ -231,7 +235,7 @@ impl Registry {
     /// The sessions of this host, without proxy sessions.
     pub(crate) fn all(&self) -> Vec<Arc<SessionShared>> {
         let mut all: Vec<_> = self
-            .0
+            .inside
             .lock()
             .entries
             .values()
@@ -247,7 +251,7 @@ impl Registry {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0
+        self.inside
             .lock()
             .entries
             .values()

@@ -180,6 +180,11 @@ impl Source<'_> {
             )
         } else if text.contains("No space left") {
             (reason, "free space at the destination, then try again")
+        } else if text.contains("error while writing") && text.contains("Input/output error") {
+            (
+                "the destination disk failed a write, or did not respond within the disk timeout",
+                "check the storage network, run `sanctum health` on this node and on the SAN, then try again",
+            )
         } else {
             (
                 reason,

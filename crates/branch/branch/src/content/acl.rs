@@ -3,6 +3,8 @@
 //! The accounts of a content are not Unix or Windows users, so an ACL cannot be evaluated for one reader. An object is
 //! unrestricted only if each of its ACLs lets everyone read it. An ACL that cannot be read or decoded is a restriction.
 
+mod samba;
+
 use std::io;
 use std::path::Path;
 
@@ -49,7 +51,7 @@ impl Acls {
     /// Whether an ACL of the object at `path` excludes a possible reader.
     pub(super) fn restrict(self, path: &Path, object: Object) -> io::Result<bool> {
         match self.allow_everyone(path, object) {
-            Ok(allowed) => Ok(!allowed),
+            Ok(allowed) => Ok(!allowed || object == Object::Directory && samba::hides_acls(path)),
             Err(Errno::ACCESS | Errno::PERM | Errno::TOOBIG | Errno::OPNOTSUPP) => Ok(true),
             Err(error) => Err(error.into()),
         }

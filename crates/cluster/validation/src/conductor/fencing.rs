@@ -84,8 +84,15 @@ pub async fn check_fencing(
 ) -> Fencing {
     let hosts = Vec::from_iter([Some(&*own), other.as_deref()].into_iter().flatten());
     let result = test(&hosts, &disk).await;
-    for host in hosts {
-        let _ = host.ask(Request::End).await;
+    for (number, host) in (0..).zip(hosts) {
+        // An earlier release does not know the request. Its session ends when its lease does.
+        let _ = host
+            .ask(Request::EndDisk {
+                run: RUN,
+                host: number,
+                identity: disk.identity.clone(),
+            })
+            .await;
     }
     result
 }

@@ -8,6 +8,7 @@ use node::roster::Response;
 use node::trust::{Caller, Office};
 
 use super::{Answer, PeerState, member, parsed, refused};
+use crate::app::App;
 
 /// Former nodes may ask too: this is how they learn of a restore.
 pub(super) async fn roster(
@@ -26,12 +27,27 @@ pub(super) async fn roster(
         .filter(|node| node.cluster() == cluster)
         .and_then(|node| node.last_restore());
     let response = host.rosters().receive(&cluster, &parsed(&body)?, own);
+    boxed::spawn(refuse_former_nodes(peer.app));
     boxed::spawn_blocking(move || {
         if let Err(error) = host.rosters().save() {
             tracing::warn!(%error, "cannot save the list of former cluster members; the next report tries again");
         }
     });
     Ok(Json(response))
+}
+
+/// Makes this host's SAN refuse the former nodes that its clusters have reported.
+#[boxed::future]
+pub async fn refuse_former_nodes(app: App) {
+    let (san, host) = (app.san().clone(), app.cluster().clone());
+    app.ask(async move {
+        if let Some(service) = san.running() {
+            service
+                .refuse_former_nodes(Box::new(host.rosters().former_initiators()))
+                .await;
+        }
+    })
+    .await;
 }
 
 /// Commits the new addresses of a node that the leader cannot reach.

@@ -93,9 +93,13 @@ impl Shard {
                 target.and_then(|target| offers(usual, target))
             }
         };
+        let former = &self.links.shared.registry.former;
         let asked = match identity.session_type {
             SessionType::Discovery => {
                 Ok((exports.config.discovery.clone().unwrap_or_default(), None))
+            }
+            SessionType::Normal if former.contains(&identity.initiator_name) => {
+                Err((LoginStatus::Forbidden, crate::former_nodes::REASON))
             }
             SessionType::Normal if identity.tsih != 0 && self.named_session(identity).is_none() => {
                 Err((
