@@ -16,8 +16,11 @@ from ceph.group import SECONDS, Group
 from harness import ports, wait
 from harness.cli import CommandFailed
 from harness.model import MIB, Target
-from initiator import scsi
+from initiator import reservations, scsi
 from snapshots.test_export import BLOCK, DIRTY, extents, tool
+from unattended import health_client
+from vms.pool_client import PoolClient, volume
+from wire.clusters import key
 from wire.support import pattern, read, write
 
 SIZE = 16 * MIB
@@ -79,6 +82,49 @@ class Disk:
     def in_ceph(self):
         return [one["name"] for one in json.loads(self.group.ceph.rbd("snap", "ls", "--format", "json", self.name))]
 
+    def image_id(self):
+        return json.loads(self.group.ceph.rbd("info", "--format", "json", self.name))["id"]
+
+    def rados(self, *words):
+        return self.group.ceph.run("rados", "-p", POOL, *words).decode()
+
+    def identities(self):
+        devices = [gateway.cli.device(self.name)["live"] for gateway in self.group.gateways]
+        return {(live["serial"], live["naa"]) for live in devices}
+
+    def restore(self, backup, *flags):
+        """Restores in place, and waits until all gateways serve the new image."""
+        backup("restore", self.name, "--in-place", "--yes", *flags)
+        image = self.other.cli.device(self.name)["image"]
+        wait.until("the image is shared", lambda: image in str(self.owner.cli.run("device", "list")), SECONDS, 0.2)
+        wait.until("the LUN is shared", lambda: self.name in self.owner.owners(), SECONDS, 0.2)
+        self.group.settle()
+
+    def wait_for_error(self, text):
+        def errors():
+            return [lun.get("error") for lun in self.other.status()["luns"] if lun["device"] == self.name]
+
+        wait.until(f"the error {text!r}", lambda: text in str(errors()), SECONDS, 0.2)
+
+
+def wait_for_check(gateway, name, subject, severity):
+    def found():
+        failing = {(one["name"], one["subject"]): one["severity"] for one in health_client.checks(gateway.cli)}
+        return failing.get((name, subject))
+
+    wait.until(f"{name} is {severity}", lambda: found() == severity, 2 * SECONDS, 0.5)
+
+
+@contextlib.contextmanager
+def stopped(group):
+    for gateway in group.gateways:
+        gateway.stop()
+    try:
+        yield
+    finally:
+        for gateway in group.gateways:
+            gateway.start()
+
 
 def repository(gateway):
     """Adds a repository whose key is cheap to derive, and returns a function that runs backup commands."""
@@ -92,6 +138,146 @@ def repository(gateway):
     password.write_text(PASSWORD)
     gateway.cli.run("backup", "repository", "create", name, "--password-file", str(password), "--path", str(path))
     return lambda *words: gateway.cli.run("backup", *words, "--repository", name)
+
+
+def test_a_full_pool_is_reported_and_expires_no_usable_snapshot(group):
+    disk, ratios = Disk(group), {"nearfull": "0.85", "backfillfull": "0.9", "full": "0.95"}
+    disk.write(0, MIB)
+    disk.run("schedule", "create", disk.name, disk.name, "--every", "year", "--keep-last", "1")
+    disk.run("schedule", "run", disk.name)
+    disk.run("device", "create", "rbd", "spare", "--pool", POOL, "--size", "1M")
+    [good] = disk.snapshot("list")
+    # The previous release left snapshots without an object map.
+    disk.snapshot("create", "old")
+    prefix = f"rbd_object_map.{disk.image_id()}."
+    disk.rados("rm", max(name for name in disk.rados("ls").split() if name.startswith(prefix)))
+    try:
+        for name in ratios:
+            group.ceph.ceph("osd", f"set-{name}-ratio", "0.00001")
+        wait_for_check(disk.other, "ceph-pool-space", POOL, "critical")
+        wait_for_check(disk.other, "snapshot-lost", disk.name, "critical")
+        assert "object map is missing" in disk.refused("rollback", "old")
+        assert "is full" in refused(disk.other, "schedule", "run", disk.name)
+        assert "is full" in disk.refused("rollback", good["name"])
+        assert "is full" in disk.refused("clone", good["name"], "clone")
+        disk.snapshot("delete", "old")
+        disk.run("device", "delete", "spare", "--delete-file", "--yes")
+        assert "spare" not in group.ceph.rbd("ls").split()
+        assert disk.in_ceph() == [good["path"].split("@")[1]]
+        assert disk.read() == group.ceph.export(good["path"])
+    finally:
+        for name, ratio in ratios.items():
+            group.ceph.ceph("osd", f"set-{name}-ratio", ratio)
+        # The write waits until the pool has room.
+        disk.rados("create", disk.name)
+    disk.run("schedule", "delete", disk.name)
+
+
+def test_a_pool_is_charged_for_the_data_that_snapshots_keep(group, context):
+    gateway = group.gateways[0]
+    run = gateway.cli.run
+    run("pool", "create", "main", "--ceph-pool", POOL, "--quota", str(SIZE + 2 * MIB))
+    cluster = PoolClient(context.directory).grant(gateway)
+    disk = cluster.create(volume(SIZE))
+    cluster.own(disk, 5)
+    [device] = (one["device"] for one in run("pool", "show", "main")["disks"])
+    with cluster.log_in(disk) as session:
+        reservations.register_and_ignore(session, key(5)).good()
+        write(session, 0, pattern(2 * MIB)).good()
+        for name, length in (("mon", MIB), ("tue", BLOCK)):
+            run("snapshot", "create", device, name)
+            write(session, 0, pattern(length)).good()
+        write(session, OBJECT // 512, pattern(MIB)).good()
+
+    def measured():
+        [space] = (one for one in run("capacity")["devices"] if one["name"] == device)
+        return space["used"], space.get("snapshot_bytes"), run("pool", "show", "main")["snapshots"]
+
+    wait.until("the disk is measured", lambda: measured() == (2 * OBJECT, MIB + BLOCK, MIB + BLOCK), SECONDS, 0.5)
+    run("snapshot", "delete", device, "mon")
+    assert run("pool", "show", "main")["snapshots"] == BLOCK
+    cluster.create(volume(MIB))
+    run("pool", "release", "main", "--yes")
+    run("pool", "delete", "main", "--delete-disks", "--yes")
+
+
+def test_a_damaged_image_is_not_served_and_is_restored_in_place(group):
+    disks = stateless, deleted, shrunk = [Disk(group) for _ in range(3)]
+    backup, state = repository(deleted.other), f"sanctum.lun.{stateless.image_id()}"
+    deleted.write(0, MIB)
+    model, identity = deleted.read(), deleted.identities()
+    backup("run", deleted.name)
+    with stopped(group):
+        stateless.rados("rm", state)
+        group.ceph.rbd("snap", "purge", deleted.name)
+        group.ceph.rbd("rm", deleted.name)
+        group.ceph.rbd("resize", "--allow-shrink", "--size", "4M", shrunk.name)
+    for disk, error in zip(disks, ("is missing", "does not exist", "was shrunk"), strict=True):
+        disk.wait_for_error(error)
+    group.ceph.rbd("image-meta", "remove", stateless.name, "sanctum.served")
+    group.ceph.rbd("resize", "--size", f"{SIZE}B", shrunk.name)
+    deleted.restore(backup, "--salvage")
+    assert (deleted.read(), deleted.identities()) == (model, identity)
+
+
+def test_a_restore_in_place_retires_the_previous_image_on_all_gateways(group):
+    disk = Disk(group, "--encrypt")
+    backup = repository(disk.other)
+    disk.run("schedule", "create", disk.name, disk.name, "--every", "year", "--keep-last", "1")
+    disk.write(0, MIB)
+    model, identity = disk.read(), disk.identities()
+    backup("run", disk.name)
+    disk.write(0, 512)
+    previous = disk.read()
+    with disk.session(disk.owner), pytest.raises(CommandFailed, match="logged in on another gateway"):
+        disk.restore(backup)
+    disk.restore(backup)
+    assert (disk.read(), disk.identities()) == (model, identity)
+    disk.run("schedule", "run", disk.name)
+    assert "retired" in disk.rados("listomapkeys", f"sanctum.lun.{disk.image_id()}")
+    disk.run("device", "create", "rbd", "previous", "--pool", POOL, "--image", disk.name)
+    kept = Disk(group, name="previous")
+    assert kept.read() == previous
+    assert not kept.identities() & identity
+
+
+def test_long_changes_to_a_served_image_are_repaired_or_reported(group):
+    disk = Disk(group)
+    state, identity = f"sanctum.lun.{disk.image_id()}", disk.identities()
+    [snapshot] = disk.snapshot("create", "mon")
+    with disk.session() as session:
+        reservations.register(session, 7).good()
+        reservations.reserve(session, 7, reservations.WRITE_EXCLUSIVE).good()
+    disk.rados("rm", state)
+    wait.until("the state is restored", lambda: state in disk.rados("ls"), 2 * SECONDS, 1)
+    group.ceph.rbd("snap", "rm", snapshot["path"])
+    wait_for_check(disk.other, "snapshot-lost", disk.name, "critical")
+    group.ceph.rbd("rename", disk.name, "elsewhere")
+    wait_for_check(disk.other, "rbd-image", disk.name, "critical")
+    group.ceph.rbd("rename", "elsewhere", disk.name)
+    group.ceph.rbd("snap", "create", f"{disk.name}@sanctum.{'1' * 32}")
+    wait_for_check(disk.owner, "rbd-image", disk.name, "warning")
+    disk.owner.kill()
+    disk.owner.start()
+    group.settle()
+    assert disk.identities() == identity
+    with disk.session() as session:
+        assert reservations.read_reservation(session) == reservations.Holder(7, reservations.WRITE_EXCLUSIVE, 0)
+
+
+def test_long_the_ceph_client_checks_its_requests_twice_a_second(group):
+    """The timer that asks for a new OSD map also pings the watch of each image. Its default is 5 s."""
+    header, log = f"rbd_header.{Disk(group).image_id()}", group.ceph.directory / "osd.0.log"
+
+    def pings():
+        lines = log.read_text(errors="replace").splitlines()
+        return sum("osd_op_reply" in line and header in line and "watch ping" in line for line in lines)
+
+    group.ceph.ceph("config", "set", "osd", "debug_ms", "1")
+    try:
+        wait.until("ten pings", lambda: pings() >= 10, 30, 1)
+    finally:
+        group.ceph.ceph("config", "rm", "osd", "debug_ms")
 
 
 def test_an_export_has_the_data_and_changes_and_protects_its_snapshot(group):

@@ -80,12 +80,12 @@ def _snapshot(cluster: PoolClient, disk: dict) -> None:
 
 
 def _race_snapshots(both: list[PoolClient]) -> None:
-    """The quota has room for only one of two snapshots that two gateways take at once."""
+    """New snapshots use no space, so two gateways can each take one that is as large as the rest of the quota."""
     disks = [volume(20 * MIB) for _ in both]
     for cluster in both:
         for disk in disks:
             cluster.create(disk)
-    assert _race(*(partial(_snapshot, *pair) for pair in zip(both, disks, strict=True))) <= 1
+    assert _race(*(partial(_snapshot, *pair) for pair in zip(both, disks, strict=True))) == 2
     for cluster, disk in zip(both, disks, strict=True):
         cluster.call("delete", id=disk["id"], epoch=0)
     wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))

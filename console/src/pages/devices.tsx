@@ -77,7 +77,7 @@ function All() {
                 title: "Size",
                 by: (device) => device.live?.size ?? 0,
                 cell: (device) => (
-                  <Size device={device} space={device.kind === "rbd" ? undefined : spaces.get(device.name)} />
+                  <Size device={device} space={spaces.get(device.name)} />
                 ),
               },
               {

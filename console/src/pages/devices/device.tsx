@@ -4,7 +4,6 @@ import { Alert, Label, Stack } from "@patternfly/react-core";
 import { useState } from "react";
 import { Link, useLocation } from "wouter";
 import { api, type Schemas } from "../../api/client";
-import { withCode } from "../../parts/code";
 import { Ask, type Question } from "../../parts/dialog";
 import { Facts } from "../../parts/facts";
 import { labelOf, yesNo } from "../../parts/labels";
@@ -70,11 +69,7 @@ export function DevicePage({ name }: { name: string }) {
               <Summary device={device} />
             </Part>
             <Part title="Capacity">
-              {device.kind === "rbd" ? (
-                withCode("Ceph reports the used and free space: see `rbd du` and `ceph df`.")
-              ) : (
-                <Space name={name} />
-              )}
+              <Space name={name} />
             </Part>
             <Part title="Cache">
               <Cache device={device} />

@@ -132,7 +132,7 @@ impl Storage<'_> {
     }
 }
 
-fn severity(percent: u8, previous: HealthStatus) -> HealthStatus {
+pub(crate) fn severity(percent: u8, previous: HealthStatus) -> HealthStatus {
     let thresholds = [
         (HealthStatus::Critical, limits::SPACE_CRITICAL),
         (HealthStatus::Warning, limits::SPACE_WARNING),

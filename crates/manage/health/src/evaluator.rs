@@ -29,7 +29,7 @@ use crate::peers::{HostReport, Peer, Probes};
 use crate::probe::Sweeper;
 use crate::tracker::{Findings, Group, Tracker};
 use crate::trend::{self, Trends};
-use crate::{certificates, limits, smart, snapshot_usage};
+use crate::{ceph, certificates, limits, smart, snapshot_usage};
 
 /// The parts of the service that the checks read.
 pub struct Sources {
@@ -117,6 +117,10 @@ pub async fn follow(monitor: Arc<Monitor>, sources: Sources) {
     background.spawn(certificates::follow(Arc::clone(&monitor), admin.clone()));
     background.spawn(smart::follow(Arc::clone(&monitor)));
     background.spawn(snapshot_usage::follow(Arc::clone(&monitor), admin.clone()));
+    for probe in [ceph::Probe::Pools, ceph::Probe::Images, ceph::Probe::Usage] {
+        let (monitor, admin) = (Arc::clone(&monitor), admin.clone());
+        background.spawn(async move { probe.follow(&monitor.ceph, &admin).await });
+    }
     monitor.load_mutes(&admin).await;
     let mut sweeper = Sweeper::default();
     let mut evaluator = Evaluator {
@@ -173,6 +177,12 @@ impl Evaluator {
         let mut findings = Findings::default();
         let peers = self.check_cluster(&mut findings);
         let mut capacity = self.check_storage(directories, now, &mut findings);
+        if let Some(san) = self.sources.admin.san().running() {
+            self.monitor
+                .ceph
+                .lock()
+                .evaluate(san, &self.name, &mut capacity, &mut findings);
+        }
         self.estimate(&mut capacity, time);
         self.check_services(&mut findings);
         let protection = (self.sources.protection)();

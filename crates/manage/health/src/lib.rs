@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod capacity;
+mod ceph;
 mod certificates;
 mod checks;
 mod evaluator;

@@ -49,6 +49,15 @@ pub const SNAPSHOT_USAGE_PAUSE_FACTOR: u32 = 100;
 /// Longest pause between those measurements.
 pub const SNAPSHOT_USAGE_PAUSE_MAX: Duration = Duration::from_hours(6);
 
+/// Shortest pause between two checks of the Ceph pools, and of the RBD images.
+pub const CEPH_PAUSE: Duration = Duration::from_secs(3);
+/// The pause is at least this many times as long as the last check took.
+pub const CEPH_PAUSE_FACTOR: u32 = 20;
+/// Longest pause between two checks of the RBD images.
+pub const RBD_CHECK_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Longest pause between two measurements of the RBD images.
+pub const RBD_USAGE_PAUSE_MAX: Duration = Duration::from_mins(15);
+
 /// A scheduled snapshot or backup may be late by one interval of its schedule, but at most by this time.
 pub const SCHEDULE_GRACE_MAX: Duration = Duration::from_secs(86_400);
 
@@ -110,14 +119,16 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "quorum-lost" | "no-leader" => (13, 3),
         "event-log" | "failover-capacity" | "node-inactive" => (9, 3),
         "network-down" | "path-lost" | "storage-unreachable" => (7, 3),
-        "attachment-down" | "file-system-error" | "clock-skew" | "role-blocked" => (5, 3),
+        "attachment-down" | "rbd-image" | "file-system-error" | "clock-skew" | "role-blocked" => {
+            (5, 3)
+        }
         "role-failed" => (5, 9),
-        "ceph-slow" | "lun-unavailable" => (11, 3),
+        "ceph-slow" | "ceph-pool-unknown" | "rbd-image-unknown" | "lun-unavailable" => (11, 3),
         "certificate-unreadable" | "gateway-unlinked" | "gateway-settings" => (7, 3),
         "ceph-unreachable" | "gateway-down" => (3, 3),
         "node-down" | "witness-lost" | "device-failed" | "portal-down" | "address-unusable"
         | "branch-cache" => (1, 3),
-        "file-system-space" | "snapshot-space" | "link-down" => (0, 3),
+        "file-system-space" | "ceph-pool-space" | "snapshot-space" | "link-down" => (0, 3),
         _ => (0, 0),
     };
     (Duration::from_secs(raise), Duration::from_secs(clear))

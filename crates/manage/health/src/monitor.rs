@@ -84,6 +84,7 @@ pub struct Monitor {
     /// By source: checks without a result since the service started. An earlier run may have reported them.
     pub(crate) unobserved: Mutex<BTreeMap<&'static str, Vec<Group>>>,
     pub(crate) snapshot_usage: Mutex<SnapshotUsage>,
+    pub(crate) ceph: Mutex<crate::ceph::Facts>,
     pub(crate) alert_routes: Mutex<Vec<AlertRoute>>,
     /// Never locked during I/O.
     pub(crate) mutes: Mutex<Mutes>,
@@ -139,6 +140,11 @@ impl Monitor {
     /// Replaces the destinations that this host's alerts deliver to. Its cluster does not send them the same problems.
     pub fn report_alert_routes(&self, routes: Vec<AlertRoute>) {
         *self.alert_routes.lock() = routes;
+    }
+
+    /// The last known space of a Ceph pool.
+    pub fn ceph_pool_space(&self, pool: &str) -> Option<san_config::snapshot::SnapshotSpace> {
+        self.ceph.lock().space(pool)
     }
 
     /// This host's answer to a node of its cluster.

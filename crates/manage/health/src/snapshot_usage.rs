@@ -1,12 +1,12 @@
 //! The space that snapshots hold. Measuring reads extent maps, which takes long for large images.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::health::StorageCapacity;
 use changes::Admin;
-use san_config::snapshot::SnapshotMethod;
+use iscsi_target::snapshot::usage::Usage;
+use san_config::snapshot::{SnapshotMethod, SnapshotState};
 
 use crate::capacity::Image;
 use crate::checks::protection::{DeviceSnapshots, Protection};
@@ -41,12 +41,12 @@ pub(crate) async fn follow(monitor: Arc<Monitor>, admin: Admin) {
 /// `None` for RBD snapshots, and after an error. Waits for the disk.
 fn measure(image: Option<Image<'_>>, device: &DeviceSnapshots) -> Option<(u64, String)> {
     let files = device
-        .snapshots
-        .iter()
+        .in_state(SnapshotState::Complete)
         .filter(|snapshot| snapshot.method != SnapshotMethod::Rbd);
-    let files: Vec<PathBuf> = files.map(|snapshot| snapshot.path.clone()).collect();
-    let place = probe::measure(files.first()?, &mut HashMap::new()).ok()?;
-    let bytes = disk::folder::snapshot_bytes(image.map(|image| image.path), &files).ok()?;
+    let files = Vec::from_iter(files.cloned());
+    let place = probe::measure(&files.first()?.path, &mut HashMap::new()).ok()?;
+    let image = image.map(|image| image.path.to_owned());
+    let bytes = Usage::default().bytes(&[(image, files)], limits::SNAPSHOT_USAGE_PAUSE_MAX);
     Some((bytes, place.file_system.mount_point.clone()))
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn add(capacity: &mut StorageCapacity, protection: &Protection, usage
         let snapshots = protection.devices.get(&device.name);
         device.snapshots = snapshots.map_or(0, |device| device.snapshots.len());
         if device.snapshots == 0 {
-            device.snapshot_bytes = Some(0);
+            device.snapshot_bytes.get_or_insert(0);
         } else if let Some((bytes, place)) = usage.get(&device.name) {
             device.snapshot_bytes = Some(*bytes);
             let mut spaces = capacity.file_systems.iter_mut();

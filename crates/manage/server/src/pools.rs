@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 use settings::Document;
 
 pub(crate) use self::layout::accounts;
-pub(crate) use self::quota::{confirm_snapshots, reserve_snapshots};
+pub(crate) use self::quota::reserve_snapshots;
 use crate::app::App;
 
 /// Decodes a request that the pool's cluster has signed, and that one of its members has sent.

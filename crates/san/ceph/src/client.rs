@@ -14,7 +14,7 @@ use crate::pool::Pool;
 use crate::sys::{Cluster, Library};
 
 /// These override ceph.conf and the monitors' configuration database.
-const OPTIONS: [(&str, &str); 12] = [
+const OPTIONS: [(&str, &str); 14] = [
     ("rbd_cache", "false"),
     ("rbd_non_blocking_aio", "true"),
     // A write's buffer is reused as soon as the write completes.
@@ -27,6 +27,9 @@ const OPTIONS: [(&str, &str); 12] = [
     // The target limits I/O for each LUN. A common limit would let one slow pool stop the heartbeats.
     ("objecter_inflight_ops", "0"),
     ("objecter_inflight_op_bytes", "0"),
+    // By default, a client that waits for a dead OSD asks for a new OSD map only after 10 to 15 s.
+    ("objecter_tick_interval", "0.5"),
+    ("objecter_timeout", "1"),
     ("admin_socket", ""),
     // librados logs a key that it cannot decode.
     ("log_file", ""),
@@ -93,13 +96,20 @@ impl Client {
         const PROBE: &str = r#"{"prefix":"osd blocklist","blocklistop":"add","addr":"invalid/0"}"#;
         let cluster = Arc::clone(&self.cluster);
         match self.calls.run(move || cluster.command(PROBE)) {
-            Ok(()) | Err(libc::EINVAL) => Ok(true),
+            Ok(_) | Err(libc::EINVAL) => Ok(true),
             Err(libc::EACCES | libc::EPERM) => Ok(false),
             Err(errno) => Err(Error::new(
                 "check the Ceph user's capabilities".to_owned(),
                 errno,
             )),
         }
+    }
+
+    /// Runs a monitor command, given as JSON, and returns its output.
+    pub fn query(&self, command: String) -> Result<Vec<u8>, Error> {
+        let cluster = Arc::clone(&self.cluster);
+        let outcome = self.calls.run(move || cluster.command(&command));
+        outcome.map_err(|errno| Error::new("query the Ceph monitors".to_owned(), errno))
     }
 
     /// Fetches the newest OSD map. An OSD then learns the current blocklist before it serves this client.

@@ -25,6 +25,8 @@ const UNCACHED: [(&str, &str); 2] = [
 pub enum Precision {
     /// Whole objects, from the object map if the image has the fast-diff feature.
     Objects,
+    /// As `Objects`, without the data that a clone shares with its parent.
+    OwnObjects,
     /// Byte ranges, at the cost of one OSD request for each object.
     Bytes,
 }
@@ -269,8 +271,14 @@ impl Image {
         precision: Precision,
     ) -> Result<Vec<Range<u64>>, Error> {
         let (since, asked) = (since.map(str::to_owned), range.clone());
-        let listing = self
-            .spawn(move |open| open.diff(since.as_deref(), asked, precision == Precision::Objects));
+        let listing = self.spawn(move |open| {
+            open.diff(
+                since.as_deref(),
+                asked,
+                precision != Precision::Bytes,
+                precision != Precision::OwnObjects,
+            )
+        });
         let mut parts = listing
             .await
             .map_err(|errno| self.error("list the extents of", errno))?;
@@ -291,7 +299,37 @@ impl Image {
 
     /// The names of the snapshots, oldest first. Includes removed snapshots that clones still use.
     pub fn snapshots(&self) -> Result<Vec<String>, Error> {
-        self.run("list the snapshots of", OpenImage::snapshots)
+        let all = self.run("list the snapshots of", OpenImage::snapshots)?;
+        Ok(all.into_iter().map(|(_, name)| name).collect())
+    }
+
+    /// The snapshots that lack their object map, among those whose names start with `prefix`. On a full pool, librbd
+    /// creates such a snapshot without an error, but then cannot open, clone or restore it.
+    pub fn unusable_snapshots(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        let prefix = prefix.to_owned();
+        self.run("check the snapshots of", move |open| {
+            open.snapshots_without_map(&prefix)
+        })
+    }
+
+    /// The ID of the pool that stores the data.
+    pub fn data_pool(&self) -> Result<i64, Error> {
+        self.run("inspect", |open| Ok(open.data_pool()))
+    }
+
+    /// A value of `rbd image-meta`; empty if the key is absent.
+    pub fn metadata(&self, key: &'static str) -> Result<String, Error> {
+        self.run("read the metadata of", move |open| {
+            ignore_missing(open.metadata(key))
+        })
+    }
+
+    /// Sets a value of `rbd image-meta`. Needs the lock.
+    pub fn set_metadata(&self, key: &'static str, value: String) -> Result<(), Error> {
+        let outcome = self
+            .change(move |open| open.set_metadata(key, &value))
+            .wait(CALL_TIMEOUT);
+        outcome.map_err(|errno| self.error("set the metadata of", errno))
     }
 
     /// Creates a snapshot. Needs the lock.

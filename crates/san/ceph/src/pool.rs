@@ -67,8 +67,14 @@ impl Pool {
         ignore_missing(outcome).map_err(|errno| self.object_error("delete", object, errno))
     }
 
+    /// Creates the object that lists deleted images. Without it, no image can be deleted from a full pool.
+    pub fn create_trash(&self) -> Result<(), Error> {
+        self.update_map("rbd_trash", &[], &[], &[]).map(drop)
+    }
+
     /// Creates a thin image with layering, exclusive-lock, object-map, fast-diff and deep-flatten.
     pub fn create_image(&self, name: &str, size: u64) -> Result<(), Error> {
+        self.create_trash()?;
         let (context, image) = (Arc::clone(&self.context), name.to_owned());
         let outcome = self.calls.run(move || context.create_image(&image, size));
         outcome.map_err(|errno| Error::of_image("create", self.spec(name), errno))
@@ -99,6 +105,7 @@ impl Pool {
     )]
     pub fn remove_image(&self, name: &str) -> Result<(), Error> {
         let id = self.open_image(name, true)?.id()?;
+        self.create_trash()?;
         let (context, image) = (Arc::clone(&self.context), name.to_owned());
         let outcome = block_on(self.calls.spawn(move || {
             for _ in 1..REMOVE_ATTEMPTS {
@@ -109,6 +116,13 @@ impl Pool {
             }
             context.remove_image(&image)
         }));
+        // librbd can also report ENOENT for an image that it has failed to delete.
+        if outcome == Err(libc::ENOENT) && self.open_image(name, true)?.id()? == id {
+            return Err(Error::new(
+                format!("delete RBD image {}", self.spec(name)),
+                libc::EIO,
+            ));
+        }
         outcome.map_err(|errno| Error::of_image("delete", self.spec(name), errno))?;
         self.remove_object(&undo_object(&id))?;
         self.remove_object(&lun_object(&id))
@@ -122,13 +136,13 @@ impl Pool {
         })
     }
 
-    /// Opens a snapshot for reading. The handle watches the image, so that reads fail if the snapshot is removed.
-    pub fn open_snapshot(&self, name: &str, snapshot: &str) -> Result<Image, Error> {
+    /// Opens a snapshot for reading. With `watch`, reads fail if the snapshot is removed.
+    pub fn open_snapshot(&self, name: &str, snapshot: &str, watch: bool) -> Result<Image, Error> {
         let spec = format!("{}@{snapshot}", self.spec(name));
         let context = Arc::clone(&self.context);
         let [image, snapshot] = [name, snapshot].map(str::to_owned);
         Image::open(&self.calls, spec, move || {
-            OpenImage::new(context, &image, Some(&snapshot), false)
+            OpenImage::new(context, &image, Some(&snapshot), !watch)
         })
     }
 

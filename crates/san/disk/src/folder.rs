@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
-pub use difference::{Difference, snapshot_bytes};
+pub use difference::Difference;
 pub use local::LocalFolder;
 
 /// An open file or block device.

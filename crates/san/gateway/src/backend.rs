@@ -2,6 +2,7 @@
 //!
 //! The table is the OMAP of `sanctum.group.ID`. A LUN's state is the OMAP of `sanctum.lun.IMAGE_ID` in the image's
 //! pool, with the JSON values `generation`, `state` (as in a sidecar file), `live` ([`Live`]) and `holder`.
+//! A restore adds [`RETIRED`](crate::RETIRED).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use san_config::{Backing, Ceph, Device};
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
+use crate::image_checks;
 use crate::limits::BLOCKLIST;
 use crate::table::{Records, Table, Transaction, decode, encode};
 
@@ -144,13 +146,16 @@ impl Instance {
             image.break_lock(&holder)?;
         }
         // Recorded first, so that the next owner can tell this lock from that of a foreign client.
-        let holder = [("holder".to_owned(), encode(&(&self.group, &self.name)))];
+        let holder = [("holder".to_owned(), store.holder.clone())];
         store.pool.update_map(&store.object, &[], &holder, &[])?;
         image.lock()?;
         let load = || {
+            // Read under the lock: a restore retires the image, and then waits until the lock is free.
+            image_checks::check(&image, device, &store.read()?)?;
             let disk = RbdDisk::new(image.clone(), block_size, device.backing.read_only())?;
             let disk: Arc<dyn Disk> = Arc::new(disk);
-            store.loaded(device, Some((disk, key)))
+            let loaded = store.loaded(device, Some((disk, key)))?;
+            image_checks::mark_served(&image).map(|()| loaded)
         };
         let loaded = load().inspect_err(|_| self.unlock(&image))?;
         Ok((Opened { image, store }, loaded))
@@ -176,6 +181,8 @@ impl Instance {
             object,
             generation: AtomicU64::new(0),
             staged: Mutex::default(),
+            live: Mutex::default(),
+            holder: encode(&(&self.group, &self.name)),
         }))
     }
 }
@@ -208,6 +215,9 @@ pub(crate) struct Store {
     /// The generation that was saved last.
     pub(crate) generation: AtomicU64,
     staged: Mutex<Option<Vec<u8>>>,
+    /// The stored `live` and `holder`. Each save repeats them, so that it can restore a deleted object.
+    live: Mutex<Option<Vec<u8>>>,
+    holder: Vec<u8>,
 }
 
 impl Store {
@@ -248,7 +258,9 @@ impl StateStore for Store {
     }
 
     fn load_live(&self) -> Result<Option<Live>, StoreError> {
-        Ok(field(&self.read()?, "live")?)
+        let records = self.read()?;
+        *self.live.lock() = records.get("live").cloned();
+        Ok(field(&records, "live")?)
     }
 
     fn stage_live(&self, live: &Live) {
@@ -267,16 +279,35 @@ impl StateStore for Store {
         } = Transaction::swap("generation".to_owned(), expected, &(old + 1));
         let state = lun::store::join(shared, LocalState::default());
         set.push(("state".to_owned(), encode(&state)));
-        set.extend(
-            self.staged
-                .lock()
-                .take()
-                .map(|live| ("live".to_owned(), live)),
-        );
-        let saved = self.pool.update_map(&self.object, &expect, &set, &[]);
-        if !saved.map_err(Error::from)? {
-            return Err(StoreError::Conflict);
+        let live = self
+            .staged
+            .lock()
+            .take()
+            .or_else(|| self.live.lock().clone());
+        set.extend(live.clone().map(|live| ("live".to_owned(), live)));
+        set.push(("holder".to_owned(), self.holder.clone()));
+        let save = |expect: &[(String, Vec<u8>)]| {
+            self.pool
+                .update_map(&self.object, expect, &set, &[])
+                .map_err(Error::from)
+        };
+        if !save(&expect)? {
+            // Another owner only raises the generation.
+            let mut found = self.read()?;
+            if field(&found, "generation")?.unwrap_or(0) >= old
+                || !save(&[(
+                    "generation".to_owned(),
+                    found.remove("generation").unwrap_or_default(),
+                )])?
+            {
+                return Err(StoreError::Conflict);
+            }
+            tracing::warn!(
+                object = self.object,
+                "restored a LUN state that another Ceph client had deleted or replaced"
+            );
         }
+        *self.live.lock() = live;
         self.generation.store(old + 1, Ordering::Release);
         Ok(Generation(old + 1))
     }

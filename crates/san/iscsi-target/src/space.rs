@@ -30,6 +30,8 @@ pub(crate) struct SpaceWatch {
     pub(crate) image_checks: Arc<Mutex<HashSet<FileSystem>>>,
     /// The last result for each device that has snapshots.
     pub(crate) snapshots: Mutex<HashMap<String, snapshot::Measured>>,
+    /// The last measurement of each RBD device, by the ID of its LUN.
+    pub(crate) rbd: Mutex<HashMap<String, lun::snapshot::rbd::RbdUsage>>,
 }
 
 impl Service {

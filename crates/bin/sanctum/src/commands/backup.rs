@@ -139,8 +139,8 @@ pub(crate) struct Restore {
     /// Keep the original serial number and NAA identifier, to replace a lost device
     #[arg(long)]
     keep_identity: bool,
-    /// Restore into the existing device, which keeps its identity, LUNs and schedules; its previous image file is kept
-    #[arg(long, conflicts_with = "pool")]
+    /// Restore into the existing device, which keeps its identity, LUNs and schedules; its previous image is kept
+    #[arg(long)]
     in_place: bool,
     /// Restore the intact part of a damaged backup, and list the lost ranges, which read as zeros
     #[arg(long)]

@@ -73,8 +73,8 @@ fn device(space: &DeviceSpace, rbd: &[OwnerInfo]) -> Vec<String> {
         space.mount_point.clone().unwrap_or_default(),
     ];
     row.extend([space.provisioned, space.used, space.free].map(size::show));
-    if rbd.iter().any(|lun| lun.device == space.name) {
-        // The space of an RBD image is not measured.
+    if space.mount_point.is_none() && rbd.iter().any(|lun| lun.device == space.name) {
+        // The RBD image has not been measured.
         row[3..].fill(String::new());
     }
     row.push(days(space.days_until_full));

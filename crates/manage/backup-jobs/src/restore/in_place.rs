@@ -1,8 +1,10 @@
-//! Plans a restore into an existing device. The device gets a new image file, so its previous data is never overwritten.
+//! Plans a restore into an existing device. The device gets a new image, so its previous data is never overwritten.
+
+use std::path::{Path, PathBuf};
 
 use api::backup::{BackupInfo, RestoreBackup};
 use api::{Code, Problem};
-use san_config::{Backing, Device, Provisioning};
+use san_config::{Backing, Device};
 
 use super::{Restore, parse_naa};
 use crate::details::Details;
@@ -18,7 +20,7 @@ impl Job {
     ) -> Result<Restore, Problem> {
         let old = self.replaced_device(&request, &backup)?;
         let name = &old.name;
-        let (serial, naa) = match self.live(name).filter(|live| !live.naa.is_empty()) {
+        let (serial, naa) = match self.live(name).filter(|live| !live.serial.is_empty()) {
             Some(live) if live.naa != backup.naa && request.name.is_none() => {
                 let what = format!(
                     "backup {} is of another device that was also named {name}",
@@ -32,38 +34,26 @@ impl Job {
             Some(live) => (live.serial, live.naa),
             None => (details.serial, backup.naa.clone()),
         };
-        let path = match request.path {
-            Some(path) => path,
-            None => self.default_path(name, Some(&old), &backup).await?,
-        };
+        let (backing, path) = self
+            .replacement(&request, &old, &backup, details.block_size)
+            .await?;
         let device = Device {
-            backing: Backing::Image {
-                path: path.clone(),
-                size: backup.size,
-                provisioning: Provisioning::Thin,
-                block_size: details.block_size,
-                read_only: matches!(
-                    old.backing,
-                    Backing::Image {
-                        read_only: true,
-                        ..
-                    } | Backing::Block {
-                        read_only: true,
-                        ..
-                    }
-                ),
-            },
+            backing,
             serial: old
                 .serial
                 .clone()
                 .or_else(|| (!serial.is_empty()).then_some(serial)),
             naa: Some(old.naa.map_or_else(|| parse_naa(&naa), Ok)?),
             encryption: None,
-            force_raw: true,
+            force_raw: !old.backing.is_rbd(),
             ..old.clone()
         };
         notes.push(format!("{name} keeps its identity, LUNs and schedules. Its new image is thin, and has no snapshots or reservations"));
-        if let Some(previous) = old.backing.path().filter(|previous| *previous != path) {
+        let previous = match &old.backing {
+            Backing::Rbd { pool, image, .. } => Some(Path::new(pool).join(image)),
+            other => other.path().map(ToOwned::to_owned),
+        };
+        if let Some(previous) = previous.filter(|previous| *previous != path) {
             notes.push(format!(
                 "{} and its snapshots were not changed, and are no longer used",
                 previous.display()
@@ -84,6 +74,27 @@ impl Job {
         })
     }
 
+    /// The new storage of the device, and its location.
+    async fn replacement(
+        &self,
+        request: &RestoreBackup,
+        old: &Device,
+        backup: &BackupInfo,
+        block_size: u32,
+    ) -> Result<(Backing, PathBuf), Problem> {
+        let mut name = old.name.clone();
+        if old.backing.is_rbd() {
+            name = format!("{name}-{}", jiff::Timestamp::now().as_millisecond());
+        }
+        let (mut backing, path) = self
+            .new_backing(request, &name, Some(old), backup, block_size)
+            .await?;
+        if let Backing::Image { read_only, .. } | Backing::Rbd { read_only, .. } = &mut backing {
+            *read_only = old.backing.read_only();
+        }
+        Ok((backing, path))
+    }
+
     fn replaced_device(
         &self,
         request: &RestoreBackup,
@@ -97,14 +108,17 @@ impl Job {
             Problem::new(Code::NotFound, format!("device {name} does not exist"))
                 .next("use --keep-identity instead of --in-place to create it again")
         })?;
-        let is_offline = self.live(name).is_none_or(|live| live.naa.is_empty());
+        let is_offline = self.live(name).is_none_or(|live| live.serial.is_empty());
         let as_new = "omit --in-place to restore the backup as a new device";
         let (why, next) = match device.backing {
             _ if current.document.iscsi.pool_of(name).is_some() => (
                 "it belongs to a pool",
                 "use `sanctum vm restore` on the cluster",
             ),
-            _ if request.pool.is_some() => {
+            Backing::Rbd { .. } if request.path.is_some() => {
+                ("the restored data must go to an RBD image", "omit --path")
+            }
+            _ if request.pool.is_some() && !device.backing.is_rbd() => {
                 ("the restored data must go to an image file", "omit --pool")
             }
             _ if is_offline && *name != backup.device && device.naa.is_none() => (
@@ -115,8 +129,10 @@ impl Job {
                 "it is a block device",
                 "give --path to replace it with an image file",
             ),
-            Backing::Image { .. } | Backing::Block { .. } => return Ok(device.clone()),
-            _ => ("it is neither an image file nor a block device", as_new),
+            Backing::Image { .. } | Backing::Block { .. } | Backing::Rbd { .. } => {
+                return Ok(device.clone());
+            }
+            _ => ("it is a RAM disk or an ISO image", as_new),
         };
         Err(Problem::new(
             Code::Refused,

@@ -75,12 +75,13 @@ impl Admin {
     ) -> Result<Changed<()>, Problem> {
         self.check_replacement(&old, &new, &secrets).await?;
         let current = self.current()?;
-        // A device that failed to open has no serial number, and needs no closing.
-        if self
-            .san()
-            .devices()
-            .iter()
-            .any(|live| live.name == old.name && !live.serial.is_empty())
+        // A local device that failed to open has no serial number, and needs no closing.
+        if old.backing.is_rbd()
+            || self
+                .san()
+                .devices()
+                .iter()
+                .any(|live| live.name == old.name && !live.serial.is_empty())
         {
             self.serve_unsaved(&without(&current.document, &old.name))
                 .await?;

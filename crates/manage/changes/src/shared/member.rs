@@ -117,11 +117,16 @@ impl Member {
                 )));
             }
         }
-        if let Some(name) =
-            added(&new.devices, &old.devices).find(|name| self.scheduled.contains(*name))
-        {
-            let what =
-                format!("cannot delete device {name}: a schedule on gateway {gateway} uses it");
+        // A gateway removes a replaced device before it adds the replacement.
+        let step = old.without_replaced(new);
+        let mut removed = step
+            .iter()
+            .chain([new])
+            .flat_map(|kept| added(&kept.devices, &old.devices));
+        if let Some(name) = removed.find(|name| self.scheduled.contains(*name)) {
+            let what = format!(
+                "cannot delete or replace device {name}: a schedule on gateway {gateway} uses it"
+            );
             return Err(Problem::new(Code::InUse, what)
                 .next(format!("change or delete the schedule on {gateway}")));
         }

@@ -12,7 +12,7 @@ use san_config::{Config, Device};
 use user_text::size::show;
 
 use super::usage::{snapshot_bytes, sum};
-use super::{enrolment, find, not_granted, with_storage};
+use super::{enrolment, find, not_granted};
 use crate::app::App;
 use crate::pool_state::Reservation;
 
@@ -110,66 +110,13 @@ pub(crate) async fn reserve_snapshots(
         }
         let mut bytes = 0;
         for device in members {
-            let size = volume_size(&device);
             let estimate = crate::snapshots::call(app, |san| async move {
                 san.estimate_snapshot(&device.name).await
             })
             .await?;
-            bytes = sum([
-                bytes,
-                if pool.ceph_pool.is_some() {
-                    size
-                } else {
-                    estimate.bytes
-                },
-            ]);
+            bytes = sum([bytes, estimate.bytes]);
         }
         reservations.push(reserve(app, pool, Vec::new(), bytes).await?);
     }
     Ok(reservations)
-}
-
-/// Deletes the new snapshot `name` again if it exceeds a Ceph pool's quota together with the work of other gateways.
-///
-/// Each gateway stores its snapshot before it reads all others from Ceph, so at least one of two sees the excess.
-pub(crate) async fn confirm_snapshots(
-    app: &App,
-    devices: &[String],
-    name: &str,
-) -> Result<(), Problem> {
-    let config = &app.current()?.document.iscsi;
-    for pool in config
-        .pools
-        .iter()
-        .filter(|pool| pool.ceph_pool.is_some() && pool.quota.is_some())
-    {
-        if !pool
-            .volumes
-            .iter()
-            .any(|volume| devices.contains(&volume.device))
-        {
-            continue;
-        }
-        let images = Vec::from_iter(
-            pool.devices(config)
-                .map(|(_, device)| device.backing.clone()),
-        );
-        let stored = with_storage(app, pool, move |storage| {
-            images
-                .iter()
-                .map(|image| storage.snapshot_bytes(image))
-                .collect::<Result<Vec<_>, _>>()
-        });
-        if let Err(problem) = check(pool, config, sum(stored.await?), &[]) {
-            for device in devices {
-                let (device, name) = (device.clone(), name.to_owned());
-                crate::snapshots::call(app, |san| async move {
-                    san.delete_snapshot(&device, &name).await
-                })
-                .await?;
-            }
-            return Err(problem);
-        }
-    }
-    Ok(())
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::Problem;
 use api::pools::{PoolDevice, PoolView};
 use iscsi_target::provision::pool::allocated;
+use iscsi_target::snapshot::usage::MEASURE_TIME;
 use san_config::pool::{Pool, volume_size};
 use san_config::snapshot::SnapshotState;
 
@@ -18,6 +19,13 @@ pub(super) fn sum(sizes: impl IntoIterator<Item = u64>) -> u64 {
 
 /// The space that the pool's complete snapshots use in addition to their disks.
 pub(super) async fn snapshot_bytes(app: &App, pool: &Pool) -> Result<u64, Problem> {
+    let config = &app.current()?.document.iscsi;
+    if pool.ceph_pool.is_some() {
+        let measured = pool
+            .devices(config)
+            .filter_map(|(_, device)| app.san().running()?.rbd_space(&device.name));
+        return Ok(sum(measured.map(|space| space.snapshots)));
+    }
     let mut snapshots = HashMap::<_, Vec<_>>::new();
     for snapshot in app.snapshots() {
         if snapshot.state == SnapshotState::Complete {
@@ -27,7 +35,6 @@ pub(super) async fn snapshot_bytes(app: &App, pool: &Pool) -> Result<u64, Proble
                 .push(snapshot);
         }
     }
-    let config = &app.current()?.document.iscsi;
     let devices = Vec::from_iter(pool.devices(config).filter_map(|(_, device)| {
         Some((
             device.backing.path().map(ToOwned::to_owned),
@@ -42,7 +49,10 @@ pub(super) async fn snapshot_bytes(app: &App, pool: &Pool) -> Result<u64, Proble
         all.retain(|name, _| config.pool(name).is_some());
         Arc::clone(all.entry(pool.name.clone()).or_default())
     };
-    with_storage(app, pool, move |_| Ok(usage.lock().bytes(&devices))).await
+    with_storage(app, pool, move |_| {
+        Ok(usage.lock().bytes(&devices, MEASURE_TIME))
+    })
+    .await
 }
 
 /// The pool's usage. If its storage is unavailable, the view has the error and what the settings say.
@@ -55,7 +65,10 @@ pub(crate) async fn view(app: &App, pool: &Pool) -> Result<PoolView, Problem> {
             label: volume.label.clone(),
             device: Some(device.name.clone()),
             size: volume_size(device),
-            allocated: None,
+            allocated: app
+                .san()
+                .running()
+                .and_then(|san| Some(san.rbd_space(&device.name)?.used)),
             sealed: volume.sealed,
         });
     let disks = Vec::from_iter(disks);
@@ -84,9 +97,14 @@ pub(crate) async fn view(app: &App, pool: &Pool) -> Result<PoolView, Problem> {
 async fn measure(app: &App, pool: &Pool, mut view: PoolView) -> Result<PoolView, Problem> {
     view.snapshots = snapshot_bytes(app, pool).await?;
     view.provisioned = view.provisioned.saturating_add(view.snapshots);
+    let in_ceph = pool
+        .ceph_pool
+        .as_ref()
+        .and_then(|name| app.health().ceph_pool_space(name));
     let measured = with_storage(app, pool, move |storage| {
         (view.capacity, view.free) = storage
             .space()
+            .or(in_ceph)
             .map(|space| (space.total, space.free))
             .unzip();
         let mut unserved = storage.list()?;

@@ -237,13 +237,11 @@ impl Access {
             ..NewSnapshot::default()
         };
         let quota = pools::reserve_snapshots(&self.app, &new.devices).await?;
-        let (devices, name) = (new.devices.clone(), new.name.clone());
         let creation = Creation::check(&self.app, new, None).await?;
         self.start(&what, "snapshot-failed", |own, running| {
             Box::pin(async move {
                 let _quota = quota;
-                creation.run(&own.app, &own.by, &running).await?;
-                pools::confirm_snapshots(&own.app, &devices, &name).await
+                creation.run(&own.app, &own.by, &running).await.map(drop)
             })
         })
     }

@@ -118,14 +118,10 @@ async fn cut(admin: App, what: String, new: NewSnapshot) -> Result<u64, Problem>
     boxed::spawn(async move {
         let (running, devices) = (Arc::new(running), new.devices.join(", "));
         let progress = snapshots::progress(&running);
-        let (members, name) = (new.devices.clone(), new.name.clone());
         let create = call(&admin, |san| async move {
             san.create_snapshot(new, progress, Some(cut)).await
         });
-        let result = match create.await {
-            Ok(_) => pools::confirm_snapshots(&admin, &members, &name).await,
-            Err(problem) => Err(problem),
-        };
+        let result = create.await.map(drop);
         drop(quota);
         if let Err(problem) = &result {
             snapshots::record_failure(

@@ -14,7 +14,7 @@ type Completed = unsafe extern "C" fn(Handle, *mut c_void);
 /// `rbd_snap_info_t`
 #[repr(C)]
 pub(super) struct SnapshotInfo {
-    id: u64,
+    pub(super) id: u64,
     size: u64,
     pub(super) name: Text,
 }
@@ -64,6 +64,8 @@ functions! {
     rados_ioctx_create(Handle, Text, &mut Handle) -> c_int;
     rados_ioctx_destroy(Handle);
     rados_set_pool_full_try(Handle);
+    rados_buffer_free(Text);
+    rados_stat(Handle, Text, *mut u64, *mut c_void) -> c_int;
     rados_remove(Handle, Text) -> c_int;
     rados_create_read_op() -> Handle;
     rados_read_op_omap_get_vals2(Handle, Text, Text, u64, *mut Handle, *mut u8, *mut c_int);
@@ -91,6 +93,9 @@ functions! {
     rbd_open_read_only(Handle, Text, &mut Handle, Text) -> c_int;
     rbd_close(Handle) -> c_int;
     rbd_get_id(Handle, *mut c_char, usize) -> c_int;
+    rbd_get_data_pool_id(Handle) -> i64;
+    rbd_metadata_get(Handle, Text, *mut c_char, &mut usize) -> c_int;
+    rbd_metadata_set(Handle, Text, Text) -> c_int;
     rbd_get_size(Handle, &mut u64) -> c_int;
     rbd_get_stripe_unit(Handle, &mut u64) -> c_int;
     rbd_get_features(Handle, &mut u64) -> c_int;

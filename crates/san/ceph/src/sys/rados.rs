@@ -97,23 +97,30 @@ impl Cluster {
         check(unsafe { (self.library.rados_blocklist_add)(self.handle, address.as_ptr(), seconds) })
     }
 
-    /// Runs a monitor command and discards its output.
-    pub(crate) fn command(&self, json: &str) -> Outcome<()> {
-        let (json, text, len) = (c_string(json)?, ptr::null_mut(), ptr::null_mut());
-        // SAFETY: the strings outlive the call, which accepts null for its outputs.
-        check(unsafe {
-            (self.library.rados_mon_command)(
+    /// Runs a monitor command and returns its output.
+    pub(crate) fn command(&self, json: &str) -> Outcome<Vec<u8>> {
+        let (json, mut text, mut len) = (c_string(json)?, ptr::null(), 0);
+        // SAFETY: the strings outlive the call, which accepts null for its status text. The output has `len` bytes,
+        // and is copied before it is freed.
+        unsafe {
+            let status = (self.library.rados_mon_command)(
                 self.handle,
                 &json.as_ptr(),
                 1,
                 c"".as_ptr(),
                 0,
-                text,
-                len,
-                text,
-                len,
-            )
-        })
+                &raw mut text,
+                &raw mut len,
+                ptr::null_mut(),
+                ptr::null_mut(),
+            );
+            let mut output = Vec::new();
+            if !text.is_null() {
+                output.extend_from_slice(slice::from_raw_parts(text.cast::<u8>(), len));
+                (self.library.rados_buffer_free)(text);
+            }
+            check(status).map(|()| output)
+        }
     }
 
     pub(crate) fn wait_for_latest_map(&self) -> Outcome<()> {
@@ -161,6 +168,20 @@ fn pointers_and_lengths<'a>(items: impl Iterator<Item = &'a [u8]>) -> (Vec<*cons
 }
 
 impl IoContext {
+    pub(super) fn has_object(&self, object: &str) -> Outcome<bool> {
+        let object = c_string(object)?;
+        // SAFETY: the handle is open, and the string outlives the call, which accepts null for its outputs.
+        let status = unsafe {
+            (self.library.rados_stat)(
+                self.handle,
+                object.as_ptr(),
+                ptr::null_mut(),
+                ptr::null_mut(),
+            )
+        };
+        ignore_missing(check(status).map(|()| true))
+    }
+
     pub(crate) fn remove_object(&self, object: &str) -> Outcome<()> {
         let object = c_string(object)?;
         // SAFETY: the handle is open, and the string outlives the call.

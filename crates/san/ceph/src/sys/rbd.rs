@@ -15,6 +15,7 @@ use super::{
 const OPTION_FEATURES: c_int = 1;
 const OPTION_CLONE_FORMAT: c_int = 12;
 const FEATURE_EXCLUSIVE_LOCK: u64 = 1 << 2;
+const FEATURE_OBJECT_MAP: u64 = 1 << 3;
 /// Layering, exclusive-lock, object-map, fast-diff and deep-flatten.
 const FEATURES: u64 = 0b11_1101;
 const LOCK_EXCLUSIVE: c_int = 0;
@@ -233,12 +234,58 @@ impl OpenImage {
         check(unsafe { (self.library.rbd_lock_break)(self.handle, LOCK_EXCLUSIVE, owner.as_ptr()) })
     }
 
-    pub(crate) fn snapshots(&self) -> Outcome<Vec<String>> {
+    pub(crate) fn data_pool(&self) -> i64 {
+        // SAFETY: the handle is open.
+        unsafe { (self.library.rbd_get_data_pool_id)(self.handle) }
+    }
+
+    pub(crate) fn metadata(&self, key: &str) -> Outcome<String> {
+        let (key, mut value) = (c_string(key)?, [0; 256]);
+        let mut len = value.len() - 1;
+        // SAFETY: the string outlives the call, and the stated length leaves the final zero of the buffer in place.
+        unsafe {
+            check((self.library.rbd_metadata_get)(
+                self.handle,
+                key.as_ptr(),
+                value.as_mut_ptr(),
+                &mut len,
+            ))?;
+            Ok(copy_string(value.as_ptr()))
+        }
+    }
+
+    pub(crate) fn set_metadata(&self, key: &str, value: &str) -> Outcome<()> {
+        let (key, value) = (c_string(key)?, c_string(value)?);
+        // SAFETY: the handle is open, and the strings outlive the call.
+        check(unsafe { (self.library.rbd_metadata_set)(self.handle, key.as_ptr(), value.as_ptr()) })
+    }
+
+    pub(crate) fn snapshots_without_map(&self, prefix: &str) -> Outcome<Vec<String>> {
+        let (image, mut names) = (self.id()?, Vec::new());
+        if self.get(self.library.rbd_get_features)? & FEATURE_OBJECT_MAP != 0 {
+            for (id, name) in self.snapshots()? {
+                if name.starts_with(prefix)
+                    && !self
+                        .context
+                        .has_object(&format!("rbd_object_map.{image}.{id:016x}"))?
+                {
+                    names.push(name);
+                }
+            }
+        }
+        Ok(names)
+    }
+
+    /// The ID and name of each snapshot.
+    pub(crate) fn snapshots(&self) -> Outcome<Vec<(u64, String)>> {
         let (mut items, count, _) = self.list(self.library.rbd_snap_list)?;
         // SAFETY: librbd has initialized `count` items and a terminator. The names are copied before they are freed.
         unsafe {
             items.set_len(count.unsigned_abs() as usize);
-            let names = items.iter().map(|item| copy_string(item.name)).collect();
+            let names = items
+                .iter()
+                .map(|item| (item.id, copy_string(item.name)))
+                .collect();
             (self.library.rbd_snap_list_end)(items.as_mut_ptr());
             Ok(names)
         }
@@ -277,12 +324,13 @@ impl OpenImage {
         })
     }
 
-    /// Written and discarded extents in any order, including those of a clone's parent.
+    /// Written and discarded extents in any order. `inherited` includes those of a clone's parent.
     pub(crate) fn diff(
         &self,
         since: Option<&str>,
         range: Range<u64>,
         whole_objects: bool,
+        inherited: bool,
     ) -> Outcome<Vec<Range<u64>>> {
         let (since, extents) = (since.map(c_string).transpose()?, Extents::default());
         // SAFETY: the string and the callback's argument outlive the call.
@@ -292,7 +340,7 @@ impl OpenImage {
                 since.as_deref().map_or(ptr::null(), CStr::as_ptr),
                 range.start,
                 range.end.saturating_sub(range.start),
-                1,
+                inherited.into(),
                 whole_objects.into(),
                 on_extent,
                 ptr::from_ref(&extents).cast_mut().cast(),

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
 
@@ -59,31 +58,6 @@ impl Difference {
         }
         Ok(true)
     }
-}
-
-/// The bytes that `snapshots`, oldest first, use in addition to their `image`. A snapshot counts in full if it cannot be
-/// compared with its successor, as on ZFS and NFS.
-///
-/// # Errors
-/// A snapshot exists but cannot be read.
-pub fn snapshot_bytes(image: Option<&Path>, snapshots: &[PathBuf]) -> io::Result<u64> {
-    let (mut next, mut total) = (image, 0);
-    for path in snapshots.iter().rev() {
-        let allocated = match path.metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            file => file?.blocks() * 512,
-        };
-        let mut difference = Difference::default();
-        let compared = next
-            .replace(path)
-            .is_some_and(|next| difference.measure(path, next, &|| true).is_ok());
-        total += if compared {
-            difference.unshared
-        } else {
-            allocated
-        };
-    }
-    Ok(total)
 }
 
 struct Cursor {

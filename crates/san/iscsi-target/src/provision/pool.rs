@@ -228,13 +228,21 @@ impl Storage {
             (
                 Self::Ceph { handle, .. },
                 Backing::Rbd { image, size, .. },
-                Some(Backing::Rbd { image: from, .. }),
+                Some(Backing::Rbd {
+                    image: from, id, ..
+                }),
             ) => {
                 handle.create_image(image, *size)?;
                 let (from, to) = (
                     handle.open_image(from, true)?,
                     handle.open_image(image, false)?,
                 );
+                let found = from.id()?;
+                if id.as_ref().is_some_and(|id| *id != found) {
+                    return Err(failure(format!(
+                        "cannot copy RBD image {from}: it was replaced by another image with the same name"
+                    )));
+                }
                 to.lock()?;
                 let copied = copy_rbd(&from, &RbdWriter::new(to.clone(), *size, None), progress);
                 to.unlock()?;
@@ -309,17 +317,6 @@ impl Storage {
                 "cannot read the LUN state of RBD image {image}: {error}"
             ))
         })
-    }
-
-    /// The total size of an image's snapshots, from its stored state.
-    pub fn snapshot_bytes(&self, backing: &Backing) -> Result<u64> {
-        let Some(stored) = self.state(backing)?.and_then(|state| state.snapshots) else {
-            return Ok(0);
-        };
-        let catalogue = serde_json::from_value::<lun::snapshot::Catalogue>(stored);
-        Ok(catalogue
-            .map_err(|error| failure(format!("cannot read the snapshot catalogue: {error}")))?
-            .bytes())
     }
 
     /// Makes the completed writes to an image durable. Those to an RBD image always are.

@@ -5,8 +5,10 @@
 
 mod create;
 mod image;
+pub(super) mod inspect;
 mod lease;
 mod owner;
+mod retire;
 mod rollback;
 
 use std::pin::Pin;
@@ -28,7 +30,7 @@ use crate::service::Service;
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Request {
-    /// Only fetches the catalogue.
+    /// Checks the snapshots, and fetches the catalogue.
     Refresh,
     Change(Change),
     /// Pauses I/O and creates the RBD snapshot.
@@ -42,6 +44,8 @@ pub(super) enum Request {
     /// Returns the done and total bytes, or nothing after the end.
     RollbackProgress,
     PrepareRemoval,
+    /// Closes a retired image.
+    Close,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -112,6 +116,8 @@ impl Service {
     /// [`ErrorKind::InUse`] if the image has other snapshots or clones.
     #[boxed::future]
     pub async fn prepare_image_removal(&self, device: &str) -> Result<()> {
+        let (service, name) = (self.clone(), device.to_owned());
+        super::on_thread(move || Ok(service.pool_and_image(&name)?.0.create_trash()?)).await?;
         self.ask_owner(device, Request::PrepareRemoval).await
     }
 }

@@ -10,10 +10,11 @@ use san_config::snapshot::{SnapshotInfo, SnapshotMethod, SnapshotSpace};
 use tokio::time::Instant;
 
 use super::error::{ErrorKind, Result, refuse};
+pub use super::rbd::inspect::{RbdFault, RbdSpace};
 use crate::provision::pool::allocated;
 
-/// The time that one call of [`Usage::bytes`] spends on comparisons. The next call continues them.
-const MEASURE_TIME: Duration = Duration::from_millis(250);
+/// The time that a request may spend on comparisons.
+pub const MEASURE_TIME: Duration = Duration::from_millis(250);
 
 /// A comparison with an image is repeated after this multiple of its duration.
 const REST_FACTOR: u32 = 50;
@@ -53,8 +54,12 @@ impl Comparison {
 impl Usage {
     /// The bytes that the snapshots use in addition to their images. Each device has its image's path and its complete
     /// snapshots, oldest first. A snapshot that cannot be compared counts in full. Until its first comparison ends, it
-    /// counts with the bytes found so far.
-    pub fn bytes(&mut self, devices: &[(Option<PathBuf>, Vec<SnapshotInfo>)]) -> u64 {
+    /// counts with the bytes found so far. Comparisons stop after `time`, and the next call continues them.
+    pub fn bytes(
+        &mut self,
+        devices: &[(Option<PathBuf>, Vec<SnapshotInfo>)],
+        time: Duration,
+    ) -> u64 {
         let (mut known, now, mut total) = (std::mem::take(&mut self.0), Instant::now(), 0_u64);
         for (image, snapshots) in devices {
             for (index, snapshot) in snapshots.iter().enumerate() {
@@ -69,7 +74,7 @@ impl Usage {
                         .result
                         .is_none_or(|(_, outdated)| later.is_none() && outdated <= now)
                     {
-                        comparison.advance(&snapshot.path, next, now + MEASURE_TIME);
+                        comparison.advance(&snapshot.path, next, now + time);
                     }
                     let so_far =
                         (!comparison.spent.is_zero()).then_some(comparison.running.unshared);
@@ -84,10 +89,7 @@ impl Usage {
 }
 
 fn data(snapshot: &SnapshotInfo) -> u64 {
-    match snapshot.method {
-        SnapshotMethod::Rbd => snapshot.size,
-        _ => allocated(&snapshot.path).unwrap_or(snapshot.size),
-    }
+    allocated(&snapshot.path).unwrap_or(snapshot.size)
 }
 
 /// The most that an image file grows during a rollback, and the space in its file system. `None` if it needs no space.

@@ -100,15 +100,6 @@ impl Catalogue {
         *self == Self::default()
     }
 
-    /// The sum of the snapshots' sizes.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.entries
-            .iter()
-            .map(|entry| entry.size)
-            .fold(0, u64::saturating_add)
-    }
-
     pub(super) fn named(&mut self, name: &str) -> Result<&mut Entry, Error> {
         let entry = self.entries.iter_mut().find(|entry| entry.name == name);
         entry.ok_or_else(|| ErrorKind::NotFound.because("the snapshot does not exist"))

@@ -12,6 +12,7 @@
 
 mod read;
 mod records;
+mod usage;
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use serde::Deserialize;
 
 pub use self::records::Change;
 pub(super) use self::records::Records;
+pub use self::usage::RbdUsage;
 use super::catalogue::Catalogue;
 use super::error::{Error, ErrorKind};
 use super::snapshots::Snapshots;
@@ -30,9 +32,12 @@ use super::transfer::Progress;
 use crate::tracking::CheckpointId;
 use crate::{Coordinator, LogicalUnit, QuiesceError, chain, store};
 
+/// The start of the names of the RBD snapshots that Sanctum creates.
+const PREFIX: &str = "sanctum.";
+
 /// The name of a checkpoint's RBD snapshot.
 pub fn snapshot_name(id: CheckpointId) -> String {
-    format!("sanctum.{id}")
+    format!("{PREFIX}{id}")
 }
 
 /// Whether the state records an unfinished rollback. The LUN must not be served then.
@@ -134,6 +139,99 @@ impl Owner<'_> {
         }
         self.unit.snapshots.state.lock().catalogue = catalogue;
         Ok(value)
+    }
+
+    /// Records and creates an RBD snapshot, and checks that it is usable.
+    pub fn create(&self, id: CheckpointId, size: u64) -> Result<(), Error> {
+        let name = snapshot_name(id);
+        self.apply(Change::Begin { id, size })?;
+        self.image.create_snapshot(&name)?;
+        if self.image.unusable_snapshots(&name)?.is_empty() {
+            return Ok(());
+        }
+        self.apply(Change::Abort { id })?;
+        self.clean_up()?;
+        let action = format!("create a snapshot of RBD image {}", self.image);
+        Err(ceph::Error::Full { action }.into())
+    }
+
+    /// Writes the LUN's state again if another client has deleted it or put an older copy in its place.
+    pub fn restore_state(&self) -> Result<(), Error> {
+        let failed = |error: store::StoreError| ErrorKind::Failed.because(chain(&error));
+        let durable = self.unit.durable.blocking_lock();
+        let (Some(store), saved) = (durable.store.clone(), durable.generation) else {
+            return Ok(());
+        };
+        drop(durable);
+        let (found, state) = store.load().map_err(failed)?;
+        if state.is_some() && found.0 >= saved.0 {
+            return Ok(());
+        }
+        let mut durable = self.unit.durable.blocking_lock();
+        let state = durable.state.clone();
+        durable.save(state).map_err(failed)
+    }
+
+    /// The RBD snapshots that Sanctum created but the catalogue lacks, which shows that the stored state is outdated.
+    pub fn unrecorded(&self) -> Result<Vec<String>, Error> {
+        // A snapshot can be created or removed during the listing.
+        let before = self.unit.snapshots.catalogue().rbd;
+        let mut names = self.image.snapshots()?;
+        let after = self.unit.snapshots.catalogue().rbd;
+        names.retain(|name| {
+            let id = name
+                .strip_prefix(PREFIX)
+                .and_then(|id| id.parse::<CheckpointId>().ok());
+            id.is_some_and(|id| {
+                before
+                    .snapshots
+                    .iter()
+                    .chain(&after.snapshots)
+                    .all(|record| record.id != id)
+            })
+        });
+        Ok(names)
+    }
+
+    /// Marks the named snapshots that are missing or unusable as lost, and repaired ones as complete.
+    pub fn check_snapshots(&self) -> Result<(), Error> {
+        let (named, image) = (self.unit.snapshots.catalogue().entries, &self.image);
+        if named.is_empty() {
+            return Ok(());
+        }
+        let (present, unusable) = (image.snapshots()?, image.unusable_snapshots(PREFIX)?);
+        for known in named {
+            let name = snapshot_name(known.id);
+            let reason = if !present.contains(&name) {
+                Some(format!("another Ceph client deleted {image}@{name}"))
+            } else if unusable.contains(&name) {
+                Some(format!(
+                    "its object map is missing, probably because the Ceph pool was full. `rbd cp {image}@{name} NEW` can still copy its data"
+                ))
+            } else {
+                None
+            };
+            if reason == known.reason {
+                continue;
+            }
+            self.update(|catalogue| {
+                let is_recorded = catalogue.record(known.id).is_ok();
+                if let Some(entry) = catalogue
+                    .entries
+                    .iter_mut()
+                    .find(|entry| is_recorded && entry.id == known.id)
+                {
+                    entry.state = if reason.is_some() {
+                        SnapshotState::Lost
+                    } else {
+                        SnapshotState::Complete
+                    };
+                    entry.reason = reason;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 
     /// Removes the RBD snapshots that are no longer needed, and marks those that another client removed as lost.

@@ -7,17 +7,19 @@ use api::view::Task;
 use axum::Json;
 use axum::extract::State;
 use backup_jobs::{Job, Restore};
-use changes::{Admin, By};
+use changes::{Admin, By, Changed, errors};
 use iscsi_target::snapshot::Cloned;
 use san_config::Device;
+use secrecy::SecretString;
 
 use super::clone::register;
 use super::deletion::remove_unused;
+use super::rbd::{ImageName, wait_until_ready};
 use super::{foresee, free_name, needs};
 use crate::app::App;
-use crate::backups;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
+use crate::{backups, limits, snapshots};
 
 pub(in crate::handlers) async fn add(
     State(app): State<App>,
@@ -95,7 +97,7 @@ async fn replace(
     old: Device,
 ) -> Result<(), Problem> {
     let (mut new, key, mut keys) = (restore.device.clone(), restore.key.clone(), Vec::new());
-    admin.check_replacement(&old, &new, &keys).await?;
+    check(admin, &old, &new, &keys).await?;
     let image = job
         .restore(restore)
         .await?
@@ -116,6 +118,12 @@ async fn replace(
             new.encryption = Some(secret.clone());
             keys.push((secret, key));
         }
+        if let Some(image) = ImageName::of(&new) {
+            return Ok((
+                Box::pin(replace_rbd(&admin, &by, &what, [old, new], image, keys)).await,
+                None,
+            ));
+        }
         Ok(
             match (
                 admin.replace_device_alone(&by, &what, old, new, keys).await,
@@ -131,5 +139,77 @@ async fn replace(
     match replaced.await? {
         (Err(problem), Some(deleting)) => Err(deleting.after(problem).await),
         (changed, _) => changed?.settled().map(drop),
+    }?;
+    if restore.device.backing.is_rbd() {
+        wait_until_ready(admin, &restore.device.name).await?;
+    }
+    Ok(())
+}
+
+type Keys = Vec<(String, SecretString)>;
+
+async fn check(admin: &Admin, old: &Device, new: &Device, keys: &Keys) -> Result<(), Problem> {
+    admin.check_replacement(old, new, keys).await?;
+    if old.backing.is_rbd() {
+        let name = old.name.clone();
+        snapshots::call(
+            admin,
+            |san| async move { san.check_rbd_unused(&name).await },
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Closes the old image on all gateways, and then switches to the new `image`. Call this within [`Admin::alone`].
+async fn replace_rbd(
+    admin: &Admin,
+    by: &By,
+    what: &str,
+    [old, mut new]: [Device; 2],
+    mut image: ImageName,
+    keys: Keys,
+) -> Result<Changed<()>, Problem> {
+    let (client, mut is_retired) = (admin.ceph_client().await?, false);
+    let replaced = async {
+        image.identify(admin, &client, &mut new).await?;
+        check(admin, &old, &new, &keys).await?;
+        is_retired = true;
+        let device = old.clone();
+        snapshots::call(admin, |san| async move { san.retire_rbd(&device).await }).await?;
+        admin
+            .replace_device_alone(by, what, old.clone(), new, keys)
+            .await
+    };
+    let replaced = replaced.await;
+    let ended = async {
+        if replaced.is_err() {
+            // The change may have reached Ceph, or another gateway may have restored the device.
+            admin.pull_shared().await?;
+        }
+        let is_replaced = admin
+            .current()?
+            .document
+            .iscsi
+            .device(&old.name)
+            .and_then(ImageName::of)
+            != ImageName::of(&old);
+        if is_retired {
+            let san = admin.san().running().cloned().ok_or_else(errors::no_ceph)?;
+            let end = move || {
+                san.end_retirement(&old, is_replaced)
+                    .map_err(|error| errors::snapshot(&error))
+            };
+            admin.call_ceph(limits::CEPH_CALL_TIME_MAX, end).await?;
+        }
+        if replaced.is_err() {
+            image.delete_unless_shared(admin, &client).await?;
+        }
+        Ok::<_, Problem>(())
+    };
+    match (ended.await, replaced) {
+        (Ok(()), replaced) => replaced,
+        (Err(left), Ok(_)) => Err(left.detail("the device was restored, but its previous image has the same identity; do not serve that image")),
+        (Err(left), Err(problem)) => Err(problem.detail(format!("the new RBD image remains, and the device may stay closed until a restore succeeds: {}", left.what))),
     }
 }

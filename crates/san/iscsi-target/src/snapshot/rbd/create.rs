@@ -10,7 +10,7 @@ use boxed::JoinSet;
 use jiff::Timestamp;
 use lun::LogicalUnit;
 use lun::snapshot::New;
-use lun::snapshot::rbd::{Change, Paused, snapshot_name};
+use lun::snapshot::rbd::{Change, Paused};
 use lun::tracking::CheckpointId;
 use parking_lot::Mutex;
 use san_config::snapshot::{SnapshotInfo, check_name};
@@ -181,11 +181,8 @@ impl Service {
             return interrupted(&unit.name);
         }
         let size = unit.published().blocks * u64::from(unit.published().block_size);
-        self.as_owner(unit, move |owner| {
-            owner.apply(Change::Begin { id, size })?;
-            Ok(owner.image.create_snapshot(&snapshot_name(id))?)
-        })
-        .await
+        self.as_owner(unit, move |owner| Ok(owner.create(id, size)?))
+            .await
     }
 
     /// Serves [`Request::Cut`]. A task keeps the pause after the response.

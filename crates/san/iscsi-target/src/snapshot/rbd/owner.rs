@@ -24,7 +24,10 @@ impl Service {
     async fn serve_snapshot(&self, device: &str, request: Value) -> Result<Value> {
         let unit = self.unit(device)?;
         match decode(request)? {
-            Request::Refresh => self.update_as_owner(&unit, |_| Ok(())).await?,
+            Request::Refresh => {
+                self.update_as_owner(&unit, |owner| Ok(owner.check_snapshots()?))
+                    .await?
+            }
             Request::Change(change) => {
                 self.update_as_owner(&unit, |owner| Ok(owner.apply(change)?))
                     .await?
@@ -33,6 +36,7 @@ impl Service {
                 self.update_as_owner(&unit, |owner| Ok(owner.prepare_removal()?))
                     .await?
             }
+            Request::Close => self.close_retired(&unit)?,
             Request::Cut(id) => self.cut_and_pause(device, id).await?,
             Request::Resume(id) => self.end_pause(device, id)?,
             Request::StartRollback(name) => {
@@ -78,6 +82,11 @@ impl Service {
 
     /// Continues the work of the previous owner.
     pub(crate) fn rbd_opened(&self, unit: &Arc<LogicalUnit>) {
+        // An adopted image must be deletable when its pool fills up. A deletion repeats this and reports a failure.
+        let (service, name) = (self.clone(), unit.name.clone());
+        boxed::spawn(on_thread(move || {
+            Ok(service.pool_and_image(&name)?.0.create_trash()?)
+        }));
         if unit.snapshots.has_rbd_snapshots() && self.resume_rollback(unit).is_none() {
             boxed::spawn(self.ask_owner::<()>(&unit.name, Request::Refresh));
         }

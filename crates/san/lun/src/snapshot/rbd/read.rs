@@ -25,7 +25,7 @@ impl Snapshots {
         decrypt: Option<Decrypt>,
     ) -> Result<Reader, Error> {
         let size = self.state.lock().catalogue.record(id)?.1.size;
-        let image = pool.open_snapshot(image, &snapshot_name(id))?;
+        let image = pool.open_snapshot(image, &snapshot_name(id), true)?;
         let allocated = block_on(image.changes(None, 0..size, Precision::Objects))?;
         let file = Arc::new(SnapshotFile {
             image,
@@ -53,7 +53,7 @@ impl Snapshots {
             return Ok(None);
         }
         let (image, since) = (
-            pool.open_snapshot(image, &snapshot_name(until))?,
+            pool.open_snapshot(image, &snapshot_name(until), true)?,
             snapshot_name(since),
         );
         let diff = |range, precision| block_on(image.changes(Some(&since), range, precision));
