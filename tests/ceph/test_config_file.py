@@ -18,7 +18,9 @@ def test_an_edited_configuration_works_or_is_refused_with_its_reason(context, ce
 
     def create(text, *more):
         conf.write_text(text, encoding=encoding, newline="\r\n")
-        host.cli.run("device", "create", "rbd", encoding, "--pool", POOL, "--size", "1M", "--ceph-conf", str(conf), *more)
+        host.cli.run(
+            "device", "create", "rbd", encoding, "--pool", POOL, "--size", "1M", "--ceph-conf", str(conf), *more
+        )
 
     with pytest.raises(CommandFailed, match="line 2 has a character that is not ASCII"):
         create("[global]\nmon höst = 127.0.0.1:1\n")

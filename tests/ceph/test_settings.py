@@ -1,17 +1,23 @@
 """RBD devices, membership of a gateway group, and the settings that its gateways share."""
 
+import base64
 import contextlib
 import json
+import os
+import re
 import shutil
 import subprocess
 import time
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
+from backup.worker import FIXTURE, PASSWORD
 from ceph.cluster import POOL, USER, keyring_entry
 from ceph.group import SECONDS, Gateway, Group, rbd_device
-from harness import ports, wait
+from harness import ports, programs, wait
 from harness.cli import CommandFailed
 from harness.model import MIB, Account, Authentication, Device, Lun, Rule, Target
 from initiator.chap import Credentials
@@ -62,10 +68,48 @@ def numbers(gateway):
     return {peer["name"]: peer["number"] for peer in gateway.status()["gateways"]}
 
 
-def settings_checks(gateway):
+def settings_checks(gateway, name="gateway-settings"):
     command = [gateway.cli.program, "--socket", gateway.cli.socket, "health", "--json"]
     health = json.loads(subprocess.run(command, capture_output=True, timeout=SECONDS, check=False).stdout)
-    return [check for check in health["checks"] if check["name"] == "gateway-settings"]
+    return [check for check in health["checks"] if check["name"] == name]
+
+
+def group_secret(gateway):
+    return tomllib.loads(secrets(gateway))["gateway-group"]
+
+
+def join_words(ceph, gateway, key):
+    return ("gateway", "join", key, "--name", gateway.name, "--address", gateway.link, *ceph.flags)
+
+
+def remove(group, gateway):
+    survivor = group.running()[0]
+
+    def removed():
+        with contextlib.suppress(CommandFailed):
+            survivor.cli.run("gateway", "remove", gateway.name)
+        return gateway.name not in numbers(survivor)
+
+    until("the gateway is removed", removed)
+
+
+def add_repository(gateway, path):
+    """Adds the repository `nas`, whose key is cheap to derive."""
+    shutil.copytree(FIXTURE / "keys", path / "keys")
+    shutil.copy(FIXTURE / "config", path)
+    for folder in ("data", "index", "snapshots", "locks"):
+        (path / folder).mkdir()
+    password = path.with_suffix(".txt")
+    password.write_text(PASSWORD)
+    gateway.cli.run("backup", "repository", "create", "nas", "--password-file", str(password), "--path", str(path))
+
+
+def snapshots(gateway):
+    return {snapshot["name"] for snapshot in gateway.cli.run("snapshot", "list")}
+
+
+def backups(gateway):
+    return {backup["id"] for backup in gateway.cli.run("backup", "list")}
 
 
 def wipe(gateway):
@@ -218,7 +262,7 @@ def test_conflicts_with_another_gateways_settings_are_refused(ceph, group):
         (("lun", "add", other, "scheduled"), "gw2 has a local target"),
         (("target", "set", target.name, "--chap", "bob"), "gw2 has a local CHAP account"),
         (("target", "set", target.name, "--portal", "extra"), "does not exist on gateway gw2"),
-        (("device", "delete", "scheduled", "--delete-file"), "a schedule on gateway gw2"),
+        (("device", "delete", "scheduled", "--delete-file"), "schedule daily uses it"),
         (("settings", "rollback", "1"), "sanctum gateway leave"),
     ]:
         assert message in refused(first, *words)
@@ -360,3 +404,142 @@ def test_long_gateways_are_rebuilt_from_ceph(ceph, group, host):
     second.cli.run("gateway", "join", saved, "--name", "gw2", "--address", second.link, *ceph.flags, seconds=SECONDS)
     group.settle()
     assert read(group.log_in(second, target), 0, 8) == data
+
+
+def test_a_removal_rotates_the_secret_and_a_rebuilt_group_opens_a_kept_image(ceph, group):
+    group.add()
+    first, offline, removed = group.gateways
+    saved, old = token(first), group_secret(first)
+    assert old.encode() not in base64.urlsafe_b64decode(saved.partition(".")[2] + "==")
+    assert offline.stop() == removed.stop() == 0
+    remove(group, removed)
+    assert group_secret(first) != old
+    removed.start()
+    until("it is shut out", lambda: "was removed" in removed.status().get("ceph_error", ""))
+    assert group_secret(removed) == old and "gw3" not in numbers(first)
+    removed.cli.run("gateway", "leave", "--force")
+    assert "was revoked" in refused(removed, *join_words(ceph, removed, saved))
+    removed.kill()
+
+    recovery = first.cli.run("gateway", "recovery-key")["token"]
+    offline.start()
+    target, data = group.disk(first, more={"encrypt": None}), pattern(4096)
+    name = target.luns[0].device.name
+    assert group_secret(offline) == group_secret(first)
+    write(group.log_in(offline, target), 0, data).good()
+    first.cli.remove_lun(target.name, 1)
+    first.cli.remove_device(name, delete_file=False)
+    for gateway in (offline, first):
+        assert gateway.stop() == 0
+        wipe(gateway)
+    first.start()
+    first.cli.run(*join_words(ceph, first, recovery))
+    first.cli.run("device", "create", "rbd", name, "--pool", POOL)
+    first.cli.add_lun(target.name, name, 1)
+    assert read(group.log_in(first, target), 0, 8) == data
+
+
+def test_a_backup_schedule_survives_its_gateway_with_its_guards(group):
+    first, second = group.gateways
+    name, nas = group.disk(second, size=MIB).luns[0].device.name, group.directory / "nas"
+    renamed = group.directory / "renamed.toml"
+    renamed.write_text(re.sub(r"(?m)^name = .*", 'name = "other"', second.cli.settings()["text"], count=1))
+    second.cli.run("settings", "apply", str(renamed))
+    add_repository(first, nas)
+    first.cli.run("schedule", "create", "nightly", name, "--repository", "nas", "--every", "year", "--keep-last", "1")
+    first.cli.run("schedule", "run", "nightly")
+    [old], state = backups(first), first.cli.run("schedule", "list")
+    until("the other gateway has the schedule", lambda: second.cli.run("schedule", "list") == state)
+    (first.data_dir / "expiry-suspended").touch()
+    first.cli.run("schedule", "list")
+    until("expiry is suspended", lambda: second.cli.run("schedule", "show", "nightly")["expiry_suspended"])
+    first.kill()
+    remove(group, first)
+    assert "clock jumped" in refused(second, "backup", "prune", "--keep-last", "1", "--yes")
+    (second.data_dir / "expiry-suspended").unlink()
+    second.cli.run("schedule", "run", "nightly")
+    [new] = backups(second)
+    assert new != old
+
+    (nas / "snapshots" / new).unlink()
+    assert f"missing: {new[:8]}" in refused(group.add(), "backup", "prune", "--keep-last", "1", "--yes")
+
+
+def test_long_a_due_schedule_runs_once_and_fails_over(ceph, group):
+    first, second = group.gateways
+    name = group.disk(second).luns[0].device.name
+    first.cli.run("schedule", "create", "yearly", name, "--every", "year")
+    first.cli.run("schedule", "list")
+    records = f"sanctum.schedules.{first.status()['group']}"
+    key = ceph.run("rados", "-p", POOL, "listomapkeys", records).decode().strip()
+    due = {"created": "2001-01-01T00:00:00Z", "last_run": "2001-01-01T00:00:00Z"}
+    for count, claim in enumerate((None, "gw1"), 1):
+        ceph.run("rados", "-p", POOL, "setomapval", records, key, json.dumps({**due, "claim": claim}))
+        until("it has run", lambda: second.cli.run("schedule", "show", "yearly")["last_success"])
+        assert len(snapshots(second)) == count
+        first.kill()
+
+
+def test_schedules_of_one_name_expire_only_their_own_backups(group):
+    first, second = group.gateways
+    name, nas = group.disk(size=MIB).luns[0].device.name, group.directory / "nas"
+    add_repository(first, nas)
+    # Another name for the same location keeps the schedule of gw2 local.
+    password = ("--password-file", str(nas.with_suffix(".txt")))
+    second.cli.run("backup", "repository", "create", "own", *password, "--path", str(nas))
+    first.cli.run("schedule", "create", "other", name, "--repository", "nas", "--every", "year")
+    second.cli.run("schedule", "create", "same", name, "--repository", "own", "--every", "year")
+    first.cli.run("schedule", "create", "same", name, "--repository", "nas", "--every", "year", "--keep-last", "1")
+    second.cli.run("schedule", "run", "same")
+    [foreign] = backups(second)
+    for _ in range(2):
+        first.cli.run("schedule", "run", "same")
+    assert len(left := backups(first)) == 2 and foreign in left
+
+
+def test_long_an_upgrade_keeps_links_schedules_and_keys(ceph, context):
+    """`SANCTUM_PREVIOUS` names the programs of release 30bc503b."""
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        pytest.skip("SANCTUM_PREVIOUS is not set")
+    group = Group(ceph, context.directory, context.cleanup, 0)
+    for name in ("gw1", "gw2", "gw3"):
+        gateway = Gateway(context.directory / name, name, None, ceph.host)
+        context.cleanup.callback(gateway.kill)
+        gateway.programs = Path(previous)
+        group.join(gateway)
+        group.gateways.append(gateway)
+    first, second, third = group.gateways
+    target, saved = group.disk(first), token(first)
+    name, old = target.luns[0].device.name, group_secret(first)
+    first.cli.run("device", "create", "rbd", "kept", *NEW, "--encrypt")
+    first.cli.remove_device("kept", delete_file=False)
+    for gateway, keep in ((first, "1"), (second, "9")):
+        gateway.cli.run("schedule", "create", "same", name, "--every", "year", "--keep-last", keep)
+    second.cli.run("schedule", "create", "own", name, "--every", "year")
+    second.cli.run("schedule", "run", "same")
+    [foreign] = snapshots(second)
+    assert third.stop() == 0
+    for gateway in (first, second):
+        assert gateway.stop() == 0
+        gateway.programs = programs.directory()
+        gateway.start()
+        group.settle()
+        for owner, other in ((second, first), (first, second)):
+            group.move(target, owner)
+            write(group.log_in(other, target), 0, data := pattern(4096)).good()
+            assert read(group.log_in(other, target), 0, 8) == data
+        first.cli.run("schedule", "run", "same")
+        assert len(left := snapshots(first)) == 2 and foreign in left
+        if gateway is first:
+            remove(group, third)
+            until("the delayed rotation is reported", lambda: settings_checks(first, "gateway-secret"))
+            second.cli.run("target", "set", target.name, "--alias", "mixed")
+    assert old != group_secret(first) == group_secret(second)
+    first.cli.run("schedule", "run", "own")
+    until("the conflict is reported", lambda: settings_checks(second, "gateway-schedule"))
+    wipe(third)
+    third.programs = programs.directory()
+    third.start()
+    assert "was revoked" in refused(third, *join_words(ceph, third, saved))
+    third.cli.run(*join_words(ceph, third, token(first)))
+    assert third.cli.run("device", "create", "rbd", "kept", "--pool", POOL) and "disk-key" in secrets(third)

@@ -1,6 +1,7 @@
 """A new host serves a group that an earlier release left in Ceph.
 
 `format-1.json.xz` has a join token and `rados export` of a pool with an encrypted LUN, a reservation and a snapshot.
+`format-2.json.xz` has a recovery key instead, a rotated secret, and a shared schedule and repository.
 `SANCTUM_RECORD=FILE` records such a file first. Never replace the file of a released format.
 """
 
@@ -8,11 +9,14 @@ import base64
 import json
 import lzma
 import os
+import tempfile
 from pathlib import Path
 
 from ceph import network
 from ceph.cluster import POOL, Ceph
 from ceph.group import Gateway, Group
+from ceph.test_settings import add_repository
+from harness import wait
 from harness.model import MIB, Device, Lun, Target
 from initiator import reservations as pr
 from wire.support import LUN, read, write
@@ -38,7 +42,12 @@ def _record(context, path):
         pr.reserve(loser, 1, pr.WRITE_EXCLUSIVE).good()
         pr.preempt(winner, 2, 1, pr.WRITE_EXCLUSIVE).good()
         owner.cli.run("snapshot", "create", device, "kept")
-        stored = {"token": owner.cli.run("gateway", "token")["token"], "target": target.name, "device": device}
+        with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+            os.chmod(directory, 0o755)
+            add_repository(owner, Path(directory) / "nas")
+            owner.cli.run("schedule", "create", "yearly", device, "--repository", "nas", "--every", "year")
+            owner.cli.run("schedule", "run", "yearly")
+        stored = {"token": owner.cli.run("gateway", "recovery-key")["token"], "target": target.name, "device": device}
         owner.kill()
         other.kill()
         stored["pool"] = base64.b64encode(ceph.run("rados", "-p", POOL, "export", "-")).decode()
@@ -46,9 +55,23 @@ def _record(context, path):
 
 
 def test_format_1_is_served(bridge, context):
-    path = Path(os.environ.get("SANCTUM_RECORD", Path(__file__).with_name("format-1.json.xz")))
+    _serve(context, Path(__file__).with_name("format-1.json.xz"))
+
+
+def test_long_format_2_is_served(bridge, context):
+    path = Path(os.environ.get("SANCTUM_RECORD", Path(__file__).with_name("format-2.json.xz")))
     if "SANCTUM_RECORD" in os.environ:
         _record(context, path)
+    run = _serve(context, path).cli.run
+    assert run("schedule", "show", "yearly")["last_success"]
+
+    def has_results():
+        return any(device.get("last_success") for device in run("backup", "repository", "list")[0]["devices"])
+
+    wait.until("the repository has its results", has_results, 60, 0.1)
+
+
+def _serve(context, path):
     stored, dump = json.loads(lzma.decompress(path.read_bytes())), context.directory / "pool"
     dump.write_bytes(base64.b64decode(stored["pool"]))
     ceph = context.cleanup.enter_context(Ceph(context.directory / "ceph"))
@@ -65,3 +88,4 @@ def test_format_1_is_served(bridge, context):
     assert pr.read_reservation(session) == pr.Holder(2, pr.WRITE_EXCLUSIVE, 0)
     write(session, 0, DATA).conflict()
     assert "kept" in json.dumps(gateway.cli.run("snapshot", "list", stored["device"]))
+    return gateway

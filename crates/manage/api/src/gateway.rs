@@ -71,7 +71,7 @@ pub struct NewGatewayGroup {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinGatewayGroup {
-    /// Join token from a gateway of the group.
+    /// Join token from a gateway of the group, or the group's recovery key.
     pub token: Secret,
     /// Addresses where this host listens for the other gateways. Default port: 3262.
     #[serde(deserialize_with = "user_text::de::sockets::<GATEWAY_PORT, _>")]
@@ -108,10 +108,10 @@ pub struct LeaveGatewayGroup {
     pub force: bool,
 }
 
-/// The join token of a gateway group.
+/// A join token or the recovery key of a gateway group.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct GatewayToken {
-    /// The token. It contains the group secret and does not expire.
+    /// The token. A join token expires after one hour, or when a gateway is removed.
     pub token: Secret,
 }
 

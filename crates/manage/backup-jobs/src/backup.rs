@@ -235,9 +235,11 @@ impl Run<'_> {
             group: self.request.devices.clone(),
             snapshot: named.map_or_else(|| self.snapshot_labels.clone(), |named| named.labels),
         };
+        let schedule = self.labels.get(SCHEDULE_LABEL);
+        let host = schedule.and_then(|name| self.job.admin.group_view()?.backup_host(name));
         Ok(BackupJob {
             source: Source {
-                host: current.document.service.name.clone(),
+                host: host.unwrap_or_else(|| current.document.service.name.clone()),
                 device: device.to_owned(),
                 identity: live.naa,
                 size: snapshot.reader.size(),

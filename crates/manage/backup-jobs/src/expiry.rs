@@ -81,7 +81,14 @@ pub(crate) fn check_intact(view: &RepositoryView) -> Result<(), Problem> {
 }
 
 /// Call this after a listing. Returns the grace period in hours.
-async fn decide(admin: &Admin, view: &RepositoryView, basis: Basis) -> Result<u32, Problem> {
+async fn decide(
+    admin: &Admin,
+    results: &std::sync::Arc<Results>,
+    name: &str,
+    basis: Basis,
+) -> Result<u32, Problem> {
+    results.require_exchange(admin, name).await?;
+    let view = &view(admin, results, name)?;
     let has_jumped = admin.look(|admin| Ok(admin.check_clock())).await?;
     let allowed = check_match(view).and_then(|()| match basis {
         Basis::Named => Ok(()),
@@ -110,12 +117,7 @@ impl Jobs {
         request: &PruneBackups,
     ) -> Result<Vec<BackupInfo>, Problem> {
         let backups = self.list(admin, name).await?;
-        decide(
-            admin,
-            &view(admin, &self.results, name)?,
-            Basis::of(request),
-        )
-        .await?;
+        decide(admin, &self.results, name, Basis::of(request)).await?;
         catalog::to_prune(backups, request)
     }
 }
@@ -138,7 +140,7 @@ impl Job {
         let mut backups = self.list().await?;
         backups.retain(is_own);
         let expired = catalog::expired(&backups, keep);
-        let grace_hours = decide(&self.admin, &self.view()?, Basis::Policy).await?;
+        let grace_hours = decide(&self.admin, &self.results, self.name(), Basis::Policy).await?;
         if expired.is_empty() {
             return Ok(());
         }
@@ -160,7 +162,8 @@ impl Job {
     #[boxed::future]
     pub async fn prune_as(&self, request: &PruneBackups) -> Result<(), Problem> {
         let selected = catalog::to_prune(self.list().await?, request);
-        let grace_hours = decide(&self.admin, &self.view()?, Basis::of(request)).await?;
+        let grace_hours =
+            decide(&self.admin, &self.results, self.name(), Basis::of(request)).await?;
         self.delete(&selected?, if request.free_now { 0 } else { grace_hours })
             .await
     }

@@ -62,6 +62,11 @@ impl Integrity {
         }
     }
 
+    /// A backup that another gateway deleted during a listing is not missing.
+    pub(crate) fn drop_deleted(&mut self) {
+        self.missing.retain(|id| self.known.backups.contains(id));
+    }
+
     /// Whether the repository has never been listed.
     pub(crate) const fn is_new(&self) -> bool {
         self.id.is_none()

@@ -78,6 +78,12 @@ impl Jobs {
         self.results.views(admin)
     }
 
+    /// Exchanges the results of shared repositories with the other gateways.
+    #[boxed::future]
+    pub async fn exchange(&self, admin: &Admin) {
+        self.results.try_exchange(admin).await;
+    }
+
     /// Records the space of a directory repository, or why it is unavailable.
     pub fn record_space(&self, repository: &Repository, space: Result<RepositorySpace, String>) {
         self.results
@@ -148,6 +154,7 @@ impl Jobs {
     #[boxed::future]
     pub async fn list(&self, admin: &Admin, name: &str) -> Result<Vec<BackupInfo>, Problem> {
         let mut worker = self.worker(admin, name)?;
+        self.results.try_exchange(admin).await;
         // On some servers, a file that a running job is uploading looks corrupt.
         worker.results.take_if(|_| self.is_busy(name));
         let listed = self.query(&worker, Operation::List).await;
@@ -185,6 +192,7 @@ impl Jobs {
             turn = queue.turn.lock_owned() => turn,
         };
         task.step("starting");
+        self.results.try_exchange(admin).await;
         let mut worker = self.worker(admin, name)?;
         worker.task = Some(Arc::clone(task));
         Ok(Job {

@@ -1,5 +1,7 @@
 //! The last results of the jobs, kept across restarts for the health checks and for expiry.
 
+mod shared;
+
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,6 +29,8 @@ pub(crate) struct Results {
     /// The file was unreadable, and the records do not say so yet.
     lost: AtomicBool,
     records: Mutex<Vec<Record>>,
+    /// Locked during an exchange with the gateway group.
+    exchanging: tokio::sync::Mutex<()>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -48,6 +52,9 @@ pub(crate) struct Record {
     pub(crate) running: Vec<String>,
     #[serde(default)]
     pub(crate) integrity: Integrity,
+    /// The gateway group's record at the last exchange, with its key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    shared: Option<(String, serde_json::Value)>,
     /// The last measurement of a directory repository.
     #[serde(skip)]
     pub(crate) space: Option<Result<RepositorySpace, String>>,
@@ -182,6 +189,7 @@ impl Results {
             saved: Mutex::default(),
             lost: lost.into(),
             records: Mutex::new(records),
+            exchanging: tokio::sync::Mutex::default(),
         }
     }
 
@@ -240,7 +248,7 @@ impl Results {
     }
 
     pub(crate) async fn forget(self: &Arc<Self>, admin: &Admin, name: &str) {
-        self.records.lock().retain(|record| record.name != name);
+        self.reset(name);
         self.save(admin).await;
     }
 
@@ -248,11 +256,13 @@ impl Results {
     pub(crate) async fn save(self: &Arc<Self>, admin: &Admin) {
         let results = Arc::clone(self);
         warn_unsaved(admin.look(move |admin| results.write(admin)).await);
+        self.try_exchange(admin).await;
     }
 
     /// Like [`Self::save`]. Blocks.
-    pub(crate) fn save_now(&self, admin: &Admin) {
+    pub(crate) fn save_now(self: &Arc<Self>, admin: &Admin) {
         warn_unsaved(self.write(admin));
+        tokio::runtime::Handle::current().block_on(self.try_exchange(admin));
     }
 
     fn write(&self, admin: &Admin) -> Result<(), Problem> {

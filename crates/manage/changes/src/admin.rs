@@ -17,6 +17,7 @@
 mod audit;
 mod ceph_calls;
 mod disk_claim;
+mod group_keys;
 mod keys;
 mod policy;
 mod pools;

@@ -87,3 +87,18 @@ pub(crate) const SHARED_LOCK_TIME: Duration = Duration::from_secs(5);
 
 /// Longest wait for the lock on the shared settings while other gateways keep taking it.
 pub(crate) const SHARED_LOCK_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Attempts to update a shared object while other gateways keep changing it.
+pub(crate) const SHARED_ATTEMPTS_MAX: usize = 32;
+
+/// Lifetime of a gateway join token, in seconds.
+pub(crate) const JOIN_TOKEN_SECONDS: i64 = 3600;
+
+/// Valid join tokens of a gateway group. A further token replaces the oldest one.
+pub(crate) const JOIN_TOKENS_MAX: usize = 32;
+
+/// Rotations of the group secret that a gateway can miss. After more, it must join again.
+pub(crate) const MISSED_ROTATIONS_MAX: usize = 256;
+
+/// Timeout for finding the kept RBD images that this host has keys for. The search is repeated after a failure.
+pub(crate) const KEY_SEARCH_TIME_MAX: Duration = Duration::from_secs(300);

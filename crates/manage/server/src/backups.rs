@@ -16,7 +16,7 @@ use san_config::schedule::{Schedule, ScheduleJob};
 use tasks::Running;
 
 use crate::app::App;
-use crate::{limits, snapshots};
+use crate::{limits, shared_schedules, snapshots};
 
 /// The repositories and their last results, from memory.
 pub(crate) fn views(app: &App) -> Vec<RepositoryView> {
@@ -79,6 +79,9 @@ pub(crate) async fn run_scheduled(
     let result = job
         .back_up(snapshots::service(app)?, &request, Some(&schedule.name))
         .await;
+    let mut made = Vec::new();
+    running.report(|report| made.extend(report.backups.iter().map(|backup| backup.id.clone())));
+    shared_schedules::record_made(app, schedule, made);
     if result
         .as_ref()
         .is_err_and(|problem| problem.code == api::Code::NoSpace)
@@ -183,8 +186,10 @@ pub(crate) async fn expiring(app: &App, schedule: &Schedule) -> Result<Vec<Expir
 fn made_by(app: &App, schedule: &Schedule) -> impl Fn(&BackupInfo) -> bool {
     let mut devices = app.san().devices();
     devices.retain(|device| schedule.devices.contains(&device.name));
+    let is_own = shared_schedules::ownership(app, schedule);
     move |backup| {
         backup.schedule.as_ref() == Some(&schedule.name)
+            && is_own(&backup.id, backup.created)
             && devices.iter().any(|device| device.naa == backup.naa)
     }
 }

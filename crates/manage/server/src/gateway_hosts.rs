@@ -4,8 +4,12 @@
 //! The OMAP object `sanctum.hosts.GROUP` maps a gateway's name to its [`Introduction`] as JSON, followed by an HMAC with
 //! the group secret. Other clients of the pool therefore cannot introduce a host to a cluster.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use aws_lc_rs::hmac;
 use node::wire::{GatewayHost, Introduction};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::app::App;
@@ -14,11 +18,12 @@ use crate::limits;
 /// Keeps the host's list of gateways current. Runs until it is dropped.
 #[boxed::future]
 pub async fn follow_gateway_hosts(app: App) {
+    let verified = Arc::new(Mutex::default());
     loop {
         let mut gateways = None;
         if app.san().config().ceph.is_some() {
-            let own = app.clone();
-            let mut work = boxed::spawn_blocking(move || exchange(&own));
+            let (own, verified) = (app.clone(), Arc::clone(&verified));
+            let mut work = boxed::spawn_blocking(move || exchange(&own, &mut verified.lock()));
             match timeout(limits::GATEWAY_HOSTS_POLL, &mut work).await {
                 Ok(done) => gateways = done.ok().flatten(),
                 Err(_) => {
@@ -34,7 +39,8 @@ pub async fn follow_gateway_hosts(app: App) {
 }
 
 /// Blocks. Returns nothing if Ceph fails, which the gateway's health checks report.
-fn exchange(app: &App) -> Option<Vec<GatewayHost>> {
+/// The `known` entries stay valid after a rotation of the secret, because a gateway that is down cannot sign again.
+fn exchange(app: &App, known: &mut BTreeMap<String, Vec<u8>>) -> Option<Vec<GatewayHost>> {
     let (service, config) = (app.san().running()?, app.san().config());
     let settings = config.ceph.as_ref()?;
     let key = hmac::Key::new(
@@ -58,18 +64,20 @@ fn exchange(app: &App) -> Option<Vec<GatewayHost>> {
         pool.update_map(&object, &[], &[(settings.name.clone(), own)], &former)
             .ok()?;
     }
+    entries.retain(|name, entry| {
+        let parts = entry.split_last_chunk::<32>();
+        known.get(name) == Some(entry)
+            || parts.is_some_and(|(json, tag)| hmac::verify(&key, json, tag).is_ok())
+    });
+    *known = entries;
     let hosts = members.into_iter().map(|member| GatewayHost {
-        host: entries
-            .get(&member.name)
-            .and_then(|entry| verified(&key, entry)),
+        host: known.get(&member.name).and_then(|entry| decode(entry)),
         name: member.name,
         up: member.up,
     });
     Some(hosts.collect())
 }
 
-fn verified(key: &hmac::Key, entry: &[u8]) -> Option<Introduction> {
-    let (json, tag) = entry.split_last_chunk::<32>()?;
-    hmac::verify(key, json, tag).ok()?;
-    serde_json::from_slice(json).ok()
+fn decode(entry: &[u8]) -> Option<Introduction> {
+    serde_json::from_slice(entry.split_last_chunk::<32>()?.0).ok()
 }

@@ -36,6 +36,7 @@ mod router;
 mod routes;
 mod schedule_state;
 mod schedules;
+mod shared_schedules;
 mod shared_settings;
 mod snapshot_exports;
 mod snapshots;

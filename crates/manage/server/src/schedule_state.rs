@@ -6,12 +6,16 @@ use std::sync::{Once, Weak};
 use std::{fs, io};
 
 use api::Problem;
+use api::schedule::Schedule;
 use changes::Admin;
 use changes::limits::CLOCK_JUMP_SECONDS;
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
+
+use crate::limits;
 
 const FILE_NAME: &str = "schedules.json";
 const VERSION: u32 = 1;
@@ -34,6 +38,15 @@ pub(crate) struct Record {
     /// Consecutive failed runs that a retry may fix, since the last regular run time.
     #[serde(default)]
     pub(crate) failures: usize,
+    /// The ID of a shared schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) shared: Option<String>,
+    /// The gateway that has claimed the current run of a shared schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) claim: Option<String>,
+    /// The snapshots and backups that the schedule made while its name was ambiguous, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) made: Vec<String>,
     /// The task of the run in progress.
     #[serde(skip)]
     pub(crate) task: Option<u64>,
@@ -51,10 +64,33 @@ impl Record {
             last_success: None,
             problem: None,
             failures: 0,
+            shared: None,
+            claim: None,
+            made: Vec::new(),
             task: None,
             retry: None,
         }
     }
+}
+
+pub(crate) fn due_time(schedule: &Schedule, record: &Record) -> Option<Timestamp> {
+    next_run(schedule, record.last_run)
+        .map(|next| next.min(retry_time(record).unwrap_or(next)))
+        .map(|next| next.max(record.retry.unwrap_or(next)))
+}
+
+pub(crate) fn next_run(schedule: &Schedule, after: Timestamp) -> Option<Timestamp> {
+    let next = tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, after);
+    next.filter(|_| !schedule.paused)
+}
+
+/// When a failed backup or verification is repeated.
+fn retry_time(record: &Record) -> Option<Timestamp> {
+    let minutes = limits::SCHEDULE_RETRY_MINUTES.get(record.failures.checked_sub(1)?)?;
+    record
+        .last_run
+        .checked_add(jiff::SignedDuration::from_mins(*minutes))
+        .ok()
 }
 
 /// The state of all schedules.
@@ -65,6 +101,8 @@ pub(crate) struct State {
     pub(crate) vm_runs: Mutex<Vec<Weak<str>>>,
     /// On a SAN: the VM backups that wait to learn whether the guest was frozen, by task ID and description.
     pub(crate) thaws: Mutex<BTreeMap<(u64, String), oneshot::Sender<bool>>>,
+    /// Locked during an exchange with the gateway group, and from a claim until its run has started.
+    pub(crate) exchanging: tokio::sync::Mutex<()>,
     loaded: Once,
     refreshing: Mutex<()>,
     /// What this process last wrote. Locked during a write.
@@ -78,6 +116,7 @@ impl State {
             run_ended: Notify::new(),
             vm_runs: Mutex::default(),
             thaws: Mutex::default(),
+            exchanging: tokio::sync::Mutex::default(),
             loaded: Once::new(),
             refreshing: Mutex::default(),
             saved: Records::new().into(),

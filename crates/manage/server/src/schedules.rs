@@ -13,12 +13,11 @@ use api::{Code, Problem};
 use changes::By;
 use events::Draft;
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use tasks::Running;
 
 use crate::app::App;
-use crate::schedule_state::Record;
-use crate::{accounts, backups, limits, snapshots};
+use crate::schedule_state::{Record, due_time, next_run};
+use crate::{accounts, backups, limits, shared_schedules, snapshots};
 
 /// Runs the schedules until the future is dropped.
 #[boxed::future]
@@ -34,8 +33,12 @@ pub async fn follow_schedules(app: App) {
                 () = app.schedules().run_ended.notified() => {}
             }
             let is_idle = app.accept_clock_if_unused() && app.schedules().records.lock().is_empty();
+            if shared_schedules::is_member(&app) {
+                ticks.reset_after(limits::SHARED_SCHEDULE_TICK);
+                app.backups().exchange(&app).await;
+            }
             if !is_idle && refresh(&app).await.is_ok() {
-                start_due(&app);
+                start_due(&app).await;
                 app.schedules().save(&app).await;
             }
         }
@@ -54,8 +57,18 @@ pub async fn follow_schedules(app: App) {
     );
 }
 
-/// Brings the state up to date with the settings and the clock.
+/// Brings the state up to date with the settings, the gateway group and the clock.
+#[boxed::future]
 pub(crate) async fn refresh(app: &App) -> Result<(), Problem> {
+    refresh_local(app).await?;
+    if shared_schedules::try_exchange(app).await {
+        // The group's records can show a clock jump.
+        refresh_local(app).await?;
+    }
+    Ok(())
+}
+
+async fn refresh_local(app: &App) -> Result<(), Problem> {
     let shared = app.clone();
     app.look(move |admin| shared.schedules().refresh(admin))
         .await
@@ -73,9 +86,7 @@ pub(crate) fn views(app: &App) -> Vec<ScheduleView> {
         Some(ScheduleView {
             schedule: schedule.clone(),
             created: record.created,
-            next_run: next_run(schedule, record.last_run)
-                .map(|next| next.min(retry_time(record).unwrap_or(next)))
-                .map(|next| next.max(record.retry.unwrap_or(next))),
+            next_run: due_time(schedule, record),
             last_success: record.last_success,
             problem: record.problem.clone(),
             task: record.task,
@@ -83,20 +94,6 @@ pub(crate) fn views(app: &App) -> Vec<ScheduleView> {
         })
     };
     schedules.filter_map(view).collect()
-}
-
-fn next_run(schedule: &Schedule, after: Timestamp) -> Option<Timestamp> {
-    let next = tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, after);
-    next.filter(|_| !schedule.paused)
-}
-
-/// When a failed backup or verification is repeated.
-fn retry_time(record: &Record) -> Option<Timestamp> {
-    let minutes = limits::SCHEDULE_RETRY_MINUTES.get(record.failures.checked_sub(1)?)?;
-    record
-        .last_run
-        .checked_add(jiff::SignedDuration::from_mins(*minutes))
-        .ok()
 }
 
 /// The service as the author of a schedule's actions.
@@ -112,16 +109,21 @@ fn is_snapshot(schedule: &Schedule) -> bool {
     schedule.job == ScheduleJob::Snapshot
 }
 
-fn start_due(app: &App) {
+async fn start_due(app: &App) {
     let now = Timestamp::now();
     let (mut active, mut due): (Vec<_>, Vec<_>) =
         views(app).into_iter().partition(|view| view.task.is_some());
-    due.retain(|view| view.next_run.is_some_and(|next| next <= now));
+    due.retain(|view| {
+        view.next_run.is_some_and(|next| next <= now)
+            && shared_schedules::runs_here(app, &view.schedule)
+    });
     due.sort_by_key(|view| (!is_snapshot(&view.schedule), view.next_run));
     for view in due {
         let by = by_service(format!("schedule {}", view.schedule.name));
         // A schedule that cannot start stays due.
-        if !must_wait(&view.schedule, &active) && start(app, by, view.schedule.clone()).is_ok() {
+        if !must_wait(&view.schedule, &active)
+            && start(app, by, view.schedule.clone(), true).await.is_ok()
+        {
             active.push(view);
         }
     }
@@ -142,8 +144,19 @@ fn must_wait(schedule: &Schedule, active: &[ScheduleView]) -> bool {
         })
 }
 
-/// Starts a run as a task, unless the schedule is running.
-pub(crate) fn start(app: &App, by: By, schedule: Schedule) -> Result<Task, Problem> {
+/// Starts a run as a task, unless the schedule is running on this host or on another gateway.
+#[boxed::future]
+pub(crate) async fn start(
+    app: &App,
+    by: By,
+    schedule: Schedule,
+    if_due: bool,
+) -> Result<Task, Problem> {
+    let _turn = shared_schedules::claim(app, &schedule, if_due).await?;
+    start_claimed(app, by, schedule)
+}
+
+fn start_claimed(app: &App, by: By, schedule: Schedule) -> Result<Task, Problem> {
     let name = &schedule.name;
     let mut records = app.schedules().records.lock();
     let record = records.entry(name.clone()).or_insert_with(Record::new);
@@ -163,6 +176,7 @@ pub(crate) fn start(app: &App, by: By, schedule: Schedule) -> Result<Task, Probl
             .unwrap_or_else(|error| Err(tasks::internal(&error)));
         record_result(&app, &schedule, started, result.as_ref().err());
         app.schedules().save(&app).await;
+        shared_schedules::try_exchange(&app).await;
         snapshots::finish(&app, &running, result);
         app.schedules().run_ended.notify_one();
     });

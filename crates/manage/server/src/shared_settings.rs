@@ -18,8 +18,31 @@ pub async fn follow_shared_settings(app: App) {
             .remedy(problem.next_step)
     };
     let report = |problem: Option<Problem>| {
-        app.health()
-            .report(CHECK, Vec::from_iter(problem.map(check)))
+        let mut checks = app
+            .group_view()
+            .map(|view| view.checks())
+            .unwrap_or_default();
+        checks.extend(problem.map(check));
+        app.health().report(CHECK, checks);
     };
-    app.follow_shared(report).await;
+    tokio::join!(
+        Box::pin(app.follow_shared(report)),
+        Box::pin(share_image_keys(&app))
+    );
+}
+
+/// Shares the keys of kept images once after each start or join.
+async fn share_image_keys(app: &App) {
+    let (mut changes, mut is_done) = (app.watch_changes(), false);
+    let mut ticks = tasks::ticks(crate::limits::GATEWAY_HOSTS_POLL);
+    loop {
+        let is_member = crate::shared_schedules::is_member(app);
+        is_done &= is_member;
+        if is_done || !is_member {
+            let _ = changes.changed().await;
+        } else {
+            ticks.tick().await;
+            is_done = app.share_image_keys().await.is_ok();
+        }
+    }
 }

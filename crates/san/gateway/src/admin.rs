@@ -125,7 +125,8 @@ impl Group {
     /// # Errors
     /// [`Error::Disconnected`].
     pub fn client(&self) -> Result<ceph::Client, Error> {
-        Ok(self.instance()?.data.clone())
+        let standby = self.state.lock().standby.clone();
+        standby.map_or_else(|| Ok(self.instance()?.data.clone()), Ok)
     }
 
     fn instance(&self) -> Result<Arc<Instance>, Error> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use aws_lc_rs::hmac;
 use disk::{Disk, RbdDisk};
 use lun::Live;
 use lun::shared::Loaded;
@@ -39,6 +40,13 @@ pub fn init_state(pool: &ceph::Pool, image_id: &str, state: &disk::Beside) -> Re
     is_new
         .then_some(())
         .ok_or_else(|| Error::Refused("the new image is already in use".to_owned()))
+}
+
+/// Identifies a group secret without revealing it. After a rotation, it is the key `check` of `sanctum.settings.ID`.
+#[must_use]
+pub fn secret_check(secret: &[u8]) -> Vec<u8> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+    hmac::sign(&key, b"group secret check").as_ref().to_vec()
 }
 
 fn table_object(group: &str) -> String {
@@ -97,6 +105,16 @@ impl Instance {
 
     pub(crate) fn read(&self) -> Result<Table, Error> {
         read_table(&self.pool, &self.group)
+    }
+
+    /// Whether `secret` is the group's current secret.
+    pub(crate) fn is_current(&self, secret: &[u8]) -> Result<bool, Error> {
+        let settings = self
+            .pool
+            .read_map(&format!("sanctum.settings.{}", self.group))?;
+        Ok(settings
+            .get("check")
+            .is_none_or(|check| *check == secret_check(secret)))
     }
 
     /// Returns `false` if an expectation does not hold.

@@ -54,8 +54,6 @@ pub struct Identity {
     pub settings: Ceph,
     /// The cephx key, unless Ceph's configuration names a keyring.
     pub key: Option<Zeroizing<Vec<u8>>>,
-    /// The group secret.
-    pub secret: Zeroizing<Vec<u8>>,
 }
 
 impl std::fmt::Debug for Identity {
@@ -103,6 +101,10 @@ impl std::fmt::Debug for Group {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) config: Arc<Config>,
+    /// The group secret.
+    pub(crate) secret: Zeroizing<Vec<u8>>,
+    /// The connection of a gateway whose secret is outdated. The control plane fetches the new secret through it.
+    pub(crate) standby: Option<ceph::Client>,
     /// The configured LUNs, by ID.
     pub(crate) luns: BTreeMap<String, Lun>,
     /// The checksum of their IDs.
@@ -224,6 +226,10 @@ impl State {
 }
 
 impl Group {
+    pub(crate) fn secret(&self) -> Zeroizing<Vec<u8>> {
+        self.state.lock().secret.clone()
+    }
+
     /// Waits for a condition; `false` after the timeout.
     pub(crate) async fn wait(&self, timeout: Duration, condition: impl Fn(&State) -> bool) -> bool {
         let mut updated = self.updated.subscribe();

@@ -22,7 +22,7 @@ mod owner;
 mod peers;
 mod routes;
 
-pub use backend::{init_state, read_table};
+pub use backend::{init_state, read_table, secret_check};
 pub use error::Error;
 pub use group::{Group, Host, Identity, Lun};
 pub use image_checks::RETIRED;

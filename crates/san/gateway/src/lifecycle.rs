@@ -32,6 +32,12 @@ impl Group {
         })
     }
 
+    /// Sets the group secret. Links to gateways that are still members stay up.
+    pub fn set_secret(&self, secret: &[u8]) {
+        self.state.lock().secret = secret.to_vec().into();
+        self.updated.send_replace(());
+    }
+
     /// Sets the LUNs. While Ceph responds, waits until the LUNs that this gateway owns reflect the change.
     #[boxed::future]
     pub async fn configure(self: &Arc<Self>, config: Arc<Config>, luns: Vec<Lun>) {
@@ -96,6 +102,7 @@ impl Group {
         tasks.shutdown().await;
         self.update(|state| {
             (state.instance, state.lease) = (None, None);
+            state.standby = None;
             state.peers.clear();
             for shared in state
                 .luns

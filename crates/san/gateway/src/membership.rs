@@ -38,6 +38,7 @@ impl Group {
                     tracing::warn!(%error, "the gateway has no connection to Ceph");
                 }
                 (state.instance, state.lease, state.error) = (None, None, error);
+                state.standby = None;
                 state.changes += 1;
                 state
                     .slots
@@ -59,9 +60,26 @@ impl Group {
             )
         };
         let running = Running(Arc::new(boxed::spawn_blocking(connect).await??));
+        self.wait_for_secret(&running.0).await?;
         tokio::select! {
             ended = self.send_heartbeats(&running.0) => ended,
             () = self.cut_off() => Err(Error::Evicted),
+        }
+    }
+
+    /// A gateway without the current group secret may have been removed, so it must not become a member.
+    async fn wait_for_secret(self: &Arc<Self>, instance: &Arc<Instance>) -> Result<(), Error> {
+        loop {
+            let (secret, tried) = (self.secret(), self.secret());
+            if instance.run(move |it| it.is_current(&secret)).await? {
+                self.state.lock().standby = None;
+                return Ok(());
+            }
+            self.update(|state| {
+                state.standby = Some(instance.data.clone());
+                state.error = Some(OUTDATED.to_owned());
+            });
+            self.wait(RETRY, |state| state.secret != tried).await;
         }
     }
 
@@ -270,6 +288,9 @@ impl Group {
         }
     }
 }
+
+const OUTDATED: &str = "the group secret has changed; if this persists, this gateway was removed or replaced: run \
+    `sanctum gateway leave --force`, then join the group again";
 
 const WAITING: &str = "waiting until the previous run of this gateway is fenced; if this persists, check that no other \
     host has the same gateway name or number, and that the Ceph user has the monitor capability `profile rbd`";

@@ -84,12 +84,13 @@ impl Group {
     }
 
     async fn use_link(self: &Arc<Self>, number: u16, addresses: Vec<SocketAddr>) -> io::Result<()> {
+        let (own, secret) = (self.identity.settings.number, self.secret());
         let mut connected = Err(io::ErrorKind::NotConnected.into());
         for address in addresses {
             let connect = async {
-                let mut stream = TcpStream::connect(address).await?;
-                match self.handshake(&mut stream, true).await? {
-                    found if found == number => Ok(stream),
+                let stream = TcpStream::connect(address).await?;
+                match link::handshake(stream, &secret, own, true).await? {
+                    found if found.peer == number => Ok(found),
                     _ => Err(io::Error::other(format!(
                         "{address} belongs to another gateway"
                     ))),
@@ -113,17 +114,23 @@ impl Group {
             });
             Ok(())
         };
-        link::request(connected?, on_status).await
+        let connection = connected?;
+        tokio::select! {
+            ended = link::request(connection, on_status) => ended,
+            () = self.revoked(number, &secret) => Err(io::Error::other("the gateway was removed")),
+        }
     }
 
-    async fn handshake(&self, stream: &mut TcpStream, dialed: bool) -> io::Result<u16> {
-        link::handshake(
-            stream,
-            &self.identity.secret,
-            self.identity.settings.number,
-            dialed,
-        )
-        .await
+    /// Resolves when a gateway is removed and the secret of its link is replaced. Other links outlive their secret.
+    async fn revoked(&self, number: u16, secret: &[u8]) {
+        loop {
+            sleep(HEARTBEAT).await;
+            let state = self.state.lock();
+            let mut gateways = state.table.gateways.values();
+            if **state.secret != *secret && gateways.all(|it| it.number != number) {
+                return;
+            }
+        }
     }
 
     /// Accepts links on an address, once the gateway has joined.
@@ -154,8 +161,10 @@ impl Group {
         }
     }
 
-    async fn serve(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
-        let number = timeout(SILENCE, self.handshake(&mut stream, false)).await??;
+    async fn serve(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
+        let (own, secret) = (self.identity.settings.number, self.secret());
+        let connection = timeout(SILENCE, link::handshake(stream, &secret, own, false)).await??;
+        let number = connection.peer;
         let incoming = self.close_incoming(number);
         let mut close = incoming.close.subscribe();
         // The first status tells the peer that the commands of its previous link have ended.
@@ -165,7 +174,8 @@ impl Group {
         tokio::select! {
             biased;
             _ = close.changed() => {}
-            _ = link::respond(stream, self.status.subscribe(), requests) => {}
+            () = self.revoked(number, &secret) => {}
+            _ = link::respond(connection, self.status.subscribe(), requests) => {}
         }
         served.await?;
         // Pauses the LUNs on which commands of this link are still running.

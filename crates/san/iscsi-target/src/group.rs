@@ -104,13 +104,14 @@ impl Service {
                 .get(name)
                 .map(|value| Zeroizing::new(value.to_vec()))
         };
-        let identity = exports.config.ceph.as_ref().and_then(|ceph| {
-            Some(Identity {
+        let found = exports.config.ceph.as_ref().and_then(|ceph| {
+            let identity = Identity {
                 settings: ceph.clone(),
                 key: ceph.key.as_ref().and_then(secret),
-                secret: secret(&ceph.secret)?,
-            })
+            };
+            Some((identity, secret(&ceph.secret)?))
         });
+        let (identity, group_secret) = found.unzip();
         let current = &self.shared().group;
         let old = current.load_full();
         if old.as_ref().map(|group| &group.identity) != identity.as_ref() {
@@ -125,6 +126,7 @@ impl Service {
             });
             current
                 .store(identity.map(|identity| Group::new(identity, control.luns.clone(), host)));
+            self.set_group_secret(&group_secret.unwrap_or_default());
         }
         if let Some(group) = current.load_full() {
             let luns = exports.config.devices.iter().filter_map(|device| {
@@ -139,6 +141,13 @@ impl Service {
             });
             let luns = luns.collect();
             group.configure(Arc::clone(&exports.config), luns).await;
+        }
+    }
+
+    /// Sets the secret that authenticates this gateway in its group.
+    pub fn set_group_secret(&self, secret: &[u8]) {
+        if let Ok(group) = self.group() {
+            group.set_secret(secret);
         }
     }
 

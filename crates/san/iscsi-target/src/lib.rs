@@ -127,6 +127,7 @@ mod stop;
 
 pub use apply::Prepared;
 pub use erasing::EraseNews;
+pub use gateway::secret_check;
 pub use group::gateway_numbers;
 pub use notice::{Notice, Severity};
 pub use rbd_key::rbd_key_of;

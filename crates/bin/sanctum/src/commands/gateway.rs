@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use api::Secret;
 use api::gateway::{
-    CephAccess, DeviceOwner, GATEWAY_PORT, GatewayChange, JoinGatewayGroup, LeaveGatewayGroup,
-    NewGatewayGroup,
+    CephAccess, DeviceOwner, GATEWAY_PORT, GatewayChange, GatewayToken, JoinGatewayGroup,
+    LeaveGatewayGroup, NewGatewayGroup,
 };
 use clap::{Args, Subcommand};
 
@@ -34,14 +34,17 @@ pub(crate) enum Command {
         #[command(flatten)]
         member: Member,
     },
-    /// Print the token that another host needs to join the group
+    /// Create a token that lets other hosts join the group for one hour
     #[command(after_help = "Examples:\n  sanctum gateway token")]
     Token,
+    /// Create the key that rebuilds the group after all gateways are lost; earlier keys and tokens stop working
+    #[command(after_help = "Examples:\n  sanctum gateway recovery-key")]
+    RecoveryKey,
     /// Join a gateway group, or replace a lost gateway by using its name
     #[command(after_help = "Examples:\n  \
         sanctum gateway join - --address 10.0.0.12 --keyring /etc/ceph/ceph.client.sanctum.keyring")]
     Join {
-        /// Output of `sanctum gateway token`; - reads it from standard input, which keeps it out of the shell history
+        /// Output of `sanctum gateway token`, or the recovery key; - reads it from standard input, which keeps it out of the shell history
         #[arg(value_name = "TOKEN")]
         join_token: String,
         #[command(flatten)]
@@ -156,13 +159,12 @@ impl Command {
             Self::Status => status::show(context).await,
             Self::Create { pool, member } => create(context, pool, member).await,
             Self::Token => {
-                let made = client.gateway_token().await?;
-                if output.format != Format::Json {
-                    eprintln!(
-                        "The token contains the group secret and does not expire. Keep it like a password."
-                    );
-                }
-                output.done(&made, made.token.expose())
+                let note = "The token expires in one hour. To rebuild the whole group later, save the output of `sanctum gateway recovery-key`.";
+                show_token(context, &client.gateway_token().await?, note)
+            }
+            Self::RecoveryKey => {
+                let note = "Keep the key like a password, and not on a gateway. It replaces the previous key.";
+                show_token(context, &client.gateway_recovery_key().await?, note)
             }
             Self::Join { join_token, member } => join(context, join_token, member).await,
             Self::Set { addresses, ceph } => {
@@ -208,6 +210,13 @@ impl Command {
             }
         }
     }
+}
+
+fn show_token(context: &Context, made: &GatewayToken, note: &str) -> Result<(), Failure> {
+    if context.output.format != Format::Json {
+        eprintln!("{note}");
+    }
+    context.output.done(made, made.token.expose())
 }
 
 async fn create(context: &Context, pool: Option<String>, member: Member) -> Result<(), Failure> {

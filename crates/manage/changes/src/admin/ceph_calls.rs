@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::Admin;
-use crate::shared::Object;
+use crate::shared::{Credentials, Object, State, View, membership, private_key_name};
 use crate::{errors, limits};
 
 #[derive(Debug)]
@@ -19,6 +19,7 @@ pub(super) struct CephCalls {
     /// The last call on the shared object that timed out.
     stalled: Mutex<Option<AbortHandle>>,
     disconnected_since: Mutex<Option<Instant>>,
+    pub(super) view: Mutex<Option<Arc<View>>>,
 }
 
 impl Default for CephCalls {
@@ -27,6 +28,7 @@ impl Default for CephCalls {
             threads: Arc::new(Semaphore::new(limits::CEPH_CALLS_MAX)),
             stalled: Mutex::default(),
             disconnected_since: Mutex::default(),
+            view: Mutex::default(),
         }
     }
 }
@@ -98,6 +100,40 @@ impl Admin {
         }
     }
 
+    /// The state of this host's gateway group, if it has been read since the service started.
+    pub fn group_view(&self) -> Option<Arc<View>> {
+        let (current, view) = (self.store().current()?, self.0.ceph.view.lock().clone()?);
+        (membership(&current.document)?.group == view.group).then_some(view)
+    }
+
+    /// Changes the shared object by compare-and-set, and returns its new state.
+    pub(super) async fn update_shared(
+        &self,
+        edit: &mut (dyn FnMut(&mut State) -> Result<(), Problem> + Send),
+    ) -> Result<State, Problem> {
+        for _ in 0..limits::SHARED_ATTEMPTS_MAX {
+            // The read is a separate call, so that a read that times out is never followed by a write.
+            let seen = self.call_shared(Object::read).await?;
+            let mut state = seen.state.clone();
+            state.observe(jiff::Timestamp::now());
+            edit(&mut state)?;
+            state.observe(jiff::Timestamp::now());
+            let written =
+                self.call_shared(move |object| Ok(object.write(&seen, &state)?.then_some(state)));
+            let late =
+                "if Ceph has received the change, all gateways apply it when Ceph responds again";
+            match written.await {
+                Ok(None) => {}
+                Ok(Some(state)) => return Ok(state),
+                Err(problem) if matches!(problem.code, Code::TimedOut | Code::Busy) => {
+                    return Err(problem.detail(late));
+                }
+                Err(problem) => return Err(problem),
+            }
+        }
+        Err(Object::contended())
+    }
+
     /// Runs blocking calls on the shared object of this host's group.
     pub async fn call_shared<T: Send + 'static>(
         &self,
@@ -114,8 +150,14 @@ impl Admin {
             self.secret_of(&settings.secret)
                 .ok_or_else(errors::no_ceph)?,
         );
+        let credentials = Credentials {
+            secret: Some(secret),
+            private_key: self
+                .secret_of(&private_key_name(&settings))
+                .map(Secret::new),
+        };
         let client = self.ceph_client().await?;
-        let work = move || work(&Object::open(&client, &settings, &secret)?);
+        let work = move || work(&Object::open(&client, &settings, credentials)?);
         let calls = &self.0.ceph;
         calls
             .run(limits::SHARED_CALL_TIME_MAX, work, |call| {

@@ -121,12 +121,15 @@ impl Admin {
 
     /// Like [`Self::key_of`], for an RBD image. Waits for Ceph.
     pub fn rbd_key_of(&self, pool: &ceph::Pool, image_id: &str) -> Result<Option<String>, Problem> {
-        iscsi_target::rbd_key_of(pool, image_id, &self.unused_secrets()?)
-            .map_err(|error| errors::service(&error))
+        iscsi_target::rbd_key_of(pool, image_id, &self.unused_secrets()?).or_else(|error| {
+            self.restore_image_key(pool, image_id)?
+                .map(Some)
+                .ok_or_else(|| errors::service(&error))
+        })
     }
 
     /// The secrets that no device uses. A clone and its source have equal keys, and each needs a secret of its own.
-    fn unused_secrets(&self) -> Result<iscsi_target::Secrets, Problem> {
+    pub(super) fn unused_secrets(&self) -> Result<iscsi_target::Secrets, Problem> {
         let current = self.current()?;
         let devices = current.document.iscsi.devices.iter();
         let used: HashSet<&str> = devices
@@ -194,7 +197,8 @@ impl Admin {
     /// Removes the key of data that are deleted, within a turn. Where that fails they are as good as there.
     #[boxed::future]
     pub async fn drop_key(&self, device: &str, name: String) {
-        if let Err(problem) = self.drop_secret(name).await {
+        let shared = self.drop_image_key(&name).await;
+        if let Err(problem) = self.drop_secret(name).await.and(shared) {
             let what = format!(
                 "Cannot delete the encryption key of device {device} from the secrets store"
             );

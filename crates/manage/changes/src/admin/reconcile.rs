@@ -57,5 +57,13 @@ pub(super) fn secrets_named(document: &Document) -> HashSet<String> {
         .chain(ceph.flat_map(|ceph| ceph.key.iter().chain([&ceph.secret])))
         .chain(visitors);
     let repositories = document.repositories.iter().flat_map(Repository::secrets);
-    all.cloned().chain(repositories).collect()
+    let private_key = document
+        .iscsi
+        .ceph
+        .iter()
+        .map(crate::shared::private_key_name);
+    all.cloned()
+        .chain(repositories)
+        .chain(private_key)
+        .collect()
 }

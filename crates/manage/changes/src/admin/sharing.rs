@@ -1,20 +1,26 @@
 //! Keeps this gateway's settings equal to the shared settings in Ceph. `DESIGN.md` describes the protocol.
 
+use std::sync::Arc;
+
 use api::people::UserRole;
 use api::{Code, Problem};
 use auth::{Caller, Credential};
+use jiff::Timestamp;
+use san_config::Ceph;
 use secrecy::ExposeSecret;
 use settings::{Document, Plan};
 
 use super::transaction::Origin;
 use super::{Admin, By, Changed, NewSecrets};
-use crate::shared::{Member, Shared, membership};
+use crate::shared::{LocalJobs, Member, Object, Shared, View, membership, outdated};
 use crate::{errors, limits};
 
 /// A change of the shared settings.
 pub(super) struct Update {
     old: Shared,
     new: Shared,
+    gateway: String,
+    jobs: Box<[LocalJobs; 2]>,
 }
 
 impl Admin {
@@ -27,7 +33,7 @@ impl Admin {
         let Some(number) = membership(&self.current()?.document).map(|ceph| ceph.number) else {
             return change.await;
         };
-        let holder = format!("{number} {}", jiff::Timestamp::now().as_nanosecond());
+        let holder = format!("{number} {}", Timestamp::now().as_nanosecond());
         if self.lock_shared(&holder).await.is_err() {
             return change.await;
         }
@@ -67,7 +73,7 @@ impl Admin {
             let to = holder.to_owned();
             let other = self.call_shared(move |object| match object.pass_lock(&from, &to)? {
                 true => Ok(None),
-                false => Ok(Some(object.read()?.lock())),
+                false => Ok(Some(object.lock()?)),
             });
             match other.await?.filter(|_| !is_last) {
                 None => return Ok(()),
@@ -84,43 +90,129 @@ impl Admin {
         after: &Document,
         secrets: &NewSecrets,
     ) -> Option<Update> {
-        membership(before).zip(membership(after))?;
+        let gateway = membership(before).zip(membership(after))?.0.name.clone();
         let new_secret = |name: &str| match secrets.iter().find(|(other, _)| other == name) {
             Some((_, secret)) => Some(secret.expose_secret().to_owned()),
             None => self.secret_of(name),
         };
         let old = Shared::of(&before.iscsi, &|name| self.secret_of(name));
         let new = Shared::of(&after.iscsi, &new_secret);
-        (old != new).then_some(Update { old, new })
+        let jobs = Box::new([
+            LocalJobs::of(before, &|name| self.secret_of(name)),
+            LocalJobs::of(after, &new_secret),
+        ]);
+        let view = self.group_view();
+        let known = view.as_ref().map(|view| &view.state.jobs);
+        (old != new || jobs[0].affects_group(&jobs[1], &gateway, known)).then_some(Update {
+            old,
+            new,
+            gateway,
+            jobs,
+        })
     }
 
     /// Writes a change to Ceph, if Ceph still has the settings that the change is based on.
     pub(super) async fn publish_shared(&self, update: Option<Update>) -> Result<(), Problem> {
-        let Some(Update { old, new }) = update else {
+        let Some(Update {
+            old,
+            new,
+            gateway,
+            jobs,
+        }) = update
+        else {
             return Ok(());
         };
-        let own = membership(&self.current()?.document).map(|ceph| ceph.number);
-        // The read is a separate call, so that a read that times out is never followed by a write.
-        let checked = self.call_shared(move |object| {
-            let seen = object.read()?;
-            if object.settings(&seen)?.is_some_and(|stored| stored != old) {
+        self.update_shared(&mut |state| {
+            if state.settings.as_ref().is_some_and(|stored| *stored != old) {
                 return Err(outdated());
             }
-            for (number, member) in object.members(&seen)? {
-                if Some(number) != own {
-                    member.check(&old, &new)?;
+            state.check(&gateway, &old, &new)?;
+            state.settings = Some(new.clone());
+            state
+                .jobs
+                .edit(&gateway, &jobs[0], &jobs[1], Timestamp::now())
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Updates this gateway's entry, shares its schedules, and rotates the secret if that is due.
+    #[boxed::future]
+    async fn register(
+        &self,
+        ceph: &Ceph,
+        document: &Document,
+        local: &Shared,
+    ) -> Result<Arc<View>, Problem> {
+        let secret = |name: &str| self.secret_of(name);
+        let (mut member, jobs) = (
+            Member::of(&ceph.name, document, &secret),
+            LocalJobs::of(document, &secret),
+        );
+        (member.public_key, member.joining) = (Some(self.public_key(ceph).await?), false);
+        self.look(|admin| Ok(admin.check_clock())).await?;
+        member.expiry_suspended = self.has_clock_jumped();
+        let mut is_rotated = false;
+        let state = self
+            .update_shared(&mut |state| {
+                match state.members.insert(ceph.number, member.clone()) {
+                    Some(stored) if stored.name != member.name => {
+                        return Err(replaced(&stored.name));
+                    }
+                    Some(stored) if stored.public_key == member.public_key => {}
+                    _ => state.jobs.reset(&ceph.name),
                 }
-            }
-            Ok((seen, new))
-        });
-        let (seen, new) = checked.await?;
-        let written = self.call_shared(move |object| object.set_settings(&seen, &new));
-        match written.await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(outdated()),
-            Err(problem) if matches!(problem.code, Code::TimedOut | Code::Busy) => Err(problem.detail("if Ceph has received the change, all gateways apply it when Ceph responds again")),
-            Err(problem) => Err(problem),
+                state.settings.get_or_insert_with(|| local.clone());
+                state.jobs.absorb(&ceph.name, &jobs, Timestamp::now());
+                state.observe(Timestamp::now());
+                is_rotated = state.rotate()?;
+                Ok(())
+            })
+            .await?;
+        if is_rotated {
+            self.announce_rotation(ceph, &state);
         }
+        let view = Arc::new(View {
+            gateway: ceph.name.clone(),
+            group: ceph.group.clone(),
+            state,
+        });
+        if let Some(before) = self.group_view() {
+            self.follow_view(&before, &view).await?;
+        }
+        *self.0.ceph.view.lock() = Some(Arc::clone(&view));
+        self.adopt_secret(ceph, &view.state.secret).await?;
+        Ok(view)
+    }
+
+    /// Deletes the records of deleted schedules and repositories, and inherits the clock jump of a removed gateway.
+    async fn follow_view(&self, before: &View, after: &View) -> Result<(), Problem> {
+        for member in before.suspended() {
+            if after
+                .state
+                .members
+                .values()
+                .all(|it| it.public_key != member.public_key)
+            {
+                let cause = format!("The clock of former gateway {} jumped", member.name);
+                let admin = self.clone();
+                tasks::blocking(move || admin.suspend_expiry_for(&cause)).await?;
+            }
+        }
+        let deleted = &before.record_keys() - &after.record_keys();
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        self.call_shared(move |object| {
+            for kind in ["schedules", "repositories"] {
+                object.edit_records(kind, &mut |records| {
+                    records.retain(|key, _| !deleted.contains(key));
+                    Ok(())
+                })?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Applies the shared settings from Ceph, and updates this gateway's entry there. If Ceph has no settings, writes
@@ -132,23 +224,11 @@ impl Admin {
             return Ok(());
         };
         let local = Shared::of(&current.document.iscsi, &|name| self.secret_of(name));
-        let member = Member::of(&ceph.name, &current.document, &|name| self.secret_of(name));
-        let number = ceph.number;
-        let newer = self.call_shared(move |object| {
-            let seen = object.read()?;
-            match object.members(&seen)?.get(&number) {
-                Some(stored) if stored.name != member.name => return Err(replaced(&stored.name)),
-                Some(stored) if *stored == member => {}
-                _ => _ = object.set_member(&seen, number, &member)?,
-            }
-            match object.settings(&seen)? {
-                Some(stored) => Ok((stored != local).then(|| (seen.version(), local, stored))),
-                None => object.set_settings(&seen, &local).map(|_| None),
-            }
-        });
-        let Some((version, local, shared)) = newer.await? else {
-            return Ok(());
-        };
+        let view = self.register(ceph, &current.document, &local).await?;
+        let (version, shared) = (
+            view.state.version,
+            view.state.settings.clone().unwrap_or_default(),
+        );
         let caller = Caller {
             name: "gateway group".to_owned(),
             role: Some(UserRole::Administrator),
@@ -161,9 +241,16 @@ impl Admin {
         };
         let what = format!("apply version {version} of the shared settings");
         for step in local.without_replaced(&shared).into_iter().chain([shared]) {
-            let mut document = self.current()?.document.clone();
-            let secrets = step.merge_into(&mut document.iscsi, &|name| self.secret_of(name))?;
-            self.adopt_shared(&by, &what, document, secrets).await?;
+            let (active, secret) = (&self.current()?.document, |name: &str| self.secret_of(name));
+            let (mut document, mut secrets) = (active.clone(), Vec::new());
+            if step != local {
+                secrets = step.merge_into(&mut document.iscsi, &secret)?;
+            }
+            let jobs = LocalJobs::of(active, &secret);
+            secrets.extend(view.state.jobs.merge_into(&ceph.name, &jobs, &mut document));
+            if document != *active || !secrets.is_empty() {
+                self.adopt_shared(&by, &what, document, secrets).await?;
+            }
         }
         Ok(())
     }
@@ -210,13 +297,17 @@ impl Admin {
                 let _ = changes.changed().await;
                 continue;
             };
-            let Ok(version) = self
-                .call_shared(|object| Ok(object.read()?.version()))
-                .await
-            else {
+            let Ok(records) = self.call_shared(Object::read_sealed).await else {
                 continue;
             };
-            let state = Some((version, current.generation.number));
+            // A pull each minute deletes the expired join tokens.
+            let minute = Timestamp::now().as_second() / 60;
+            let state = Some((
+                records,
+                current.generation.number,
+                self.has_clock_jumped(),
+                minute,
+            ));
             if applied == state {
                 continue;
             }
@@ -235,14 +326,6 @@ impl Admin {
             }
         }
     }
-}
-
-fn outdated() -> Problem {
-    Problem::new(
-        Code::GenerationConflict,
-        "cannot change the shared settings: this gateway has not applied their newest version",
-    )
-    .next("try again; if the error persists, `sanctum health` shows the cause. Nothing was changed")
 }
 
 fn replaced(by: &str) -> Problem {

@@ -54,11 +54,25 @@ impl Admin {
 
     /// The last result of [`Self::check_clock`].
     pub fn is_expiry_suspended(&self) -> bool {
+        self.has_clock_jumped() || self.suspended_gateway().is_some()
+    }
+
+    pub(super) fn has_clock_jumped(&self) -> bool {
         self.0.clock.suspended.load(Relaxed)
+    }
+
+    /// A clock jump on one gateway suspends expiry in its whole group.
+    fn suspended_gateway(&self) -> Option<String> {
+        Some(self.group_view()?.suspended().next()?.name.clone())
     }
 
     /// Instructions for resuming expiry after a clock jump.
     pub fn how_to_resume_expiry(&self) -> String {
+        if let Some(gateway) = self.suspended_gateway() {
+            return format!(
+                "correct the clock of gateway {gateway}, then delete {MARKER} in the data directory of each gateway"
+            );
+        }
         format!(
             "correct the clock, then delete {} as root",
             self.marker().display()
@@ -83,7 +97,7 @@ impl Admin {
         self.save_marker(&mut unsaved);
         let suspended = unsaved.is_some() || self.marker().try_exists().unwrap_or(true);
         clock.suspended.store(suspended, Relaxed);
-        suspended
+        suspended || self.suspended_gateway().is_some()
     }
 
     /// Accepts the current clock if nothing on this host can expire, and returns whether it did.
@@ -110,10 +124,14 @@ impl Admin {
 
     /// Records a clock jump of `seconds`. Waits for the disk.
     pub fn suspend_expiry(&self, seconds: i64) {
-        let what = format!(
-            "The system clock jumped by {:+} min; no snapshot, backup or lock expires",
+        self.suspend_expiry_for(&format!(
+            "The system clock jumped by {:+} min",
             seconds / 60
-        );
+        ));
+    }
+
+    pub(super) fn suspend_expiry_for(&self, cause: &str) {
+        let what = format!("{cause}; no snapshot, backup or lock expires");
         let mut unsaved = self.0.clock.unsaved.lock();
         if !self.0.clock.suspended.swap(true, Relaxed) {
             let draft = Draft::error("expiry-suspended", "clock", &what);

@@ -24,14 +24,20 @@ pub struct Member {
     accounts: BTreeMap<String, String>,
     portals: BTreeSet<String>,
     /// The devices that a schedule uses.
-    scheduled: BTreeSet<String>,
+    pub(super) scheduled: BTreeSet<String>,
     /// The directory pools. Absent if the gateway runs a release without pools.
     #[serde(skip_serializing_if = "Option::is_none")]
     pools: Option<BTreeSet<String>>,
+    /// Receives a new group secret. Absent if the gateway runs a release without rotation and shared schedules.
+    pub(crate) public_key: Option<String>,
+    /// The entry only reserves a number for a host that has not stored its settings yet.
+    pub(crate) joining: bool,
+    /// The gateway's clock has jumped.
+    pub(crate) expiry_suspended: bool,
 }
 
 impl Member {
-    /// The entry for the gateway with these settings.
+    /// The entry for a joining host with these settings.
     pub fn of(name: &str, document: &Document, secret: SecretLookup<'_>) -> Self {
         let config = &document.iscsi;
         let shared = Shared::of(config, secret);
@@ -46,6 +52,9 @@ impl Member {
             .filter(|account| !shared.accounts.contains_key(&account.user));
         Self {
             name: name.to_owned(),
+            public_key: None,
+            joining: true,
+            expiry_suspended: false,
             pools: Some(
                 config
                     .pools
@@ -70,6 +79,11 @@ impl Member {
                 .flat_map(|schedule| schedule.devices.clone())
                 .collect(),
         }
+    }
+
+    /// Whether the gateway runs a release without rotation and shared schedules.
+    pub(super) const fn is_outdated(&self) -> bool {
+        self.public_key.is_none() && !self.joining
     }
 
     /// Refuses a change of the shared settings that conflicts with this gateway's local settings.

@@ -10,6 +10,7 @@ use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
 use super::SecretLookup;
+use super::keyring::ImageKey;
 use crate::secret_names::SecretNames;
 
 /// The shared settings. They hold the values of secrets but not their names, which each gateway chooses itself.
@@ -64,6 +65,19 @@ impl Shared {
     /// The RBD devices.
     pub fn devices(&self) -> impl Iterator<Item = &Device> {
         self.devices.values()
+    }
+
+    pub(super) fn image_keys(&self) -> impl Iterator<Item = ImageKey> {
+        self.keys.iter().filter_map(
+            |(name, key)| match self.devices.get(name)?.backing.clone() {
+                Backing::Rbd { pool, id, .. } => Some(ImageKey {
+                    pool,
+                    id,
+                    key: key.clone(),
+                }),
+                _ => None,
+            },
+        )
     }
 
     /// Refuses settings that no other gateway could apply, because an encryption key is missing.
@@ -221,7 +235,7 @@ fn is_same_device(old: &Device, new: &Device) -> bool {
 }
 
 /// Replaces the item with the same name, or appends `new`.
-fn put<T>(list: &mut Vec<T>, new: T, name: fn(&T) -> &String) {
+pub(super) fn put<T>(list: &mut Vec<T>, new: T, name: fn(&T) -> &String) {
     match list.iter_mut().find(|item| name(item) == name(&new)) {
         Some(item) => *item = new,
         None => list.push(new),

@@ -28,6 +28,7 @@ pub(super) fn routes() -> Routes {
         .on(op::change_gateway(), membership::change)
         .on(op::leave_gateway_group(), membership::leave)
         .on(op::gateway_token(), join::token)
+        .on(op::gateway_recovery_key(), join::recovery_key)
         .on(op::join_gateway_group(), join::join)
         .wrap(|router| router.layer(from_fn(run_to_completion)))
 }
@@ -71,14 +72,34 @@ async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) 
             .all(|gateway| gateway.name != name)
     {
         admin.expected(&by)?;
-        if admin
-            .call_shared(move |object| object.remove_member(&name))
-            .await?
-        {
-            return Ok(Json(()));
+        let gateway = name.clone();
+        let found = admin.call_shared(move |object| object.remove_member(&gateway));
+        if let Some(devices) = found.await? {
+            report_lost_schedules(&admin, &name, devices);
+            let rotated = admin.alone_at_last(|admin| async move { admin.pull_shared().await });
+            let pending =
+                "the gateway was removed; the others keep trying to replace the group secret";
+            return Ok(Json(
+                rotated.await.map_err(|problem| problem.detail(pending))?,
+            ));
         }
     }
     removed
+}
+
+fn report_lost_schedules(admin: &Admin, gateway: &str, mut devices: Vec<String>) {
+    let config = admin.san().config();
+    devices.retain(|name| config.device(name).is_some_and(|it| it.backing.is_rbd()));
+    if !devices.is_empty() {
+        let what = format!(
+            "Gateway {gateway} had schedules for {} that the group does not have",
+            devices.join(", ")
+        );
+        let draft = events::Draft::warning("schedules-lost", gateway, &what);
+        admin
+            .events()
+            .record(draft.next_step("create them again with `sanctum schedule create`"));
+    }
 }
 
 async fn set_owner(

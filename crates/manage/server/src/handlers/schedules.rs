@@ -120,7 +120,7 @@ async fn run(State(app): State<App>, Names(name): Names<String>, by: By) -> Answ
         let next = "use `sanctum backup run` or `sanctum snapshot create`";
         needs(&by, UserRole::Administrator, what, next)?;
     }
-    Ok(Json(schedules::start(&app, by, schedule)?))
+    Ok(Json(schedules::start(&app, by, schedule, false).await?))
 }
 
 async fn preview(

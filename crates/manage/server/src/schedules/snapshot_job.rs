@@ -13,10 +13,12 @@ use jiff::{SignedDuration, Timestamp};
 use san_config::snapshot::{FREE_PERCENT_MIN, SnapshotInfo, SnapshotLabels, SnapshotState};
 use tasks::{Running, retention};
 
+use crate::app::App;
+use crate::shared_schedules;
 use crate::snapshots::{self, Creation};
 
 pub(super) async fn run(
-    admin: &Admin,
+    admin: &App,
     by: &By,
     schedule: &Schedule,
     running: &Arc<Running>,
@@ -28,7 +30,7 @@ pub(super) async fn run(
 }
 
 async fn create(
-    admin: &Admin,
+    admin: &App,
     by: &By,
     schedule: &Schedule,
     running: &Arc<Running>,
@@ -44,8 +46,11 @@ async fn create(
         },
         locked_until: now.checked_add(lock).ok().filter(|_| lock.is_positive()),
     };
+    let name = new.name.clone();
     let creation = Creation::check(admin, new, schedule.script.as_deref()).await?;
-    creation.run(admin, by, running).await
+    creation.run(admin, by, running).await?;
+    shared_schedules::record_made(admin, schedule, vec![name]);
+    Ok(())
 }
 
 /// The schedule's name with the local time, and with a number for further snapshots in the same second.
@@ -67,7 +72,7 @@ fn free_name(admin: &Admin, schedule: &Schedule, now: Timestamp) -> String {
 }
 
 /// Applies the schedule's current policy, which may have changed during the run.
-async fn expire(admin: &Admin, by: &By, name: &str, running: &Running) -> Result<(), Problem> {
+async fn expire(admin: &App, by: &By, name: &str, running: &Running) -> Result<(), Problem> {
     let current = admin.current()?;
     let mut schedules = current.document.schedules.iter();
     let Some(schedule) = schedules.find(|schedule| schedule.name == name && !schedule.paused)
@@ -97,7 +102,7 @@ async fn expire(admin: &Admin, by: &By, name: &str, running: &Running) -> Result
 
 /// The schedule's snapshots that `policy` does not keep and that can be deleted, oldest first.
 pub(super) async fn expired(
-    admin: &Admin,
+    admin: &App,
     schedule: &Schedule,
     policy: &Retention,
 ) -> Vec<SnapshotInfo> {
@@ -108,6 +113,8 @@ pub(super) async fn expired(
     own.retain(|snapshot| {
         snapshot.labels.schedule.as_ref() == Some(&schedule.name) && snapshot.created <= now
     });
+    let is_own = shared_schedules::ownership(admin, schedule);
+    own.retain(|snapshot| is_own(&snapshot.name, snapshot.created));
     // Members of a group share their name. If one member stays, all stay.
     let mut kept = HashSet::new();
     for device in &schedule.devices {
@@ -145,7 +152,7 @@ pub(super) async fn expired(
 /// Deletes the oldest snapshot of each schedule that is low on space and allows it.
 ///
 /// One for each call: file systems report freed space with a delay, so a loop would delete too many.
-pub(super) async fn free_space(admin: &Admin) {
+pub(super) async fn free_space(admin: &App) {
     let (Some(current), Some(service)) = (admin.store().current(), admin.san().running()) else {
         return;
     };
@@ -157,6 +164,7 @@ pub(super) async fn free_space(admin: &Admin) {
     for schedule in &current.document.schedules {
         if !schedule.delete_when_full
             || schedule.paused
+            || !shared_schedules::runs_here(admin, schedule)
             || snapshots::is_expiry_suspended(admin).await
         {
             continue;

@@ -22,8 +22,10 @@ operations! {
     create_gateway_group() body(NewGatewayGroup) -> Applied = govern(Post, "/gateway-group");
     /// Change this gateway's addresses or Ceph credentials
     change_gateway() body(GatewayChange) -> Applied = govern(Patch, "/gateway-group");
-    /// Show the join token of the gateway group
+    /// Create a join token for the gateway group
     gateway_token() -> GatewayToken = govern(Post, "/gateway-group/token");
+    /// Replace the recovery key and the secret of the gateway group
+    gateway_recovery_key() -> GatewayToken = govern(Post, "/gateway-group/recovery-key");
     /// Join a gateway group
     join_gateway_group() body(JoinGatewayGroup) -> Applied = govern(Post, "/gateway-group/join");
     /// Leave the gateway group; the RBD images are kept

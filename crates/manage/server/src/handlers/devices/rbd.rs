@@ -67,7 +67,7 @@ impl ImageName {
     ) -> Result<(), Problem> {
         if membership(&admin.current()?.document).is_some() {
             let shared = admin
-                .call_shared(|object| object.settings(&object.read()?))
+                .call_shared(|object| Ok(object.read()?.state.settings))
                 .await?;
             if shared
                 .iter()

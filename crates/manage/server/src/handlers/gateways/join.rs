@@ -1,4 +1,4 @@
-//! The join token, and joining a gateway group with it.
+//! Join tokens, the recovery key, and joining a gateway group with either.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use axum::Json;
 use axum::extract::State;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use changes::shared::{Member, Object, Shared, membership};
+use changes::shared::{Credentials, Member, Object, Shared, membership};
 use changes::{Admin, By, errors};
 use san_config::Ceph;
 use san_config::limits::GATEWAYS_MAX;
@@ -29,7 +29,11 @@ const TOKEN_PREFIX: &str = "gateway1.";
 struct Token {
     group: String,
     pool: String,
-    secret: Secret,
+    /// The private key for which Ceph holds a wrapped copy of the group secret.
+    key: Option<Secret>,
+    /// Release 30bc503b put the group secret itself here. Such a token works until the first rotation.
+    #[serde(skip_serializing)]
+    secret: Option<Secret>,
 }
 
 impl Token {
@@ -45,27 +49,35 @@ impl Token {
 }
 
 pub(super) async fn token(State(admin): State<Admin>, by: By) -> Answer<GatewayToken> {
-    admin.expected(&by)?;
-    let Ceph {
-        group,
-        pool,
-        secret,
-        ..
-    } = membership(&admin.current()?.document)
+    issue(&admin, &by, false).await
+}
+
+pub(super) async fn recovery_key(State(admin): State<Admin>, by: By) -> Answer<GatewayToken> {
+    issue(&admin, &by, true).await
+}
+
+async fn issue(admin: &Admin, by: &By, is_recovery: bool) -> Answer<GatewayToken> {
+    admin.expected(by)?;
+    let Ceph { group, pool, .. } = membership(&admin.current()?.document)
         .ok_or_else(no_group)?
         .clone();
-    let secret = Secret::new(admin.secret_of(&secret).ok_or_else(no_group)?);
+    let (code, what) = match is_recovery {
+        true => ("gateway-recovery-key-shown", "a new recovery key"),
+        false => ("gateway-token-shown", "a join token"),
+    };
     let entry = entry(
-        "gateway-token-shown",
+        code,
         &group,
-        "read the join token of the gateway group".to_owned(),
+        format!("requested {what} for the gateway group"),
     );
-    admin.audit(&by, &entry, None);
-    traced(&admin, &entry).await?;
+    admin.audit(by, &entry, None);
+    traced(admin, &entry).await?;
+    let key = admin.alone(move |admin| async move { admin.new_group_key(is_recovery).await });
     let json = serde_json::to_vec(&Token {
         group,
         pool,
-        secret,
+        key: Some(key.await?),
+        secret: None,
     })
     .map_err(|error| tasks::internal(&error))?;
     let token = Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)));
@@ -88,13 +100,21 @@ pub(super) async fn join(
             .next("delete its RBD devices (the images are kept), run `sanctum gateway leave`, join, and add the images again").into());
     }
     let mut access = Access::resolve(&admin, &request.ceph, &token.pool)?;
-    (access.settings.group, access.group_secret) = (token.group, token.secret);
+    access.settings.group = token.group;
     access.settings.name = request.name.unwrap_or(access.settings.name);
     set_addresses(&mut access, request.addresses)?;
     let client = access.connect(&admin).await?;
     wait_until_down(&admin, &client, &access.settings).await?;
 
-    let joining = Joining { client, access };
+    let credentials = Credentials {
+        secret: token.secret,
+        private_key: token.key,
+    };
+    let joining = Joining {
+        client,
+        access,
+        credentials,
+    };
     let member = Member::of(&joining.access.settings.name, &current.document, &|name| {
         admin.secret_of(name)
     });
@@ -106,9 +126,10 @@ pub(super) async fn join(
         number,
         is_new,
         shared,
+        secret,
     } = reserved.await?;
     let (mut access, stored) = (joining.access.clone(), admin.clone());
-    access.settings.number = number;
+    (access.settings.number, access.group_secret) = (number, secret);
     let what = format!("join a gateway group as {}", member.name);
     let changed = admin.edit_with_secrets(by, what, move |document| {
         let mut secrets = access.store(document)?;
@@ -179,6 +200,7 @@ async fn wait_until_down(
 struct Joining {
     client: ceph::Client,
     access: Access,
+    credentials: Credentials,
 }
 
 struct Reservation {
@@ -186,6 +208,7 @@ struct Reservation {
     /// False if the host replaces a gateway with the same name.
     is_new: bool,
     shared: Shared,
+    secret: Secret,
 }
 
 impl Joining {
@@ -193,7 +216,7 @@ impl Joining {
         Object::open(
             &self.client,
             &self.access.settings,
-            &self.access.group_secret,
+            self.credentials.clone(),
         )
     }
 
@@ -202,7 +225,8 @@ impl Joining {
         let Ceph { pool, group, .. } = &self.access.settings;
         let object = self.object()?;
         let seen = object.read()?;
-        let shared = object.settings(&seen)?.ok_or_else(|| {
+        let mut state = seen.state.clone();
+        let shared = state.settings.clone().ok_or_else(|| {
             Problem::new(
                 Code::NotFound,
                 format!("gateway group {group} does not exist in pool {pool}"),
@@ -217,10 +241,10 @@ impl Joining {
             .map(|(name, number, _)| (number, name))
             .collect();
         names.extend(
-            object
-                .members(&seen)?
-                .into_iter()
-                .map(|(number, member)| (number, member.name)),
+            state
+                .members
+                .iter()
+                .map(|(number, member)| (*number, member.name.clone())),
         );
         let find = |name| (1..=GATEWAYS_MAX).find(|number| names.get(number) == name);
         let earlier = find(Some(&member.name));
@@ -233,7 +257,8 @@ impl Joining {
             )
             .next("remove a gateway with `sanctum gateway remove`")
         })?;
-        if earlier.is_none() && !object.set_member(&seen, number, member)? {
+        state.members.insert(number, member.clone());
+        if earlier.is_none() && !object.write(&seen, &state)? {
             return Err(Problem::new(
                 Code::GenerationConflict,
                 "another host is joining the group",
@@ -244,6 +269,7 @@ impl Joining {
             number,
             is_new: earlier.is_none(),
             shared,
+            secret: state.secret,
         })
     }
 }

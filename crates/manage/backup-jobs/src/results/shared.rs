@@ -1,0 +1,281 @@
+//! Exchanges the records of a gateway group's repositories through the RADOS object `sanctum.repositories.GROUP`.
+//!
+//! Each gateway remembers the group's record from its last exchange, and merges only its own changes since then.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::Problem;
+use changes::Admin;
+use changes::shared::membership;
+use san_config::Config;
+use serde_json::Value;
+
+use super::{Record, Results, record_of, warn_unsaved};
+
+/// One gateway's side of an exchange.
+struct Offer {
+    key: String,
+    base: Option<Value>,
+    own: Value,
+    /// The host has results from a release that stored no repository ID.
+    is_unidentified: bool,
+}
+
+impl Offer {
+    /// The group's new record. `None` if the same path may be another disk on this gateway.
+    fn merged(&self, stored: Option<Value>) -> Option<Value> {
+        let own = &self.own;
+        let Some(stored) = stored.filter(|stored| stored["location"] == own["location"]) else {
+            return Some(own.clone());
+        };
+        if let Some(base) = &self.base {
+            return Some(merge(base, own, &stored));
+        }
+        if own["integrity"]["moved"] == true {
+            return Some(stored);
+        }
+        let (ours, theirs) = (&own["integrity"]["id"], &stored["integrity"]["id"]);
+        let is_same =
+            !self.is_unidentified && (ours.is_null() || theirs.is_null() || ours == theirs);
+        let mut base = serde_json::to_value(Record::default()).ok()?;
+        if !theirs.is_null() {
+            // The group may have pruned backups that this gateway knows.
+            base["integrity"]["known"]["backups"] = own["integrity"]["known"]["backups"].clone();
+        }
+        is_same.then(|| merge(&base, own, &stored))
+    }
+}
+
+/// Applies the changes from `base` to `own` to `other`. Arrays are sets. If both changed a value, a finding beats null.
+fn merge(base: &Value, own: &Value, other: &Value) -> Value {
+    match (own, other) {
+        _ if own == base => other.clone(),
+        _ if other == base => own.clone(),
+        (Value::Object(one), Value::Object(two)) => {
+            let keys = BTreeSet::from_iter(one.keys().chain(two.keys()));
+            let fields = keys
+                .into_iter()
+                .map(|key| (key.clone(), merge(&base[key], &own[key], &other[key])));
+            fields
+                .filter(|(key, value)| {
+                    !value.is_null() || one.contains_key(key) && two.contains_key(key)
+                })
+                .collect()
+        }
+        (Value::Array(_), Value::Array(_)) => {
+            let [base, own, other] = [base, own, other].map(|set| {
+                BTreeSet::from_iter(
+                    set.as_array()
+                        .into_iter()
+                        .flatten()
+                        .filter_map(Value::as_str),
+                )
+            });
+            (&(&other - &(&base - &own)) | &(&own - &base))
+                .into_iter()
+                .collect()
+        }
+        (Value::Null, _) => other.clone(),
+        _ => own.clone(),
+    }
+}
+
+fn is_rbd(config: &Config, device: &str) -> bool {
+    config.device(device).is_some_and(|it| it.backing.is_rbd())
+}
+
+impl Record {
+    /// The part that the group shares. The results of devices that this gateway does not have yet stay as they were.
+    fn to_shared(&self, config: &Config) -> Value {
+        let mut record = self.clone();
+        record.running.clear();
+        record.devices.retain(|name, _| is_rbd(config, name));
+        let base = record.shared.take().unwrap_or_default().1;
+        let mut value = serde_json::to_value(record).unwrap_or_default();
+        for (name, device) in base["devices"].as_object().into_iter().flatten() {
+            if value["devices"].get(name).is_none() && !self.integrity.is_new() {
+                value["devices"][name] = device.clone();
+            }
+        }
+        value
+    }
+
+    /// Takes the group's record, and keeps what a job has changed since the offer.
+    fn accept(&mut self, offer: &Offer, stored: Value, config: &Config) -> serde_json::Result<()> {
+        let merged: Self =
+            serde_json::from_value(merge(&offer.own, &self.to_shared(config), &stored))?;
+        (self.verification, self.integrity) = (merged.verification, merged.integrity);
+        self.integrity.drop_deleted();
+        self.devices.retain(|name, _| !is_rbd(config, name));
+        self.devices.extend(
+            merged
+                .devices
+                .into_iter()
+                .filter(|(name, _)| is_rbd(config, name)),
+        );
+        self.shared = Some((offer.key.clone(), stored));
+        Ok(())
+    }
+}
+
+impl Results {
+    /// Empties a record. The next exchange does the same for the group.
+    pub(super) fn reset(&self, name: &str) {
+        let mut records = self.records.lock();
+        records.retain(|record| record.name != name || record.shared.is_some());
+        for record in records.iter_mut().filter(|record| record.name == name) {
+            let Record {
+                name,
+                location,
+                shared,
+                ..
+            } = std::mem::take(record);
+            *record = Record {
+                name,
+                location,
+                shared,
+                ..Record::default()
+            };
+        }
+    }
+
+    /// A failure is no error: the scheduler repeats the exchange, and nothing expires without one.
+    pub(crate) async fn try_exchange(self: &Arc<Self>, admin: &Admin) {
+        if let Err(error) = self.exchange(admin).await {
+            tracing::debug!(%error, "cannot exchange the backup results with the gateway group");
+        }
+    }
+
+    /// Fails unless this gateway knows what the other gateways have found in a shared repository.
+    pub(crate) async fn require_exchange(
+        self: &Arc<Self>,
+        admin: &Admin,
+        name: &str,
+    ) -> Result<(), Problem> {
+        let is_shared = match admin.group_view() {
+            Some(view) => view.repository_id(name).is_some(),
+            None => self
+                .records
+                .lock()
+                .iter()
+                .any(|it| it.name == name && it.shared.is_some()),
+        };
+        if !is_shared || membership(&admin.current()?.document).is_none() {
+            return Ok(());
+        }
+        let exchanged = async {
+            admin
+                .alone_at_last(|admin| async move { admin.pull_shared().await })
+                .await?;
+            self.exchange(admin).await
+        };
+        exchanged.await.map_err(|mut problem| {
+            problem.what = format!(
+                "old backups are kept because the findings of the other gateways are unknown: {}",
+                problem.what
+            );
+            problem
+        })
+    }
+
+    fn offers(&self, admin: &Admin) -> Option<Vec<Offer>> {
+        let (view, document) = (admin.group_view()?, &admin.current().ok()?.document);
+        let mut records = self.records.lock();
+        let offers = document.repositories.iter().filter_map(|repository| {
+            let key = view.repository_id(&repository.name)?.to_owned();
+            let record = record_of(&mut records, repository);
+            record.shared.take_if(|(old, _)| *old != key);
+            Some(Offer {
+                key,
+                base: record.shared.clone().map(|(_, base)| base),
+                own: record.to_shared(&document.iscsi),
+                is_unidentified: record.integrity.is_new() && !record.devices.is_empty(),
+            })
+        });
+        Some(offers.collect())
+    }
+
+    #[boxed::future]
+    async fn exchange(self: &Arc<Self>, admin: &Admin) -> Result<(), Problem> {
+        let _turn = self.exchanging.lock().await;
+        let Some(offers) = self.offers(admin).filter(|offers| !offers.is_empty()) else {
+            return Ok(());
+        };
+        let exchanged = admin.call_shared(move |object| {
+            let mut results = Vec::new();
+            object.edit_records("repositories", &mut |records| {
+                results.clear();
+                for offer in &offers {
+                    // An unreadable record is replaced by this gateway's copy.
+                    let stored: Option<Value> = records
+                        .get(&offer.key)
+                        .and_then(|json| serde_json::from_slice(json).ok());
+                    // This gateway has not applied a new location yet.
+                    let is_behind = offer.base.is_some()
+                        && stored
+                            .as_ref()
+                            .is_some_and(|it| it["location"] != offer.own["location"]);
+                    let merged = offer.merged(stored).filter(|_| !is_behind);
+                    records.extend(
+                        merged
+                            .as_ref()
+                            .map(|it| (offer.key.clone(), it.to_string().into_bytes())),
+                    );
+                    results.push(merged);
+                }
+                Ok(())
+            })?;
+            Ok(Vec::from_iter(offers.into_iter().zip(results)))
+        });
+        let (exchanged, current, mut is_changed) = (exchanged.await?, admin.current()?, false);
+        for (offer, stored) in exchanged {
+            let mut records = self.records.lock();
+            let record = records
+                .iter_mut()
+                .find(|it| offer.own["name"] == it.name && offer.own["location"] == it.location);
+            if let Some((record, stored)) = record.zip(stored) {
+                is_changed |= offer.base.as_ref() != Some(&stored);
+                record
+                    .accept(&offer, stored, &current.document.iscsi)
+                    .map_err(|error| tasks::internal(&error))?;
+            }
+        }
+        if is_changed {
+            let results = Arc::clone(self);
+            warn_unsaved(admin.look(move |admin| results.write(admin)).await);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn concurrent_findings_of_two_gateways_are_both_kept() {
+        let base = json!({"backups": ["a", "b"], "damage": "old"});
+        let pruned = json!({"backups": ["b"], "damage": null});
+        let added = json!({"backups": ["a", "b", "c"], "damage": "new"});
+        let both = json!({"backups": ["b", "c"], "damage": "new"});
+        assert_eq!(merge(&base, &pruned, &added), both);
+        assert_eq!(merge(&base, &added, &pruned), both);
+        assert_eq!(merge(&base, &base, &pruned), pruned);
+    }
+
+    #[test]
+    fn another_disk_at_the_same_path_keeps_its_own_record() {
+        let record = |id| json!({"location": "/backup", "integrity": {"id": id}});
+        let offer = Offer {
+            key: String::new(),
+            base: None,
+            own: record("a"),
+            is_unidentified: false,
+        };
+        assert_eq!(offer.merged(Some(record("b"))), None);
+        assert_eq!(offer.merged(Some(record("a"))), Some(record("a")));
+    }
+}

@@ -1,0 +1,233 @@
+//! Runs each schedule of a gateway group on one gateway.
+//!
+//! The RADOS object `sanctum.schedules.GROUP` holds each schedule's [`Record`] as JSON. A gateway claims a run there by
+//! compare-and-set, and only the holder of the claim writes the result. A claim ends when its gateway is down. The
+//! schedule is then still due, so another gateway repeats the run.
+
+use api::schedule::Schedule;
+use api::{Code, Problem};
+use changes::limits::CLOCK_JUMP_SECONDS;
+use changes::shared::{View, membership};
+use jiff::Timestamp;
+use tokio::sync::MutexGuard;
+
+use crate::app::App;
+use crate::limits;
+use crate::schedule_state::{Record, due_time};
+
+pub(crate) fn is_member(app: &App) -> bool {
+    app.current()
+        .is_ok_and(|current| membership(&current.document).is_some())
+}
+
+/// Whether a schedule depends on the state of a gateway group.
+fn needs_group(app: &App, schedule: &Schedule) -> bool {
+    let config = app.san().config();
+    let is_rbd = |name: &String| config.device(name).is_some_and(|it| it.backing.is_rbd());
+    let records = app.schedules().records.lock();
+    let was_shared = records
+        .get(&schedule.name)
+        .is_some_and(|it| it.shared.is_some());
+    is_member(app) && (was_shared || schedule.devices.iter().any(is_rbd))
+}
+
+/// Whether this host starts the schedule when it is due.
+pub(crate) fn runs_here(app: &App, schedule: &Schedule) -> bool {
+    match app.group_view() {
+        None => !needs_group(app, schedule),
+        Some(view) if view.schedule(&schedule.name).is_none() => true,
+        Some(view) => view.runs(
+            &schedule.name,
+            &app.san().gateways().unwrap_or_default().gateways,
+        ),
+    }
+}
+
+fn contested_until(app: &App, schedule: &Schedule) -> Option<Timestamp> {
+    match app.group_view() {
+        Some(view) => view.contested_until(schedule),
+        None => needs_group(app, schedule).then_some(Timestamp::MAX),
+    }
+}
+
+/// Decides by name or ID, and time, whether this schedule made a snapshot or backup that has its label.
+pub(crate) fn ownership(
+    app: &App,
+    schedule: &Schedule,
+) -> impl Fn(&String, Timestamp) -> bool + use<> {
+    let until = contested_until(app, schedule);
+    let records = app.schedules().records.lock();
+    let made = records
+        .get(&schedule.name)
+        .map(|it| it.made.clone())
+        .unwrap_or_default();
+    move |name, created| Some(created) > until || made.contains(name)
+}
+
+/// Remembers new snapshots or backups if their label does not identify the schedule.
+pub(crate) fn record_made(app: &App, schedule: &Schedule, names: Vec<String>) {
+    if contested_until(app, schedule).is_some()
+        && let Some(Record { made, .. }) = app.schedules().records.lock().get_mut(&schedule.name)
+    {
+        made.extend(names);
+        made.drain(..made.len().saturating_sub(limits::SCHEDULE_MADE_MAX));
+    }
+}
+
+/// Claims the run of a shared schedule. The caller starts the run before it drops the guard.
+pub(crate) async fn claim<'a>(
+    app: &'a App,
+    schedule: &Schedule,
+    if_due: bool,
+) -> Result<Option<MutexGuard<'a, ()>>, Problem> {
+    if needs_group(app, schedule) {
+        // A gateway that was removed, or has outdated settings, must not run the schedule.
+        app.alone(|admin| async move { admin.pull_shared().await })
+            .await?;
+        if !app.current()?.document.schedules.contains(schedule) {
+            let what = format!("schedule {} was changed on another gateway", schedule.name);
+            return Err(Problem::new(Code::GenerationConflict, what).next("try again"));
+        }
+    }
+    let Some(view) = app
+        .group_view()
+        .filter(|view| view.schedule(&schedule.name).is_some())
+    else {
+        return Ok(None);
+    };
+    let turn = app.schedules().exchanging.lock().await;
+    exchange(app, &view, Some((&schedule.name, if_due))).await?;
+    Ok(Some(turn))
+}
+
+/// Returns whether the records are now the group's. The scheduler repeats a failed exchange.
+pub(crate) async fn try_exchange(app: &App) -> bool {
+    let Some(view) = app.group_view() else {
+        return false;
+    };
+    let _turn = app.schedules().exchanging.lock().await;
+    exchange(app, &view, None).await.is_ok()
+}
+
+/// One gateway's side of the exchange of one record.
+struct Offer {
+    id: String,
+    schedule: Schedule,
+    own: Record,
+    is_runner: bool,
+    /// Claims a run; with `true`, only if the schedule is due.
+    claim: Option<bool>,
+}
+
+/// What a gateway knows about its group during an exchange.
+struct Context {
+    gateway: String,
+    up: Vec<String>,
+    is_suspended: bool,
+    now: Timestamp,
+}
+
+impl Offer {
+    /// The group's new record.
+    fn merged(&self, stored: Option<Record>, context: &Context) -> Result<Option<Record>, Problem> {
+        let (own, me, now) = (&self.own, Some(&context.gateway), context.now);
+        let mut record = match stored {
+            Some(stored) if stored.claim.as_ref() == me && own.claim.as_ref() == me => own.clone(),
+            Some(stored) => stored,
+            None if !self.is_runner && self.claim.is_none() => return Ok(None),
+            None if own.shared.as_ref().is_some_and(|id| *id != self.id) => Record::new(),
+            None => own.clone(),
+        };
+        record.shared = Some(self.id.clone());
+        record
+            .claim
+            .take_if(|holder| *holder == context.gateway && own.task.is_none());
+        // A future time is the evidence of a clock jump, so it stays until expiry is suspended.
+        if self.is_runner
+            && context.is_suspended
+            && record.last_run.as_second() - now.as_second() > CLOCK_JUMP_SECONDS
+        {
+            (record.last_run, record.created) = (now, record.created.min(now));
+        }
+        if let Some(if_due) = self.claim {
+            let refused = |why: &str| {
+                let what = format!("schedule {} {why}", self.schedule.name);
+                Err(Problem::new(Code::InUse, what).next("wait for the run to end"))
+            };
+            if let Some(holder) = record.claim.as_ref().filter(|it| context.up.contains(it)) {
+                return refused(&format!("is already running on gateway {holder}"));
+            }
+            if if_due && due_time(&self.schedule, &record).is_none_or(|due| due > now) {
+                return refused("has run on another gateway");
+            }
+            record.claim = me.cloned();
+        }
+        Ok(Some(record))
+    }
+}
+
+#[boxed::future]
+async fn exchange(app: &App, view: &View, claim: Option<(&str, bool)>) -> Result<(), Problem> {
+    let (gateways, mut offers) = (
+        app.san().gateways().unwrap_or_default().gateways,
+        Vec::new(),
+    );
+    for (name, own) in app.schedules().records.lock().iter_mut() {
+        match view.schedule(name) {
+            None => (own.shared, own.claim) = (None, None),
+            Some(shared) => offers.push(Offer {
+                id: shared.id.clone(),
+                schedule: shared.settings.clone(),
+                own: own.clone(),
+                is_runner: view.runs(name, &gateways),
+                claim: claim.and_then(|(wanted, if_due)| (wanted == name).then_some(if_due)),
+            }),
+        }
+    }
+    if offers.is_empty() {
+        return Ok(());
+    }
+    let context = Context {
+        gateway: view.gateway.clone(),
+        up: gateways
+            .into_iter()
+            .filter(|it| it.up)
+            .map(|it| it.name)
+            .collect(),
+        is_suspended: app.is_expiry_suspended(),
+        now: Timestamp::now(),
+    };
+    let exchanged = app.call_shared(move |object| {
+        let mut results = Vec::new();
+        object.edit_records("schedules", &mut |records| {
+            results.clear();
+            for offer in &offers {
+                // An unreadable record is replaced by this gateway's copy.
+                let stored = records
+                    .get(&offer.id)
+                    .and_then(|json| serde_json::from_slice(json).ok());
+                let Some(record) = offer.merged(stored, &context)? else {
+                    continue;
+                };
+                let json = serde_json::to_vec(&record).map_err(|error| tasks::internal(&error))?;
+                records.insert(offer.id.clone(), json);
+                // A run in progress may have changed the local record since the offer.
+                if offer.own.task.is_none() {
+                    results.push((offer.schedule.name.clone(), record));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(results)
+    });
+    for (name, record) in exchanged.await? {
+        if let Some(own) = app.schedules().records.lock().get_mut(&name) {
+            *own = Record {
+                task: own.task,
+                retry: own.retry,
+                ..record
+            };
+        }
+    }
+    Ok(())
+}
