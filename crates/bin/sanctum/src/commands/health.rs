@@ -83,7 +83,16 @@ impl Verb {
                     force,
                 };
                 let mute = context.client.mute_check(&new).await?;
+                let health = context.client.health().await;
+                let is_unused = health.is_ok_and(|health| {
+                    !health
+                        .checks
+                        .iter()
+                        .chain(&health.muted)
+                        .any(|check| mute.covers(check))
+                });
                 let unless = match mute.severity {
+                    _ if is_unused => "; no such check is failing now, so check the spelling",
                     HealthStatus::Critical => "",
                     _ => ", unless it becomes critical",
                 };
