@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::Problem;
 use api::backup::{
-    BackupInfo, Location, NewBackup, RepositorySpace, RepositoryView, VerifyBackups,
+    BackupInfo, Location, NewBackup, Repository, RepositorySpace, RepositoryView, VerifyBackups,
 };
 use api::schedule::Expiring;
 use api::view::Task;
@@ -127,24 +127,53 @@ pub(crate) async fn follow_space(app: &App) {
     );
     loop {
         for RepositoryView { settings, .. } in views(app) {
-            let Location::Directory(path) = settings.destination() else {
+            let Some(space) = measure(app, &settings).await else {
                 continue;
             };
-            let (shared, config) = (app.clone(), path.join("config"));
-            let space = tasks::blocking(move || shared.paths().look(&config, space_of))
-                .await
-                .and_then(|looked| looked);
             if backup_jobs::repository(app, &settings.name)
                 .is_ok_and(|now| now.location == settings.location)
             {
-                app.backups()
-                    .record_space(&settings, space.unwrap_or_else(|problem| Err(problem.what)));
+                app.backups().record_space(&settings, space);
             }
         }
         tokio::select! {
             _ = ticks.tick() => {}
             _ = changes.changed() => {}
         }
+    }
+}
+
+/// The space of a directory repository, or why it is unavailable.
+async fn measure(app: &App, repository: &Repository) -> Option<Result<RepositorySpace, String>> {
+    let Location::Directory(path) = repository.destination() else {
+        return None;
+    };
+    let (shared, config) = (app.clone(), path.join("config"));
+    let space = tasks::blocking(move || shared.paths().look(&config, space_of)).await;
+    Some(space.flatten().unwrap_or_else(|problem| Err(problem.what)))
+}
+
+/// The named repositories that this host can use. A shared directory may be mounted only on another gateway.
+#[boxed::future]
+pub(crate) async fn usable(app: &App, names: &[String]) -> Result<Vec<String>, Problem> {
+    let (mut usable, mut failure) = (Vec::new(), None);
+    for name in names {
+        let Ok(repository) = backup_jobs::repository(app, name) else {
+            continue;
+        };
+        if shared_schedules::is_member(app)
+            && let Some(Err(cause)) = measure(app, &repository).await
+        {
+            failure = Some(format!("repository {name} is not accessible: {cause}"));
+        } else {
+            usable.push(repository.name);
+        }
+    }
+    match failure.filter(|_| usable.is_empty()) {
+        Some(what) => {
+            Err(Problem::new(api::Code::Refused, what).next("mount its disk on a running gateway"))
+        }
+        None => Ok(usable),
     }
 }
 

@@ -106,7 +106,7 @@ pub(super) struct BackupDisk {
     pub(super) volume: String,
 }
 
-/// One host of a pool. Tasks and repositories are local to a gateway.
+/// One host of a pool. Tasks are local to a gateway.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Remote {
     pub(super) pool: String,

@@ -96,9 +96,7 @@ impl Access {
                 fence,
             } => json!(self.roll_back(device(&volume)?, name, *fence)?),
             Request::Repositories => {
-                let mut names = self.pool.repositories.clone();
-                names.retain(|name| backup_jobs::repository(app, name).is_ok());
-                json!(names)
+                json!(crate::backups::usable(app, &self.pool.repositories).await?)
             }
             Request::Backups { repository } => {
                 check_granted(&self.pool, &repository)?;
