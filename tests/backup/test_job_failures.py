@@ -13,6 +13,7 @@ from backup.jobs import Repository, expect_check, output, running, workers
 from harness import wait
 from harness.model import MIB
 from snapshots.site import mount, on
+from wire.storage import Loop
 
 SLOW = ("--device-rate", "8M")
 #: The ioctl of XFS and ext4 after which all I/O fails with EIO.
@@ -116,11 +117,13 @@ def test_a_wrong_password_and_damage_are_reported(site):
 
 
 def test_long_an_untracked_change_raises_an_alarm_and_forces_full_reads(site):
-    disk, one, two = site.disk(), Repository(site), Repository(site, name="other")
+    # Tracking cannot see a write to the storage below a block device.
+    loop = Loop(site.context, 16 * MIB)
+    disk, one, two = site.disk(kind="block", path=loop.node), Repository(site), Repository(site, name="other")
     disk.write(0, os.urandom(disk.size))
     one.back_up("disk")
     two.back_up("disk")
-    with (site.images / "disk.img").open("r+b") as image:
+    with loop.file.open("r+b") as image:
         image.write(data := os.urandom(disk.size))
         os.fsync(image)
     assert "missed a change" in one.run("run", "disk")["summary"][1]

@@ -104,6 +104,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod wanted;
+mod write_watch;
 
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
 pub use create::copy::copy_image;
@@ -126,3 +127,4 @@ pub use request::{
 };
 pub use san_config::{Backing, Provisioning};
 pub use wanted::Wanted;
+pub use write_watch::WriteWatch;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::DeviceError;
 use crate::file_id::FileId;
+use crate::write_watch::WriteWatch;
 
 /// What the page cache in front of a device does for it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -71,6 +72,11 @@ pub trait FileMaintenance {
 
     /// The current stamp of an image. `None` for other devices and after an error. Blocks.
     fn stamp(&self) -> Option<Stamp> {
+        None
+    }
+
+    /// Starts to watch for writes by other processes. `None` if they cannot reach the device. Blocks.
+    fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {
         None
     }
 

@@ -48,6 +48,19 @@ impl Queue {
         self.partition.as_deref()
     }
 
+    /// The kernel's names of the whole disk and, unless the device is a partition, of the disk's partitions.
+    pub(crate) fn overlapping(&self) -> std::io::Result<Vec<String>> {
+        let mut entries = vec![self.disk.clone()];
+        if self.partition.is_none() {
+            let children = self.disk.read_dir()?.flatten().map(|child| child.path());
+            entries.extend(children.filter(|child| child.join("partition").exists()));
+        }
+        let names = entries.iter().filter_map(|entry| entry.file_name());
+        Ok(names
+            .map(|name| name.to_string_lossy().into_owned())
+            .collect())
+    }
+
     fn number(&self, name: &str) -> u64 {
         self.attribute(name)
             .and_then(|text| text.parse().ok())

@@ -37,8 +37,11 @@ pub const CHECKPOINTS_MAX: usize = 128;
 pub const CHECKPOINT_HOLDERS_MAX: usize = 64;
 /// Interval at which the changed blocks of a device are saved while it takes writes.
 pub const TRACKING_SAVE_INTERVAL: Duration = Duration::from_secs(60);
-/// If an image changed more than this after a crash of the service, all its blocks count as changed.
-pub const TRACKING_CRASH_MARGIN: Duration = Duration::from_secs(180);
+/// Interval at which the change time of a tracked image is recorded while it takes writes. A crash sooner after a write
+/// can make all blocks count as changed.
+pub const TRACKING_STAMP_INTERVAL: Duration = Duration::from_millis(50);
+/// Longest wait for the copy of a sidecar file in the data directory. After that, it is saved in the background.
+pub const SIDECAR_COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time for which an RBD snapshot stays in use after the gateway that reads it has died.
 pub const RBD_LEASE_TIME: Duration = Duration::from_secs(60);
 /// Exports, backups and clones that read the snapshots of one RBD device, on all gateways.

@@ -20,13 +20,13 @@
 //! [`Tracker::open`] forgets all checkpoints if:
 //!
 //! - a file is missing, damaged or of another version;
-//! - the image's inode or change time differs after a clean stop;
-//! - the image changed more than [`TRACKING_CRASH_MARGIN`](crate::limits::TRACKING_CRASH_MARGIN)
-//!   after a crash;
+//! - the image's inode or change time differs from the recorded one. A clean stop records it, and so does a timer
+//!   ([`TRACKING_STAMP_INTERVAL`](crate::limits::TRACKING_STAMP_INTERVAL)) while the image takes writes;
 //! - it is a block device. It has no change time, and the kernel's write counters miss writes by
 //!   another host or to a lower layer.
 //!
-//! Writes by other programs to a device that is being served are not detected.
+//! While a device is open, a write by another program marks all blocks. If the device cannot be watched for such writes,
+//! everything always counts as changed.
 
 mod bitmap;
 mod files;
@@ -34,6 +34,7 @@ mod format;
 mod history;
 mod layer;
 mod marks;
+mod outside;
 mod tracker;
 
 pub use bitmap::{BLOCK_BYTES, Changes, REGION_BYTES};

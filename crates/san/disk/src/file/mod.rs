@@ -86,6 +86,7 @@ use crate::request::{
     CacheMode, Disk, DiskError, Execution, Extent, Features, Geometry, Reply, Request,
 };
 use crate::wanted::Wanted;
+use crate::write_watch::WriteWatch;
 
 /// What differs between the users of the engine, fixed when the device is opened.
 #[derive(Debug)]
@@ -449,6 +450,10 @@ impl FileMaintenance for FileDisk {
 
     fn stored_data(&self) -> Option<Arc<dyn crate::folder::File>> {
         Some(Arc::new(StoredData(Arc::clone(&self.core))))
+    }
+
+    fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {
+        Some(WriteWatch::of(std::os::fd::AsFd::as_fd(&self.core.file)))
     }
 
     fn stamp_at_open(&self) -> Option<Stamp> {

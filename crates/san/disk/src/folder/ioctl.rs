@@ -1,10 +1,13 @@
-//! The file ioctls that `rustix` lacks: `FICLONERANGE` and `FS_IOC_FIEMAP`.
+//! The file system calls that `rustix` lacks: `FICLONERANGE`, `FS_IOC_FIEMAP`, and fanotify with file handles.
 
-#![expect(unsafe_code, reason = "no safe wrapper exists for these ioctls")]
+#![expect(unsafe_code, reason = "no safe wrapper exists for these calls")]
 
+use std::ffi::CStr;
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
+use nix::errno::Errno;
+use nix::libc;
 use rustix::ioctl::{Opcode, Setter, Updater, ioctl, opcode};
 
 /// `struct file_clone_range` of `linux/fs.h`.
@@ -89,4 +92,48 @@ pub(super) fn extents(file: BorrowedFd<'_>, start: u64) -> io::Result<Vec<Extent
         .into_iter()
         .take(request.0.mapped as usize)
         .collect())
+}
+
+/// A non-blocking fanotify group that reports file handles. It needs no privileges since Linux 5.13.
+pub(crate) fn fanotify_group() -> io::Result<OwnedFd> {
+    let flags = libc::FAN_CLOEXEC | libc::FAN_NONBLOCK | libc::FAN_REPORT_FID;
+    // SAFETY: The call takes no pointers.
+    let group = Errno::result(unsafe { libc::fanotify_init(flags, 0) })?;
+    // SAFETY: The descriptor is new and has no other owner.
+    Ok(unsafe { OwnedFd::from_raw_fd(group) })
+}
+
+/// Makes a group report the `events` of a file.
+pub(crate) fn fanotify_mark(group: BorrowedFd<'_>, path: &CStr, events: u64) -> io::Result<()> {
+    let (group, path) = (group.as_raw_fd(), path.as_ptr());
+    // SAFETY: `path` is a terminated string that outlives the call.
+    Errno::result(unsafe {
+        libc::fanotify_mark(group, libc::FAN_MARK_ADD, events, libc::AT_FDCWD, path)
+    })?;
+    Ok(())
+}
+
+/// The handle by which fanotify reports a file.
+pub(crate) fn file_handle(path: &CStr) -> io::Result<Vec<u8>> {
+    /// Linux 6.5: also return a handle that cannot open the file.
+    const AT_HANDLE_FID: i32 = 0x200;
+    /// `struct file_handle` of `fcntl.h`: the length, the type and the bytes.
+    #[repr(C)]
+    struct Handle(u32, i32, [u8; 128]);
+    let get = |flags: i32| {
+        let (mut handle, mut mount) = (Handle(128, 0, [0; 128]), 0_i32);
+        // SAFETY: All pointers outlive the call, and `handle` has room for the length that it states.
+        let result = unsafe {
+            libc::syscall(
+                libc::SYS_name_to_handle_at,
+                libc::AT_FDCWD,
+                path.as_ptr(),
+                &raw mut handle,
+                &raw mut mount,
+                flags | libc::AT_SYMLINK_FOLLOW,
+            )
+        };
+        Errno::result(result).map(|_| handle.2.into_iter().take(handle.0 as usize).collect())
+    };
+    Ok(get(AT_HANDLE_FID).or_else(|_| get(0))?)
 }

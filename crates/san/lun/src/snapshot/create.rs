@@ -216,8 +216,11 @@ impl Snapshots {
         })
     }
 
-    /// Refuses a device whose stored bytes may differ from what initiators wrote.
+    /// Refuses a device whose stored bytes may differ from what initiators wrote. Also audits tracking.
     pub(super) fn check_intact(&self) -> Result<(), Error> {
+        if let Some(tracker) = self.tracker() {
+            tracker.audit();
+        }
         if self.pending_rollback().is_some() {
             return Err(ErrorKind::InUse.because("a rollback has not finished"));
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use disk::folder::{File, Folder};
 
 use super::bitmap::Bitmap;
-use super::format::{self, Intent};
+use super::format::{self, Intent, Usage};
 use super::history::{CheckpointId, History};
 
 /// The list of checkpoints. The names of all other tracking files start with this name.
@@ -98,16 +98,23 @@ impl HistoryFiles {
 pub(super) struct IntentFile {
     dir: Dir,
     file: Option<Arc<dyn File>>,
+    /// The usage and the length that were last written.
+    written: (Usage, u64),
 }
 
 impl IntentFile {
     pub(super) const fn new(dir: Dir) -> Self {
-        Self { dir, file: None }
+        Self {
+            dir,
+            file: None,
+            written: (Usage::Unguarded, 0),
+        }
     }
 
     /// Durable on return. Call [`Self::invalidate`] after an error.
     pub(super) fn write(&mut self, intent: &Intent, size: u64) -> io::Result<()> {
         let bytes = format::encode_intent(intent, size);
+        self.written = (intent.usage, bytes.len() as u64);
         if self.file.is_none() {
             self.file = self.dir.open(INTENT, true).ok();
         }
@@ -118,6 +125,18 @@ impl IntentFile {
         };
         file.write_at(&bytes, 0)?;
         file.sync()
+    }
+
+    /// Replaces the stamp, without a sync. If that fails or is lost, recovery distrusts the file.
+    pub(super) fn restamp(&mut self, generation: u64, new: Usage) {
+        if let (Some(file), (old @ Usage::Stamped(_), length)) = (&self.file, &mut self.written)
+            && *old != new
+            && file
+                .write_at(&format::encode_header(generation, new, *length), 0)
+                .is_ok()
+        {
+            *old = new;
+        }
     }
 
     /// Removal needs no free space. Truncation also needs no new descriptor and no access to the directory.

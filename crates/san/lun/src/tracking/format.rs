@@ -33,10 +33,10 @@ const SECTOR_REGIONS: u64 = SECTOR_BODY as u64 * 8;
 pub(super) enum Usage {
     /// Open, and writes do not wait for the intent file.
     Unguarded,
-    /// Open at this time, in seconds since 1970.
+    /// Open at this time, in seconds since 1970. Only earlier releases write it.
     Open { inode: u64, seconds: i64 },
-    /// Closed cleanly. A block device has no stamp.
-    Closed(Option<Stamp>),
+    /// The files cover all changes up to this stamp. A block device has no stamp.
+    Stamped(Option<Stamp>),
 }
 
 /// The contents of the intent file.
@@ -150,21 +150,31 @@ pub(super) fn decode_bitmap(generation: u64, id: CheckpointId, file: &[u8]) -> O
     body.bitmap()
 }
 
-/// The file covers all `size` bytes of the device, so marking a region does not extend it.
-pub(super) fn encode_intent(intent: &Intent, size: u64) -> Vec<u8> {
-    let last = intent.regions.last().copied().unwrap_or(0);
-    let sectors = last.max(size / REGION_BYTES) / SECTOR_REGIONS + 1;
-    let (kind, inode, seconds, nanoseconds) = match intent.usage {
+/// The first sector of an intent file of `length` bytes.
+pub(super) fn encode_header(generation: u64, usage: Usage, length: u64) -> Vec<u8> {
+    let sectors = length / SECTOR as u64 - 1;
+    let (kind, inode, seconds, nanoseconds) = match usage {
         Usage::Unguarded => (0, 0, 0, 0),
         Usage::Open { inode, seconds } => (1, inode, seconds, 0),
-        Usage::Closed(None) => (2, 0, 0, 0),
-        Usage::Closed(Some(stamp)) => (3, stamp.inode, stamp.seconds, stamp.nanoseconds),
+        Usage::Stamped(None) => (2, 0, 0, 0),
+        Usage::Stamped(Some(stamp)) => (3, stamp.inode, stamp.seconds, stamp.nanoseconds),
     };
     let (seconds, nanoseconds) = (seconds.cast_unsigned(), u64::from(nanoseconds));
     let header = [sectors, kind, inode, seconds, nanoseconds];
     let mut header = header.map(u64::to_le_bytes).concat();
     header.resize(SECTOR_BODY, 0);
-    let mut file = seal(intent.generation, &header);
+    seal(generation, &header)
+}
+
+/// The file covers all `size` bytes of the device, so marking a region does not extend it.
+pub(super) fn encode_intent(intent: &Intent, size: u64) -> Vec<u8> {
+    let last = intent.regions.last().copied().unwrap_or(0);
+    let sectors = last.max(size / REGION_BYTES) / SECTOR_REGIONS + 1;
+    let mut file = encode_header(
+        intent.generation,
+        intent.usage,
+        (sectors + 1) * SECTOR as u64,
+    );
     let mut regions = intent.regions.iter().copied().peekable();
     for sector in 0..sectors {
         let mut bits = [0; SECTOR_BODY];
@@ -186,8 +196,8 @@ pub(super) fn decode_intent(file: &[u8]) -> Option<Intent> {
     let usage = match kind {
         0 => Usage::Unguarded,
         1 => Usage::Open { inode, seconds },
-        2 => Usage::Closed(None),
-        3 => Usage::Closed(Some(Stamp {
+        2 => Usage::Stamped(None),
+        3 => Usage::Stamped(Some(Stamp {
             inode,
             seconds,
             nanoseconds: header.number()?.try_into().ok()?,

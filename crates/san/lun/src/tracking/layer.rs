@@ -59,7 +59,10 @@ impl Disk for Tracked {
             loop {
                 let synced = this.tracker.next_sync();
                 if this.admit(&request)? {
-                    return this.inner.execute(&io, request).await;
+                    let reply = this.inner.execute(&io, request).await;
+                    // A change that has waited for a sync hardly notices this, and a crash right after it keeps tracking.
+                    this.tracker.stamp_recorded().await;
+                    return reply;
                 }
                 synced.await;
             }

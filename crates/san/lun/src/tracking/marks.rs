@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::thread::Thread;
 
 use disk::Extent;
+use tokio::sync::oneshot;
 
 use super::bitmap::{Bitmap, REGION_BYTES, units};
 use super::history::CheckpointId;
@@ -37,6 +38,14 @@ pub(super) struct Marks {
     pub(super) guarded: bool,
     /// A change waits for a bit that no running write of the intent file covers.
     pub(super) sync_wanted: bool,
+    /// The number of own changes that were recorded.
+    pub(super) count: u64,
+    /// All blocks have been marked since the last cut.
+    all_marked: bool,
+    /// The intent file lacks a write by another program, so it must not get a newer stamp.
+    pub(super) outdated: bool,
+    /// Completed changes that wait until the image's stamp is recorded. The LUN's queue depth limits them.
+    pub(super) stamp_waiters: Vec<oneshot::Sender<()>>,
     /// The thread that writes the intent file is running.
     pub(super) syncing: bool,
     /// The thread that saves the history periodically.
@@ -47,6 +56,7 @@ impl Marks {
     /// Records a change. Returns `true` if it may start; otherwise call again after the next write of
     /// the intent file.
     pub(super) fn record(&mut self, extents: &[Extent]) -> bool {
+        self.count += 1;
         let mut durable = true;
         for extent in extents {
             self.recent.insert(*extent);
@@ -62,7 +72,22 @@ impl Marks {
         durable || !self.guarded
     }
 
+    /// Records a write by another program to a device of `size` bytes. Returns `true` for the first one since the last cut.
+    pub(super) fn record_outside(&mut self, size: u64) -> bool {
+        let is_first = !std::mem::replace(&mut self.all_marked, true);
+        if is_first {
+            let count = self.count;
+            self.record(&[Extent {
+                offset: 0,
+                len: size,
+            }]);
+            (self.count, self.outdated) = (count, true);
+        }
+        is_first
+    }
+
     pub(super) fn cut(&mut self, id: CheckpointId, size: u64) {
+        self.all_marked = false;
         let recent = std::mem::take(&mut self.recent);
         self.cuts.push(Cut { id, size, recent });
         self.end_period();

@@ -2,19 +2,19 @@
 
 use std::sync::{Arc, Weak};
 use std::thread::{self, Thread};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use disk::{Disk, Extent, Stamp};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, oneshot};
 
 use super::bitmap::{Changes, REGION_BYTES};
 use super::files::{self, Dir, HistoryFiles, IntentFile};
 use super::format::{Intent, Usage};
 use super::history::{CheckpointId, History, random};
 use super::marks::Marks;
-use crate::limits::{TRACKING_CRASH_MARGIN, TRACKING_SAVE_INTERVAL};
+use super::outside::{Outside, stamp};
+use crate::limits::{TRACKING_SAVE_INTERVAL, TRACKING_STAMP_INTERVAL};
 
 /// Tracks the changed blocks of one open device. Clones share their state.
 ///
@@ -35,8 +35,7 @@ struct Shared {
     synced: Notify,
     device: String,
     generation: u64,
-    /// The inode of an image; `None` for a block device.
-    inode: Option<u64>,
+    outside: Outside,
 }
 
 impl Drop for Shared {
@@ -97,7 +96,7 @@ impl Tracker {
             synced: Notify::new(),
             device: device.to_owned(),
             generation,
-            inode: stamp_at_open(disk.as_ref()).map(|stamp| stamp.inode),
+            outside: Outside::watch(device, disk.as_ref()),
             status: Mutex::new(Status {
                 size: disk.geometry().bytes(),
                 disk: Some(disk),
@@ -109,14 +108,44 @@ impl Tracker {
     /// Adds a checkpoint. Call it while the unit is quiesced, and [`Tracker::save`] afterwards. No I/O.
     pub fn cut(&self, id: CheckpointId) {
         let size = self.size();
-        self.0.marks.lock().cut(id, size);
+        self.current_marks().cut(id, size);
+    }
+
+    /// Looks for writes by other programs that the kernel has not reported. Call it before a cut. Blocks.
+    pub(crate) fn audit(&self) {
+        let own_changes = || self.0.marks.lock().count;
+        if self
+            .disk()
+            .is_some_and(|disk| self.0.outside.audit(disk.as_ref(), own_changes))
+        {
+            self.mark_everything(&mut self.0.marks.lock());
+        }
+    }
+
+    /// The marks, including the writes by other programs up to now.
+    fn current_marks(&self) -> MutexGuard<'_, Marks> {
+        let mut marks = self.0.marks.lock();
+        if self.0.outside.has_written() {
+            self.mark_everything(&mut marks);
+        }
+        marks
+    }
+
+    fn mark_everything(&self, marks: &mut Marks) {
+        if marks.record_outside(self.size()) {
+            tracing::warn!(device = %self.0.device, "another program may have written to the device; the next backup reads all of it");
+        }
     }
 
     /// The blocks that may differ between two checkpoints, or between a checkpoint and the device.
     /// With an unknown checkpoint, everything has changed. No I/O.
     pub fn changes(&self, since: CheckpointId, until: Option<CheckpointId>) -> Changes {
         let history = self.history().clone();
-        history.changes(since, until, self.size())
+        let changes = history.changes(since, until, self.size());
+        match self.0.outside {
+            Outside::Unknown => Changes::everything(changes.size),
+            _ => changes,
+        }
     }
 
     /// The checkpoints, oldest first. No I/O.
@@ -170,6 +199,7 @@ impl Tracker {
 
     /// Records a clean stop and releases the disk. Call it after the last change. Blocks.
     pub fn close(&self) {
+        self.audit();
         self.0.marks.lock().end_period();
         self.save_all(true);
     }
@@ -190,7 +220,22 @@ impl Tracker {
         let mut marks = self.0.marks.lock();
         let admitted = marks.record(extents);
         self.start_saver(&mut marks);
-        if marks.sync_wanted && !marks.syncing {
+        if marks.sync_wanted {
+            self.start_syncer(marks);
+        }
+        admitted
+    }
+
+    /// Waits until the intent file has the image's current stamp.
+    pub(super) async fn stamp_recorded(&self) {
+        let (sender, recorded) = oneshot::channel();
+        self.0.marks.lock().stamp_waiters.push(sender);
+        self.start_syncer(self.0.marks.lock());
+        recorded.await.ok();
+    }
+
+    fn start_syncer(&self, mut marks: MutexGuard<'_, Marks>) {
+        if !marks.syncing {
             marks.syncing = true;
             drop(marks);
             let tracker = self.clone();
@@ -199,7 +244,6 @@ impl Tracker {
                 self.sync_while_wanted();
             }
         }
-        admitted
     }
 
     pub(super) fn next_sync(&self) -> Notified<'_> {
@@ -209,14 +253,37 @@ impl Tracker {
     /// Each round covers all changes that arrived during the previous one.
     fn sync_while_wanted(&self) {
         loop {
-            let file = self.0.intent.lock();
+            let mut file = self.0.intent.lock();
             let mut marks = self.0.marks.lock();
-            if !marks.sync_wanted {
+            let (sync, waiters) = (marks.sync_wanted, std::mem::take(&mut marks.stamp_waiters));
+            if !sync && waiters.is_empty() {
                 marks.syncing = false;
                 return;
             }
             drop(marks);
-            self.write_intent(file, None);
+            self.record_stamp(&mut file);
+            drop(waiters);
+            if sync {
+                self.write_intent(file, None);
+            }
+        }
+    }
+
+    /// Records that all changes up to the image's current stamp are tracked.
+    fn record_stamp(&self, file: &mut IntentFile) {
+        // The stamp is read first, so that it covers no write that the marks lack.
+        if matches!(self.0.outside, Outside::Watched(..))
+            && let Some(stamp) = self.disk().and_then(|disk| stamp(disk.as_ref()))
+            && !self.current_marks().outdated
+        {
+            file.restamp(self.0.generation, Usage::Stamped(Some(stamp)));
+        }
+    }
+
+    fn usage(&self, disk: &dyn Disk) -> Usage {
+        match (&self.0.outside, stamp(disk)) {
+            (Outside::Unknown, _) | (_, None) => Usage::Unguarded,
+            (_, stamp) => Usage::Stamped(stamp),
         }
     }
 
@@ -230,7 +297,7 @@ impl Tracker {
     /// The history, with all changes and cuts up to now.
     fn history(&self) -> MutexGuard<'_, History> {
         let mut history = self.0.history.lock();
-        let mut marks = self.0.marks.lock();
+        let mut marks = self.current_marks();
         let cuts = std::mem::take(&mut marks.cuts);
         let recent = std::mem::take(&mut marks.recent);
         drop(marks);
@@ -282,7 +349,7 @@ impl Tracker {
         }
         let closed = closing.then(|| {
             self.0.status.lock().disk = None;
-            Usage::Closed(disk.maintenance().and_then(|file| file.stamp()))
+            self.usage(disk.as_ref())
         });
         if self.write_intent(intent, closed) && saved.is_ok() {
             self.0.status.lock().problem = None;
@@ -294,10 +361,10 @@ impl Tracker {
     /// Writes the intent file and wakes the waiting changes. After an error, or if the tracker was closed
     /// earlier, invalidates the file and returns `false`.
     fn write_intent(&self, mut file: MutexGuard<'_, IntentFile>, closed: Option<Usage>) -> bool {
-        let seconds = now();
-        let open = |inode| Usage::Open { inode, seconds };
-        let open = self.0.inode.map_or(Usage::Unguarded, open);
-        let usage = closed.or_else(|| self.disk().map(|_| open));
+        let usage = closed.or_else(|| self.disk().map(|disk| self.usage(disk.as_ref())));
+        // A torn overwrite could pair the new stamp with the old regions. A missing file is created atomically.
+        let outdated = std::mem::take(&mut self.current_marks().outdated);
+        let usage = usage.filter(|_| !outdated || file.invalidate().is_ok());
         let written = usage.is_some_and(|usage| {
             let regions = self.0.marks.lock().begin_sync(usage != Usage::Unguarded);
             let intent = Intent {
@@ -328,11 +395,18 @@ impl Tracker {
 
 /// Saves periodically until no region is marked, so an idle device has no timer.
 fn save_until_idle(shared: &Weak<Shared>) {
-    loop {
-        thread::park_timeout(TRACKING_SAVE_INTERVAL);
+    let ticks = TRACKING_SAVE_INTERVAL.as_millis() / TRACKING_STAMP_INTERVAL.as_millis();
+    for tick in (1..=ticks).cycle() {
+        thread::park_timeout(TRACKING_STAMP_INTERVAL);
         let Some(tracker) = shared.upgrade().map(Tracker) else {
             return;
         };
+        if tick < ticks {
+            if let Some(mut file) = tracker.0.intent.try_lock() {
+                tracker.record_stamp(&mut file);
+            }
+            continue;
+        }
         tracker.save();
         let mut marks = tracker.0.marks.lock();
         if tracker.disk().is_none() || marks.is_idle() && tracker.problem().is_none() {
@@ -347,15 +421,6 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Option<Thread> {
     Some(builder.spawn(work).ok()?.thread().clone())
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "compared with the change time of a file, which comes from the same clock"
-)]
-fn now() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.unwrap_or_default().as_secs().cast_signed()
-}
-
 fn stamp_at_open(disk: &dyn Disk) -> Option<Stamp> {
     disk.maintenance()?.stamp_at_open()
 }
@@ -363,16 +428,14 @@ fn stamp_at_open(disk: &dyn Disk) -> Option<Stamp> {
 /// Checks that the device shows no sign of a change that the tracking files lack.
 fn check_unchanged(usage: Usage, disk: &dyn Disk) -> Result<(), &'static str> {
     let found = stamp_at_open(disk);
-    let margin = TRACKING_CRASH_MARGIN.as_secs();
     let unchanged = match usage {
-        Usage::Unguarded | Usage::Closed(None) => {
-            return Err("other programs may have written to the block device while it was closed");
+        Usage::Unguarded | Usage::Stamped(None) => {
+            return Err("other programs may have written to the device unnoticed");
         }
-        Usage::Closed(stamp) => stamp == found,
-        Usage::Open { inode, seconds } => found.is_some_and(|found| {
-            found.inode == inode && found.seconds <= seconds.saturating_add_unsigned(margin)
-        }),
+        Usage::Stamped(stamp) => stamp == found,
+        Usage::Open { inode, seconds } => found
+            .is_some_and(|found| found.inode == inode && found.seconds < seconds.saturating_sub(1)),
     };
-    let reason = "the image was changed or replaced while it was not tracked";
+    let reason = "the image was changed or replaced while it was not tracked, or a crash interrupted its writes";
     unchanged.then_some(()).ok_or(reason)
 }

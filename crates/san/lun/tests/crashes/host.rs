@@ -51,8 +51,6 @@ pub(crate) struct Host {
     pub(crate) skipped: Option<Skipped>,
     pub(crate) reflinks: bool,
     pub(crate) block_devices: bool,
-    /// The seconds of the images' change time.
-    pub(crate) seconds: i64,
     /// Counts the system calls.
     pub(crate) calls: u64,
     /// The process ends before this call.
@@ -408,7 +406,7 @@ impl FileMaintenance for Handle {
 
     fn stamp(&self) -> Option<Stamp> {
         let mut host = self.host.lock();
-        let (seconds, nanoseconds) = (host.seconds, host.image(self.device).version);
+        let (seconds, nanoseconds) = (0, host.image(self.device).version);
         (!host.block_devices).then_some(Stamp {
             inode: 1,
             seconds,

@@ -138,6 +138,7 @@ impl Run<'_> {
                 .any(|each| each.pending_rollback().is_some())
         {
             self.crash();
+            self.maybe_write_outside(device);
             self.arm();
             self.start();
             crashed = self.host.lock().has_crashed();
@@ -193,18 +194,23 @@ impl Run<'_> {
     /// A clean stop, during which another program may write to the image.
     fn restart(&mut self, device: usize) {
         self.devices.iter().for_each(|each| each.close());
+        self.maybe_write_outside(device);
+        self.start();
+    }
+
+    fn maybe_write_outside(&mut self, device: usize) {
         let mut host = self.host.lock();
         let outside = !host.has_crashed() && self.rng.u8(..4) == 0;
         if outside {
             host.image(device).write(&[self.rng.u8(1..); 512], 5 * MIB);
             host.image(device).sync();
+            host.image(device).version += 1;
         }
         drop(host);
         if outside {
             self.restored[device].clear();
             self.untrack(|cut| cut.device == device);
         }
-        self.start();
     }
 
     fn untrack(&mut self, which: impl Fn(&Cut) -> bool) {

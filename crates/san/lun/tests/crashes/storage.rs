@@ -53,7 +53,7 @@ impl Contents {
 #[derive(Debug, Default)]
 pub(crate) struct Inode {
     pub(crate) cached: Contents,
-    /// Counts changes, in place of a change time.
+    /// The change time. Only other programs advance it, so the intent file alone must cover the service's writes.
     pub(crate) version: u32,
     stable: Contents,
     unsynced: Vec<(u64, Option<Sector>)>,
@@ -70,7 +70,6 @@ impl Inode {
             self.cached.set(offset, sector.clone());
             self.unsynced.push((offset, sector));
         }
-        self.version += 1;
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8], offset: u64) {

@@ -136,10 +136,10 @@ fn a_full_disk_loses_tracking_only_in_a_crash_before_the_next_save() {
 }
 
 #[test]
-fn a_change_long_after_a_crash_means_everything() {
+fn a_change_right_after_a_crash_means_everything() {
     let host = Host::new(0);
     drop(tracked(&host));
-    host.lock().seconds = i64::MAX;
+    host.lock().image(0).version += 1;
     assert_eq!(since(&open(&host), 0), EVERYTHING);
 }
 
