@@ -51,6 +51,21 @@ def test_a_copy_that_does_not_fit_is_refused(site):
     assert not list(site.images.glob("copy*"))
 
 
+def test_a_rollback_that_does_not_fit_is_refused(new_site):
+    site = new_site("ext4", 128 * MIB)
+    disk = site.disk()
+    disk.write(0, data := pattern(16 * MIB))
+    site.run("snapshot", "create", "disk", "full")
+    disk.unmap(0, 16 * MIB)
+    leave_free(site, 0.1)
+    assert "cannot roll back device disk: it needs" in str(site.refused("snapshot", "rollback", "disk", "full"))
+    assert [snapshot["name"] for snapshot in site.run("snapshot", "list")] == ["full"]
+    assert disk.read(0, MIB) == bytes(MIB)
+    (site.images / "filler").unlink()
+    site.run("snapshot", "rollback", "disk", "full")
+    assert disk.read() == data
+
+
 def overwrite_until_full(session, model):
     """Updates `model` with each acknowledged write, and returns the result of the first one that fails."""
     for offset in range(0, len(model), 4096):
