@@ -8,9 +8,11 @@ import pytest
 
 from harness import wait
 from harness.model import MIB
+from initiator import reservations as pr
 from snapshots.site import Disk, Site, on
 from unattended.health_client import checks
 from wire.storage import Loop
+from wire.support import write
 
 ENCRYPTED = {"encrypt": None}
 SIZE = 2 * MIB
@@ -170,6 +172,11 @@ def test_a_block_device_without_its_disk_or_sidecar_file(site, link):
     site.server.stop()
     next((site.server.data_dir / "devices").glob("loop-*.json")).unlink()
     site.server.start()
+    assert disk.read() == data
+    site.server.stop()
+    next((site.server.data_dir / "devices").glob("loop-*.json")).unlink()
+    shutil.rmtree(site.server.data_dir / "sidecars")
+    site.server.start()
     assert "without the sidecar file" in site.cli.device("disk")["live"]["reason"]
     delete(site, disk)
     site.run("device", "create", "block", "back", "--path", link)
@@ -177,3 +184,64 @@ def test_a_block_device_without_its_disk_or_sidecar_file(site, link):
     site.restart()
     assert [snapshot["name"] for snapshot in site.run("snapshot", "list")] == ["monday"]
     site.run("device", "delete", "back")
+
+
+@pytest.mark.parametrize("mishap", ["lost", "stale", "added again"])
+def test_reservations_snapshots_and_locks_outlive_the_sidecar_file(site, mishap):
+    (disk, data), sidecar = filled(site), site.images / "disk.img.sanctum"
+    old = sidecar.read_bytes()
+    site.run("snapshot", "create", "disk", "tuesday")
+    site.run("snapshot", "lock", "disk", "monday", "--until", "2d", "--yes")
+    with disk.session() as holder:
+        pr.register_and_ignore(holder, 7, aptpl=True).good()
+        pr.reserve(holder, 7, pr.WRITE_EXCLUSIVE).good()
+    site.server.kill()
+    sidecar.unlink()
+    if mishap == "stale":
+        sidecar.write_bytes(old)
+    elif mishap == "added again":
+        (site.server.data_dir / "devices/pin-disk.json").unlink()
+    site.server.start()
+    assert [snapshot["name"] for snapshot in site.run("snapshot", "list")] == ["monday", "tuesday"]
+    assert "locked" in str(site.refused("snapshot", "delete", "disk", "monday"))
+    write(disk.session(), 0, bytes(512)).conflict()
+    assert disk.read() == data
+
+
+def test_a_stale_sidecar_file_hides_no_snapshot_from_a_host_without_its_copy(site):
+    disk, sidecar = site.disk(size=SIZE), site.images / "disk.img.sanctum"
+    old = sidecar.read_bytes()
+    disk.write(0, data := os.urandom(SIZE))
+    site.run("snapshot", "create", "disk", "monday")
+    site.server.stop()
+    sidecar.write_bytes(old)
+    shutil.rmtree(site.server.data_dir / "sidecars", ignore_errors=True)
+    site.server.start()
+    assert cloned(site, "disk", "monday") == data
+
+
+def test_a_copy_of_encrypted_random_data_is_not_served_as_plain_data(site):
+    (disk, data), image = filled(site, more=ENCRYPTED), site.images / "disk.img"
+    naa = site.cli.device("disk")["live"]["naa"]
+    delete(site, disk)
+    copy = shutil.copy(image, site.images / "copy.img")
+    assert "copy of an encrypted device" in str(site.refused(*existing("copy", copy)))
+    site.run(*existing("copy", copy), "--encrypt", "--naa", naa)
+    assert site.serve("copy").read() == data
+    (plain := site.images / "plain.img").write_bytes(data)
+    site.run(*existing("plain", plain), "--force-raw")
+    site.run("snapshot", "create", "plain", "monday")
+    assert cloned(site, "plain", "monday") == data
+
+
+@pytest.mark.parametrize("offset", [5 * MIB, 300 * MIB])
+def test_an_encrypted_block_device_with_a_blank_start_is_not_served_as_plain_data(site, offset):
+    (loop := Loop(site.context, MIB)).grow(512 * MIB)
+    disk = site.disk(kind="block", path=loop.node, more=ENCRYPTED)
+    disk.write(offset, data := os.urandom(512))
+    delete(site, disk)
+    next((site.server.data_dir / "devices").glob("loop-*.json")).unlink()
+    add = ("device", "create", "block", "back", "--path", loop.node)
+    assert "--encrypt" in str(site.refused(*add))
+    site.run(*add, "--encrypt")
+    assert site.serve("back").read(offset, 512) == data

@@ -12,6 +12,7 @@
 //!   branch/            0700, crate branch: caches, the key and the certificate of a branch cache
 //!   attachments/       0700, crate attach: one directory for each attachment
 //!   devices/           crate disk: identity and reservations of devices without a place beside them
+//!   sidecars/          0700, crate disk: copies of the sidecar files of images and disks
 //!   api.sock           management socket, unless it is told to be elsewhere
 //! ```
 
@@ -26,12 +27,13 @@ use rustix::fs::OFlags;
 use rustix::process::geteuid;
 
 /// Where the service's own files lie, besides the data directory itself.
-const OWN: [&str; 8] = [
+const OWN: [&str; 9] = [
     "settings",
     "settings/generations",
     "secrets",
     "events",
     "devices",
+    "sidecars",
     "attachments",
     "people",
     BRANCH,

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use boxed::{JoinSet, spawn_blocking};
-use disk::beside::Pin;
+use disk::beside::{Copies, Pin};
 use disk::{BesideStore, DeviceError, Disk, Kind};
 use lun::{DeviceKey, Exposure, Exposures, LogicalUnit};
 use parking_lot::Mutex;
@@ -300,6 +300,13 @@ impl Service {
         {
             // It is not served under this identity, so it must be free to get another one.
             let _ = std::fs::remove_file(Pin::file(&device.name, &self.inner.options.data_dir));
+            if let (Some(_), Some(path), Some(sidecar)) =
+                (unit.disk(), device.backing.path(), document(&unit))
+            {
+                Copies::of(path, &sidecar, &self.inner.options.data_dir)
+                    .remove()
+                    .ok();
+            }
             return Err(reason);
         }
         self.tell_doubt(&unit);

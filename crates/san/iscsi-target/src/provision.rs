@@ -20,7 +20,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use disk::beside::{KeyRecord, Pin};
+use disk::beside::{Copies, KeyRecord, Pin};
 use disk::{BesideStore, DeviceError, Key, Kind};
 pub use disk::{FileId, check_raw, check_signature};
 pub use lun::ImageFault;
@@ -158,12 +158,15 @@ pub fn remove_image(path: &Path, image: FileId) -> Result<(), ProvisionError> {
     Ok(disk::remove_image(path, image)?)
 }
 
-/// Forgets that the image at `path` is encrypted, because it was deleted with its key. Blocks.
+/// Removes the key record and the sidecar copies of the deleted image at `path`. Blocks.
 ///
 /// # Errors
 /// [`ProvisionError::Remove`].
 pub fn forget_key(path: &Path, data_dir: &Path) -> Result<(), ProvisionError> {
-    remove(&KeyRecord::file(&disk::document_of_image(path), data_dir))
+    let sidecar = disk::document_of_image(path);
+    // A copy that remains matches no other image.
+    Copies::of(path, &sidecar, data_dir).remove().ok();
+    remove(&KeyRecord::file(&sidecar, data_dir))
 }
 
 /// The serial number and NAA identifier with which a device was last served. It owns them while it is offline. Blocks.

@@ -58,9 +58,13 @@ pub fn assemble(
         }
         (None, Err(reason)) => return Err(reason.clone()),
     };
+    let adopted = is_known
+        && key
+            .as_ref()
+            .is_ok_and(|key| recovery::adopt_snapshots(device, key.as_ref(), &mut state, data_dir));
     // Without the right key the device counts as not open.
     let (stack, changed) = match opened.and_then(|disk| build_stack(disk, key, &mut state)) {
-        Ok((stack, changed)) => (Ok(stack), changed || !is_known),
+        Ok((stack, changed)) => (Ok(stack), changed || adopted || !is_known),
         Err(reason) if !is_known => return Err(reason),
         Err(reason) => (Err(reason), false),
     };
@@ -149,9 +153,12 @@ impl Reopened {
                 known.path.display()
             ));
         };
+        let adopted = key
+            .as_ref()
+            .is_ok_and(|key| recovery::adopt_snapshots(device, key.as_ref(), &mut state, data_dir));
         let unchanged = state == known.state;
         let (stack, changed) = build_stack(disk, key, &mut state)?;
-        let changed = take_over(device, &mut state)? || changed;
+        let changed = take_over(device, &mut state)? || changed || adopted;
         let mut durable = Durable {
             path: known.path.clone(),
             store: Some(store),

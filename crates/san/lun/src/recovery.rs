@@ -1,16 +1,18 @@
-//! Rebuilds the state of an image or disk that has no sidecar file: its key and its snapshots. All functions block.
+//! Rebuilds the state of an image or disk that has no sidecar file: its key, fencing and snapshots. All functions block.
 
+use std::collections::HashSet;
 use std::path::Path;
 
-use disk::beside::{KeyRecord, Sample};
+use disk::beside::{Copies, KeyRecord, Revision, Sample};
 use disk::folder::{Folder, LocalFolder};
-use disk::{Backing, Beside, DeviceError, Key};
+use disk::{Backing, Beside, BesideStore, DeviceError, Key};
 use san_config::Device;
 
 use crate::error::chain;
 use crate::snapshot::Catalogue;
+use crate::store::{catalogue, mirror};
 
-/// A state with a new identity. Fails if the data is known to be encrypted with another key than `key`.
+/// A state with a new identity. Fails if the data may be encrypted with another key than `key`.
 pub(crate) fn new_state(
     device: &Device,
     key: Option<&Key>,
@@ -38,6 +40,8 @@ pub(crate) fn new_state(
                 record.path(data_dir).display()
             ));
         }
+    } else if !device.force_raw {
+        refuse_possible_copy(path, data_dir)?;
     }
     let folder = LocalFolder::beside(sidecar);
     let fits = |file: &Path| {
@@ -45,17 +49,84 @@ pub(crate) fn new_state(
             .map_err(std::io::Error::other)?
             .fits(key, record.as_ref()))
     };
-    let catalogue = Catalogue::from_files(&folder, fits).map_err(|error| {
+    let mut catalogue = Catalogue::from_files(&folder, fits).map_err(|error| {
         format!(
             "cannot read the snapshots in {}: {}",
             folder.path().display(),
             chain(&error)
         )
     })?;
+    let naa = device.naa.map(|naa| naa.0);
+    let copies = Copies::of(path, sidecar, data_dir).find(naa);
+    for saved in copies
+        .iter()
+        .rev()
+        .filter_map(|copy| catalogue::of(&copy.state))
+    {
+        catalogue.restore_details(&saved);
+    }
+    if let Some(copy) = copies
+        .iter()
+        .find(|copy| copy.same_storage || Some(copy.state.naa) == naa)
+    {
+        mirror::inherit(&mut state, &copy.state);
+    }
     if !catalogue.is_empty() {
         state.snapshots = Some(serde_json::to_value(catalogue).map_err(|error| chain(&error))?);
     }
     Ok(state)
+}
+
+/// Nothing distinguishes random data from its ciphertext, so the administrator must decide.
+fn refuse_possible_copy(path: &Path, data_dir: &Path) -> Result<(), String> {
+    if KeyRecord::may_be_copied_to(path, data_dir)
+        && Sample::of(path).map_err(|error| chain(&error))?.is_random()
+    {
+        return Err(format!(
+            "{} has no sidecar file and its data looks random, so it may be a copy of an encrypted device. If it is, copy \
+             that device's sidecar file too, or add it with --encrypt and that device's --naa. Otherwise use --force-raw \
+             (in the settings: force_raw = true)",
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Adds the snapshot files that are newer than the sidecar file and missing from `state`, for a host that has no copy of
+/// the sidecar file. Returns `true` if the state changed.
+pub(crate) fn adopt_snapshots(
+    device: &Device,
+    key: Option<&Key>,
+    state: &mut Beside,
+    data_dir: &Path,
+) -> bool {
+    let Ok(store) = BesideStore::for_device(&device.backing, &device.name, data_dir) else {
+        return false;
+    };
+    let folder = LocalFolder::beside(store.path());
+    let listed: HashSet<_> = catalogue::of(state)
+        .unwrap_or_default()
+        .files()
+        .map(|file| folder.path().join(file))
+        .collect();
+    let is_newer = |file: &Path| {
+        if listed.contains(file)
+            || store.load().is_err()
+            || Revision::at(file.metadata()?.modified()?) < store.revision()
+        {
+            return Ok(false);
+        }
+        let sample = Sample::of(file).map_err(std::io::Error::other)?;
+        let record = KeyRecord::find(device, store.path(), data_dir);
+        Ok(sample.fits(key, record.as_ref()) || record.is_none() && sample.is_random())
+    };
+    match Catalogue::from_files(&folder, is_newer) {
+        Ok(newer) => catalogue::merge(state, newer, store.path()),
+        Err(error) => {
+            tracing::warn!(device = %device.name, %error, "cannot look for unlisted snapshots");
+            false
+        }
+    }
 }
 
 /// The name of the key that encrypts a device's data or, if the device is blank, its snapshots.
@@ -78,11 +149,16 @@ pub fn find_key<'a>(
     // Opening the device reports an unreadable directory.
     let snapshots = Catalogue::from_files(&folder, |_| Ok(encrypt)).unwrap_or_default();
     let mut files = snapshots.files().rev();
-    while sample.is_blank() {
-        let Some(file) = files.next() else {
-            return Ok(None);
-        };
-        sample = Sample::of(&folder.path().join(file))?;
+    while sample.is_empty()
+        && let Some(file) = files.next()
+    {
+        let older = Sample::of(&folder.path().join(file))?;
+        if !older.is_blank() {
+            sample = older;
+        }
+    }
+    if sample.is_blank() {
+        return Ok(None);
     }
     let recorded = || {
         let record = KeyRecord::find(device, sidecar, data_dir).filter(|_| encrypt)?;

@@ -5,7 +5,10 @@
 //! memory, a unit holds both in one [`Beside`].
 
 pub(crate) mod catalogue;
+pub(crate) mod mirror;
 mod sidecar;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::path::{Path, PathBuf};

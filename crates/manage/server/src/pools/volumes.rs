@@ -294,9 +294,18 @@ async fn delete_rbd_snapshots(app: &App, by: &By, device: String) -> Result<(), 
 /// Removes the files or RBD images of these volumes that no device uses.
 pub(super) async fn remove_files(app: &App, pool: &Pool, ids: Vec<String>) -> Result<(), Problem> {
     let current = app.current()?;
+    let data_dir = app.data_dir().path().to_owned();
     with_storage(app, pool, move |storage| {
-        ids.iter()
-            .try_for_each(|id| storage.remove_unused(id, &current.document.iscsi.devices))
+        ids.iter().try_for_each(|id| {
+            let backing = storage.find(id);
+            storage.remove_unused(id, &current.document.iscsi.devices)?;
+            if let Some(Backing::Image { path, .. }) = backing
+                && !path.exists()
+            {
+                iscsi_target::provision::forget_key(&path, &data_dir).ok();
+            }
+            Ok(())
+        })
     })
     .await
 }

@@ -104,7 +104,7 @@ fn key(kind: &str, text: &str) -> String {
 }
 
 /// FNV-1a, 64 bits: fixed for ever, because it is in file names.
-fn fingerprint(text: &str) -> u64 {
+pub(super) fn fingerprint(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })

@@ -5,7 +5,10 @@
 //! - The contents. Ciphertext looks random, and only the right key turns it into sectors that do not.
 //! - A record `DATA_DIR/devices/key-*.json` for each encrypted image or disk, which outlives the device as the key does.
 //!   It decides when the plaintext looks random too.
+//!
+//! Random data that matches no record may still be a copy of a recorded device: see [`KeyRecord::may_be_copied_to`].
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
@@ -21,9 +24,11 @@ use super::{Beside, key};
 use crate::encrypted::xts::UNIT;
 use crate::{DeviceError, FileId, Key, decrypter};
 
-/// A sample is the first [`SAMPLE_READS`] allocated pieces of this size.
+/// A sample is [`SAMPLE_READS`] allocated pieces of this size, from the first data on.
 const SAMPLE_PIECE_BYTES: usize = 64 << 10;
 const SAMPLE_READS: usize = 64;
+/// Pieces of zeros that are skipped in search of the first data: 256 MiB.
+const BLANK_READS: usize = 4096;
 /// A random sector has 221 different byte values, with a standard deviation of 4.5.
 const RANDOM_VALUES: std::ops::Range<usize> = 160..256;
 
@@ -35,6 +40,9 @@ pub struct KeyRecord {
     birth: Option<(u64, i64, u32)>,
     naa: Hex<16>,
     key_check: Hex<16>,
+    /// The smallest size that the device has had.
+    #[serde(default)]
+    size: u64,
 }
 
 impl KeyRecord {
@@ -56,14 +64,16 @@ impl KeyRecord {
         let Some(key_check) = state.key_check else {
             return Ok(());
         };
+        let file = Self::file(sidecar, data_dir);
+        let (old, size) = (Self::read(&file), size_of(path)?);
         let record = Self {
+            size: old.as_ref().map_or(size, |old| old.size.min(size)),
             sidecar: sidecar.into(),
             birth: birth(path),
             naa: Hex(state.naa),
             key_check,
         };
-        let file = record.path(data_dir);
-        if Self::read(&file).as_ref() == Some(&record) {
+        if old.as_ref() == Some(&record) {
             return Ok(());
         }
         Files.make_directory(&data_dir.join("devices"))?;
@@ -80,12 +90,22 @@ impl KeyRecord {
                 record.sidecar == sidecar,
             ]
         };
-        let entries = data_dir.join("devices").read_dir().ok()?.flatten();
-        entries
-            .filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"key-"))
-            .filter_map(|entry| Self::read(&entry.path()))
+        Self::all(data_dir)
             .filter(|record| matches(record).contains(&true))
             .max_by_key(matches)
+    }
+
+    /// Whether the file or disk at `path` is large enough to be a copy of an encrypted device. Blocks.
+    pub fn may_be_copied_to(path: &Path, data_dir: &Path) -> bool {
+        Self::all(data_dir).any(|record| record.size <= size_of(path).unwrap_or(u64::MAX))
+    }
+
+    fn all(data_dir: &Path) -> impl Iterator<Item = Self> {
+        let entries = data_dir.join("devices").read_dir().into_iter().flatten();
+        entries
+            .flatten()
+            .filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"key-"))
+            .filter_map(|entry| Self::read(&entry.path()))
     }
 
     fn read(file: &Path) -> Option<Self> {
@@ -93,13 +113,26 @@ impl KeyRecord {
     }
 }
 
-fn birth(path: &Path) -> Option<(u64, i64, u32)> {
+fn open(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+fn size_of(path: &Path) -> io::Result<u64> {
+    Ok(rustix::fs::seek(open(path)?, SeekFrom::End(0))?)
+}
+
+pub(super) fn birth(path: &Path) -> Option<(u64, i64, u32)> {
     FileId::at(path).ok().filter(|_| path.is_file())?.birth()
 }
 
 /// The first sectors of a file or disk that are not zero, with their offsets.
 #[derive(Debug, Default)]
-pub struct Sample(Vec<(u64, [u8; UNIT])>);
+pub struct Sample {
+    sectors: Vec<(u64, [u8; UNIT])>,
+    /// There may be data that was not read.
+    is_partial: bool,
+}
 
 impl Sample {
     /// Reads a sample. A missing file gives a blank sample. Blocks.
@@ -118,36 +151,69 @@ impl Sample {
     }
 
     fn read(path: &Path) -> io::Result<Self> {
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = std::fs::File::from(rustix::fs::open(path, flags, Mode::empty())?);
-        let (mut sectors, mut buffer, mut offset) = (Vec::new(), vec![0; SAMPLE_PIECE_BYTES], 0);
-        for _ in 0..SAMPLE_READS {
+        let file = open(path)?;
+        let size = rustix::fs::seek(&file, SeekFrom::End(0))?;
+        let (mut sample, mut offset, mut blank, mut reads) = (Self::default(), 0, 0, 0);
+        while offset < size && blank < BLANK_READS && reads < SAMPLE_READS {
             match rustix::fs::seek(file.as_fd(), SeekFrom::Data(offset)) {
-                Ok(data) => offset = data - data % UNIT as u64,
-                Err(Errno::NXIO) => break,
+                Ok(data) => offset = data,
+                Err(Errno::NXIO) => return Ok(sample),
                 // A block device does not report holes.
                 Err(_) => {}
             }
-            let length = file.read_at(&mut buffer, offset)?;
-            for sector in buffer[..length].as_chunks::<UNIT>().0 {
-                if *sector != [0; UNIT] {
-                    sectors.push((offset, *sector));
-                }
-                offset += UNIT as u64;
+            sample.sectors.extend(Self::piece(&file, offset)?.sectors);
+            offset += SAMPLE_PIECE_BYTES as u64;
+            match sample.is_empty() {
+                true => blank += 1,
+                false => reads += 1,
             }
         }
-        Ok(Self(sectors))
+        sample.is_partial = offset < size;
+        if sample.is_partial && sample.is_empty() {
+            let step = (size - offset) / SAMPLE_READS as u64;
+            for number in 0..SAMPLE_READS as u64 {
+                let piece = Self::piece(&file, size - SAMPLE_PIECE_BYTES as u64 - number * step)?;
+                // Plain data this far into a disk proves nothing: it can be older than the encryption.
+                if piece.is_random() {
+                    sample.sectors.extend(piece.sectors);
+                }
+            }
+        }
+        Ok(sample)
+    }
+
+    fn piece(file: &File, offset: u64) -> io::Result<Self> {
+        let (offset, mut buffer) = (offset - offset % UNIT as u64, vec![0; SAMPLE_PIECE_BYTES]);
+        let length = file.read_at(&mut buffer, offset)?;
+        let sectors = (offset..)
+            .step_by(UNIT)
+            .zip(buffer[..length].as_chunks::<UNIT>().0);
+        let used = sectors.filter(|(_, sector)| **sector != [0; UNIT]);
+        Ok(Self {
+            sectors: used.map(|(offset, sector)| (offset, *sector)).collect(),
+            is_partial: true,
+        })
     }
 
     /// Whether no data was found.
+    pub const fn is_empty(&self) -> bool {
+        self.sectors.is_empty()
+    }
+
+    /// Whether the whole file or disk is known to hold no data.
     pub const fn is_blank(&self) -> bool {
-        self.0.is_empty()
+        self.is_empty() && !self.is_partial
+    }
+
+    /// Whether data was found, and all of it could be ciphertext.
+    pub fn is_random(&self) -> bool {
+        !self.is_empty() && self.sectors.iter().all(|(_, sector)| looks_random(sector))
     }
 
     /// Whether the contents prove that `key` encrypts them.
     pub fn proves(&self, key: &Key) -> bool {
         let decrypt = decrypter(key);
-        self.0.iter().copied().any(|(offset, mut sector)| {
+        self.sectors.iter().copied().any(|(offset, mut sector)| {
             decrypt(offset, &mut sector);
             !looks_random(&sector)
         })
@@ -155,8 +221,9 @@ impl Sample {
 
     /// Whether the data can be served with `key`, or without encryption if there is no key.
     pub fn fits(&self, key: Option<&Key>, record: Option<&KeyRecord>) -> bool {
-        let is_random = self.0.iter().all(|(_, sector)| looks_random(sector));
-        let recorded = record.filter(|_| is_random).map(|record| record.key_check);
+        let recorded = record
+            .filter(|_| self.is_empty() || self.is_random())
+            .map(|record| record.key_check);
         self.is_blank()
             || recorded == key.map(Key::check)
             || key.is_some_and(|key| self.proves(key))

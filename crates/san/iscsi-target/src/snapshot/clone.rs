@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use disk::FileId;
+use disk::beside::Sample;
 use lun::LogicalUnit;
 use san_config::snapshot::SnapshotMethod;
 use san_config::{Backing, Config, Device, Provisioning};
@@ -82,8 +83,9 @@ impl Service {
                 block_size: unit.published().block_size,
                 read_only: new.read_only,
             },
-            // An initiator may have written data that looks like another image format.
-            force_raw: disk::check_raw(&snapshot.path).is_err(),
+            // An initiator may have written data that looks like another image format, or like ciphertext.
+            force_raw: disk::check_raw(&snapshot.path).is_err()
+                || key.is_none() && Sample::of(&snapshot.path).is_ok_and(|data| data.is_random()),
             serial: None,
             naa: None,
             ..source

@@ -47,7 +47,7 @@ pub struct Catalogue {
 
 impl Catalogue {
     /// Rebuilds a lost catalogue from the files that `accept` allows. A file gets its final name only when it is
-    /// complete. Locks, groups and labels are lost, so no schedule deletes these snapshots. Blocks.
+    /// complete. The entries have no locks, groups or labels. Blocks.
     pub(crate) fn from_files(
         folder: &dyn Folder,
         accept: impl Fn(&Path) -> io::Result<bool>,
@@ -88,6 +88,46 @@ impl Catalogue {
             entries,
             ..Self::default()
         })
+    }
+
+    /// Adds the complete snapshots of `other` whose files are in `directory`, and keeps the longer of two locks. Blocks.
+    pub(crate) fn merge(&mut self, other: Self, directory: &Path) {
+        let exists = |entry: &Entry| directory.join(entry.file()).exists();
+        for new in other.entries {
+            if new.state != SnapshotState::Complete || !exists(&new) {
+                continue;
+            }
+            match self.named(&new.name) {
+                Ok(own) if own.id == new.id && own.state == SnapshotState::Filling => *own = new,
+                Ok(own) if own.id == new.id => {
+                    own.locked_until = own.locked_until.max(new.locked_until)
+                }
+                Ok(own) if exists(own) => {}
+                _ => {
+                    self.entries.retain(|own| own.name != new.name);
+                    let older = self
+                        .entries
+                        .iter()
+                        .take_while(|own| own.created <= new.created);
+                    self.entries.insert(older.count(), new);
+                }
+            }
+        }
+    }
+
+    /// Replaces entries that were rebuilt from their files with the originals in `saved`.
+    pub(crate) fn restore_details(&mut self, saved: &Self) {
+        let complete = saved
+            .entries
+            .iter()
+            .filter(|entry| entry.state == SnapshotState::Complete);
+        for original in complete {
+            if let Ok(own) = self.named(&original.name)
+                && own.file() == original.file()
+            {
+                own.clone_from(original);
+            }
+        }
     }
 
     /// The names of the snapshot files, oldest first.

@@ -1,9 +1,11 @@
 //! Keeps the snapshot catalogue in a unit's state store.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
-use disk::{BesideError, DeviceError};
+use disk::folder::{Folder, LocalFolder};
+use disk::{Beside, BesideError, DeviceError};
 use tokio::sync::Mutex;
 
 use super::{Durable, StoreError};
@@ -45,4 +47,26 @@ pub(crate) fn decode(durable: &Durable) -> Result<Catalogue, String> {
             durable.path.display()
         )
     })
+}
+
+/// The catalogue of a state. `None` if another release wrote it, which [`decode`] reports.
+pub(crate) fn of(state: &Beside) -> Option<Catalogue> {
+    let decoded = state.snapshots.clone().map(serde_json::from_value);
+    Some(decoded.transpose().ok()?.unwrap_or_default())
+}
+
+/// Applies [`Catalogue::merge`] to the state of a sidecar file. Returns `true` if the state changed. Blocks.
+pub(crate) fn merge(state: &mut Beside, other: Catalogue, sidecar: &Path) -> bool {
+    let Some(before) = of(state) else {
+        return false;
+    };
+    let mut merged = before.clone();
+    merged.merge(other, LocalFolder::beside(sidecar).path());
+    match serde_json::to_value(&merged) {
+        Ok(value) if merged != before => {
+            state.snapshots = Some(value);
+            true
+        }
+        _ => false,
+    }
 }

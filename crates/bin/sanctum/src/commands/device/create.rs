@@ -36,6 +36,9 @@ pub(crate) enum Create {
         /// Reject writes
         #[arg(long, value_name = "BOOL", default_value_t = false, action = ArgAction::Set)]
         read_only: bool,
+        /// Serve the disk without encryption even if it looks like a copy of an encrypted device
+        #[arg(long)]
+        force_raw: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -112,7 +115,7 @@ pub(crate) struct Image {
     /// Use an existing raw image and keep its contents
     #[arg(long, requires = "path")]
     existing: bool,
-    /// Serve the file as a raw disk even if it looks like qcow2, VHDX or another format
+    /// Serve the file as a raw disk even if it looks like ciphertext, qcow2, VHDX or another format
     #[arg(long, requires = "existing")]
     force_raw: bool,
     #[arg(long, value_parser = block_size, help = block_size_help())]
@@ -196,6 +199,7 @@ impl Create {
                 path,
                 block_size,
                 read_only,
+                force_raw,
                 common,
             } => {
                 let path = absolute(&path)?;
@@ -204,7 +208,10 @@ impl Create {
                     block_size,
                     read_only,
                 };
-                Ok(common.device(name, block))
+                Ok(NewDevice {
+                    force_raw,
+                    ..common.device(name, block)
+                })
             }
             Self::Ram {
                 name,
