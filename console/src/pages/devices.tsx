@@ -76,9 +76,7 @@ function All() {
               {
                 title: "Size",
                 by: (device) => device.live?.size ?? 0,
-                cell: (device) => (
-                  <Size device={device} space={spaces.get(device.name)} />
-                ),
+                cell: (device) => <Size device={device} space={spaces.get(device.name)} />,
               },
               {
                 title: "Status",
