@@ -1,14 +1,17 @@
 """Missing and damaged repository files are reported, stop expiry, and can be repaired."""
 
 import os
+import pty
 import shutil
+import subprocess
 from datetime import datetime
 from pathlib import Path
 
 import pytest
 
+from backup import worker
 from backup.jobs import Repository, expect_check
-from backup.worker import flip_bit
+from backup.worker import fake_clock, fill_up, flip_bit
 from harness import wait
 from harness.model import MIB
 from snapshots.clock import Clock
@@ -68,6 +71,7 @@ def test_a_deletion_by_another_host_is_no_loss(site, new_site):
 def test_another_repository_at_the_location_is_noticed(site):
     _, repository = filled(site)
     other = Repository(site, name="other", new=True)
+    assert "repository-created" in [event["code"] for event in site.cli.events()]
     shutil.rmtree(repository.path)
     other.path.rename(repository.path)
     assert "another repository" in repository.run("run", "disk")["summary"][-1]
@@ -172,9 +176,44 @@ def test_connecting_never_creates_a_repository(site):
     for command in ("create", "connect"):
         assert "no repository" in site.refused("backup", "repository", command, *options, repository.path).text
     site.refused("backup", "repository", "connect", *options, repository.path / "typo")
+    assert "--new" in site.refused("backup", "repository", "create", *options, repository.path / "typo").text
     assert not list(repository.path.iterdir())
     assert "already holds" in site.refused("backup", "repository", "create", "--new", *options, moved).text
     assert not site.run("backup", "repository", "connect", *options, moved)["created"]
+
+
+def test_create_asks_on_a_terminal_before_it_creates_a_repository(site):
+    (ours, theirs), path = pty.openpty(), site.directory / "typo"
+    command = [site.cli.program, "--socket", site.cli.socket, "backup", "repository", "create", "nas", "--path", path]
+    with open(ours, "r+b", buffering=0) as terminal, open(theirs, "r+b", buffering=0) as program:
+        terminal.write(b"\ntest-only\ntest-only\nyes\n")
+        done = subprocess.run(["setsid", "--ctty", *command], stdin=program, stderr=program, timeout=60, check=False)
+        program.write(b"END")
+        shown = b""
+        while not shown.endswith(b"END"):
+            shown += terminal.read(4096)
+    assert b"Create a new, empty repository" in shown
+    assert b"cannot open the directory" in shown
+    assert done.returncode == 1
+    assert not path.exists()
+
+
+def test_a_schedule_frees_expired_data_on_a_full_backup_disk(site):
+    place, disk = mount(site.context, "ext4", 24 * MIB), site.disk(size=MIB)
+    repository = Repository(site, path=place / "nas")
+    direct, lun = worker.Repository(repository.path), worker.Lun(4 * MIB)
+    lun.change(0, 1, lun.size)
+    with fake_clock(direct, "-22h"):
+        old = direct.backup(lun)["backup"]
+    kept = repository.back_up("disk")
+    with fake_clock(direct, "-21h"):
+        direct.prune(old, grace_hours=20)
+    disk.write(0, os.urandom(MIB))
+    nightly(site, 2)
+    fill_up(place)
+    assert site.refused("schedule", "run", "nightly").code == "no-space"
+    assert repository.ids() == [kept]
+    site.run("schedule", "run", "nightly")
 
 
 def test_a_nearly_full_or_unmounted_backup_disk_fails_health(site):

@@ -6,13 +6,15 @@ import shlex
 import subprocess
 import time
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
 from backup import worker
-from backup.jobs import Repository, output
+from backup.jobs import Repository, output, running
 from backup.servers import SECRET, USER, rest_server, s3_server
 from backup.worker import PASSWORD
+from harness import wait
 from harness.model import MIB
 from manual import pages
 from snapshots.site import on
@@ -219,9 +221,13 @@ def test_long_a_server_that_goes_down_fails_only_the_job(site, flag, serve):
     with serve(site.directory / "served") as url:
         repository = Repository(site, flag, url, "--user", USER, "--secret-file", secret)
         assert repository.restored(repository.back_up("disk")) == disk.read()
-    assert "unreachable" in repository.refused("run", "disk")
-    assert repository.status()["devices"][0]["last_failure"]
+    client = repository.start("run", "disk")
+    wait.until("a retry", lambda: "retrying: Connection refused" in str(running(site)), 60)
     disk.write(0, data := os.urandom(disk.size))
+    assert "unreachable" in repository.refused("list")
+    with rest_server(site.directory / "other", "--pass", "another secret", port=urlsplit(url).port):
+        assert "denies access" in output(client, fails=True)
+    assert repository.status()["devices"][0]["last_failure"]
     assert disk.read() == data
     assert SECRET not in str([site.run("settings", "show"), site.cli.events(), repository.status()])
 

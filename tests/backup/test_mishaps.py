@@ -5,31 +5,28 @@ import os
 import pytest
 
 from backup.mishaps import Run
-from backup.worker import flip_bit
 
 SEED = os.environ.get("SANCTUM_SEED")
 
 
 @pytest.mark.parametrize("seed", [int(SEED)] if SEED else range(int(os.environ.get("SANCTUM_SEEDS", "2"))))
-def test_the_last_backup_survives_and_damage_is_reported(site, seed):
-    run = Run(site, seed)
-    for _ in range(2):
-        run.round()
+def test_the_last_backup_survives_and_damage_is_reported(context, seed):
+    Run(context, seed).play()
 
 
-def test_long_planted_faults_are_caught(site):
-    run = Run(site, 0)
-    older, packs = run.reader.files("snapshots"), set(run.repository.packs())
-    run.write()
-    run.job("backup run disk")
-    for pack in set(run.repository.packs()) - packs:
-        flip_bit(pack)
-    # An expiry that trusts the newest backup.
-    with pytest.raises(AssertionError, match="last restorable backup"):
-        run.check_survival(lambda: [file.unlink() for file in older])
-    # A service that does not store what it found.
-    run.job("backup verify")
-    (site.server.data_dir / "backup-results.json").unlink()
-    site.restart(crash=True)
-    with pytest.raises(AssertionError, match="damage is forgotten"):
-        run.check_reported()
+@pytest.mark.parametrize(
+    ("flaw", "seed", "finding"),
+    [
+        ("TrustsSuccessor", 166, "last restorable backup is gone"),
+        ("IgnoresMissing", 123, "last restorable backup is gone"),
+        ("ForgetsDamage", 17, "damage is forgotten"),
+    ],
+    ids=["successor", "missing", "damage"],
+)
+def test_long_planted_faults_are_caught(context, flaw, seed, finding):
+    """The flaws are variants of `backup_protocol::Flaw`, which only a debug build has.
+
+    After a change to the runs, find new seeds: run the test above with `SANCTUM_TEST_BACKUP_FLAW` set to the flaw.
+    """
+    with pytest.raises(AssertionError, match=finding):
+        Run(context, seed, flaw).play()

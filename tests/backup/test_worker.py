@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from backup import servers
-from backup.worker import FIXTURE, PIECE, Failed, Lun, Repository, flip_bit
-from harness import wait
+from backup.worker import FIXTURE, PIECE, Failed, Lun, Repository, fake_clock, flip_bit
+from harness import ports, wait
+from wire.storage import FaultyFile
 
 RESTORE_WITH_DD = """set -e
 for f in pieces/*/*; do dd if=$f of=image bs=4M seek=${f##*/} oflag=seek_bytes conv=notrunc,sparse status=none; done
@@ -149,18 +150,6 @@ def test_nothing_prunes_during_a_backup(repository):
     assert repository.restore(repository.backup(lun)["backup"]) == lun.data()
 
 
-@contextlib.contextmanager
-def fake_clock(repository, clock):
-    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None) or pytest.skip("needs libfaketime")
-    repository.environment |= {"LD_PRELOAD": str(library), "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-    try:
-        yield
-    finally:
-        # A confined worker cannot remove libfaketime's shared memory.
-        for file in Path("/dev/shm").glob(f"*faketime_*_{repository.process.pid}"):
-            file.unlink()
-
-
 def test_long_a_lock_is_renewed(repository):
     def outlast(_):
         first = set(repository.path.glob("locks/*"))
@@ -171,6 +160,13 @@ def test_long_a_lock_is_renewed(repository):
     with fake_clock(repository, "+0 x200"):
         repository.backup(lun)
     assert repository.files("locks") == []
+
+
+def test_a_server_that_is_down_at_the_start_gets_the_whole_retry_time(tmp_path):
+    destination = {"Rest": {"url": f"http://127.0.0.1:{ports.free_port()}/"}}
+    repository = Repository(tmp_path, destination=destination, retry_seconds=900)
+    with fake_clock(repository, "+0 x1000"), pytest.raises(Failed, match=r"refused .*retried for 9\d\d s"):
+        repository.backup(small())
 
 
 def test_a_backup_whose_lock_expired_fails(repository):
@@ -242,6 +238,70 @@ def test_a_backup_does_not_build_on_lost_data(repository):
     assert repository.met_damage
     assert repository.run("List") == [first, second]
     assert repository.restore(second) == lun.data()
+
+
+def test_a_backup_after_damage_deletes_index_files_only_when_alone(repository):
+    lun = small()
+    repository.backup(lun)
+    [index] = repository.files("index")
+    flip_bit(repository.files("data")[-1])
+    repository.job["known"] = {"damage": "a corrupt pack", "needs_scan": True}
+    with repository.start_restic("backup", "--stdin") as restic:
+        wait.until("restic's lock", lambda: list(repository.path.glob("locks/" + "?" * 64)), 60)
+        backup = repository.backup(lun)["backup"]
+        restic.communicate("other data")
+    assert restic.returncode == 0
+    assert index.exists()
+    # Another host does not know which of the two copies is corrupt.
+    with contextlib.suppress(Failed):
+        Repository(repository.path).prune()
+    assert repository.restore(backup) == lun.data()
+
+    flip_bit(index := repository.files("index")[-1])
+    lun.change(0, seed=2)
+    # The lock is shared again while the device is read.
+    lun.before_read = lambda _: Repository(repository.path).restore(backup)
+    repository.backup(lun)
+    assert not index.exists()
+    assert "no errors were found" in repository.restic("check", "--read-data")
+
+
+def test_a_prune_keeps_an_unused_pack_with_the_only_good_copy(repository):
+    backup = repository.backup(small())["backup"]
+    old = repository.files("data")
+    repository.prune(backup, grace_hours=20)
+    backup = repository.backup(small())["backup"]
+    flip_bit([pack for pack in repository.files("data") if pack not in old][-1])
+    with pytest.raises(Failed, match="Damaged: .* corrupt"):
+        repository.prune()
+    assert repository.restore(backup) == small().data()
+
+
+@pytest.mark.parametrize("folder", ["data", "index", "snapshots"])
+def test_a_repair_after_an_io_error_deletes_no_backup(context, folder):
+    repository, lun = Repository.empty(context.directory / "repository"), small()
+    first = repository.backup(lun)["backup"]
+    file = repository.files(folder)[-1]
+    lun.change(0, seed=2)
+    second = repository.backup(lun)["backup"]
+    # A symbolic link can be deleted, unlike a mount point.
+    faulty = FaultyFile(context, file.stat().st_size, "repository/faulty")
+    faulty.image.write_bytes(file.read_bytes())
+    file.unlink()
+    file.symlink_to(os.path.relpath(faulty.path, file.parent))
+    faulty.tell("fail read EIO")
+    repair = {"Repair": {"read_data": True, "accept_loss": True}}
+    if folder == "index":
+        assert repository.run(repair) == {"deleted": []}
+    else:
+        with pytest.raises(Failed, match=f"{file.name} cannot be read reliably"):
+            repository.run(repair)
+        with pytest.raises(Failed, match="Damaged: "):
+            repository.prune()
+    faulty.tell("heal")
+    assert repository.run(repair) == {"deleted": []}
+    assert repository.run("List") == [first, second]
+    assert repository.restore(first) == small().data()
 
 
 @pytest.mark.parametrize("origin", [servers.debian, servers.recent])

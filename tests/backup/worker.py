@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import random
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from backup import servers
 from harness import programs
@@ -84,6 +88,28 @@ def flip_bit(path: Path, offset: int | None = None) -> None:
     data = bytearray(path.read_bytes())
     data[len(data) // 2 if offset is None else offset] ^= 1
     path.write_bytes(data)
+
+
+@contextlib.contextmanager
+def fake_clock(repository: Repository, clock: str) -> Iterator[None]:
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None) or pytest.skip("needs libfaketime")
+    repository.environment |= {"LD_PRELOAD": str(library), "FAKETIME": clock, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    try:
+        yield
+    finally:
+        # A confined worker cannot remove libfaketime's shared memory.
+        for file in Path("/dev/shm").glob(f"*faketime_*_{repository.process.pid}"):
+            file.unlink()
+
+
+def fill_up(directory: Path) -> None:
+    """Leaves no free block in a file system."""
+    subprocess.run(["sync", "--file-system", directory], check=True, timeout=60)
+    with (directory / "filler").open("ab") as filler:
+        for step in (16 << 20, 1 << 20, 64 << 10, 4096):
+            with contextlib.suppress(OSError):
+                while True:
+                    os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, step)
 
 
 def _ranges(pieces: set[int]) -> list[dict[str, int]]:

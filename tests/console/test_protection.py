@@ -165,7 +165,7 @@ def test_long_backup_restore_and_prune(context):
         enter_password(window)
         with window.page.expect_download() as download:
             window.press("Download password file")
-        submit(window, "Add repository", "New repository vault created")
+        submit(window, "Create repository", "New repository vault created")
         back_up(window)
         restic = [debian("restic"), "--no-cache", "--no-lock", "-r", repository, "-p", download.value.path(), "check"]
         subprocess.run(restic, check=True, timeout=60)
@@ -224,7 +224,7 @@ def test_long_cancel_and_errors_on_a_rest_server(context):
         window.type("Device rate limit", "256 KiB/s")
         enter_password(window)
         assert window.barriers() == []
-        submit(window, "Add repository", "No backups")
+        submit(window, "Create repository", "No backups")
         back_up(window, "Running: back up")
         window.page.reload()
         bar = window.page.get_by_role("progressbar", name="Running: back up")

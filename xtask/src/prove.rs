@@ -212,8 +212,9 @@ fn mishaps(root: &Path) -> Vec<Figure> {
     vec![
         measured("backups with two mishaps at a time", || {
             let mut run = Run::suite(root, &["backup", "-k", "test_mishaps"]);
-            run.command.envs([seeds]);
-            suite(root, run, 12 * 3600)
+            // A seed mostly waits, for its disks and for the next evaluation of health.
+            run.command.args(["-n", "8", "--dist=load"]).envs([seeds]);
+            suite(root, run, 2 * 3600)
         }),
         measured("evicted, replaced and restored nodes", || {
             unit(root, "test(guests_of_evicted)", "replacements: ", seeds)

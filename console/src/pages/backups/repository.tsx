@@ -76,12 +76,13 @@ export function RepositoryForm({ settings, onClose }: { settings?: Settings; onC
     await act(created ? `New repository ${name} created` : `Connected to existing repository ${name}`, async () => {});
   };
   const rate = (field: keyof Form) => ({ ...bind(field), wrong: wrongRate(form[field]), placeholder: "Unlimited" });
+  const connect = settings ? "Save" : "Connect";
   const password = { type: "password", autoComplete: "new-password", required: true } as const;
   return (
     <FormDialog
       title={settings ? `Edit repository ${name}` : "Add repository"}
       about="Creates an encrypted restic repository, or connects to one that already has backups."
-      save={settings ? "Save" : "Add repository"}
+      save={existing ? connect : "Create repository"}
       wrong={!name || !form.address || !matches || !isSaved || [form.deviceRate, form.transferRate].some(wrongRate)}
       onSave={submit}
       onClose={onClose}

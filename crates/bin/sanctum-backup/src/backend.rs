@@ -33,6 +33,17 @@ pub(crate) fn name(kind: FileType, id: &Id) -> Name {
     }
 }
 
+/// The changes that rustic requested during [`Backend::stage`].
+#[derive(Default)]
+pub(crate) struct Staged {
+    /// New index files. They are smaller than the index that rustic holds in memory.
+    pub(crate) written: Vec<(Name, BytesList)>,
+    /// Index files to delete.
+    pub(crate) replaced: Vec<Name>,
+    /// Packs to delete.
+    pub(crate) packs: HashSet<Id>,
+}
+
 pub(crate) struct Backend {
     pub(crate) store: Arc<Store>,
     pub(crate) damage: Damage,
@@ -45,6 +56,7 @@ pub(crate) struct Backend {
     failure: OnceLock<Error>,
     /// The last snapshot or configuration that rustic wrote.
     held: Mutex<Option<(Name, BytesList)>>,
+    staged: Mutex<Option<Staged>>,
 }
 
 impl Backend {
@@ -57,6 +69,7 @@ impl Backend {
             hidden: Mutex::default(),
             failure: OnceLock::new(),
             held: Mutex::new(None),
+            staged: Mutex::new(None),
         }
     }
 
@@ -97,6 +110,13 @@ impl Backend {
         let (_, content) = held
             .ok_or_else(|| Error::new(ErrorKind::Worker, format!("rustic did not write {name}")))?;
         self.store.write(name, &content)
+    }
+
+    /// Runs a prune that rewrites no packs, and returns its changes instead of applying them.
+    pub(crate) fn stage(&self, prune: impl FnOnce() -> Result<()>) -> Result<Staged> {
+        *self.staged.lock() = Some(Staged::default());
+        prune()?;
+        Ok(self.staged.lock().take().unwrap_or_default())
     }
 
     fn guarded<T>(&self, request: impl FnOnce() -> Result<T>) -> RusticResult<T> {
@@ -189,10 +209,21 @@ impl WriteBackend for Backend {
             *self.held.lock() = Some((name(kind, id), content));
             return Ok(());
         }
+        if let Some(staged) = &mut *self.staged.lock() {
+            staged.written.push((name(kind, id), content));
+            return Ok(());
+        }
         self.guarded(|| self.store.write(name(kind, id), &content))
     }
 
     fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
+        if let Some(staged) = &mut *self.staged.lock() {
+            match kind {
+                FileType::Pack => _ = staged.packs.insert(*id),
+                _ => staged.replaced.push(name(kind, id)),
+            }
+            return Ok(());
+        }
         self.guarded(|| self.store.remove(name(kind, id)))
     }
 }

@@ -91,9 +91,10 @@ fn without_damage(
     }
     let repository = repository.drop_index();
     let obsolete = repair::rebuild_index(context, known.needs_scan || damage.has_new_packs(known))?;
-    match repair::delete_index_files(context, &obsolete) {
-        // An append-only server keeps the damaged copy in its index. A restore tries every copy.
-        Err(error) if error.kind == ErrorKind::Denied => {}
+    match obsolete.delete_if_alone(context) {
+        // On an append-only server or beside another job, the damaged copy stays in the index until a repair. A restore
+        // tries every copy, and a prune reads the copy that it keeps.
+        Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::Locked) => {}
         result => result?,
     }
     context.checked(repository.to_indexed())

@@ -15,8 +15,12 @@ use crate::{Result, limits};
 
 pub(crate) struct Deletions {
     files: Vec<Id>,
+    /// Former `files`, whose content is in a newer record.
+    replaced: Vec<Id>,
     /// Oldest first.
     pub(crate) backups: Vec<String>,
+    /// Whether `backups` has IDs that are not stored yet.
+    is_unsaved: bool,
 }
 
 impl Deletions {
@@ -35,11 +39,16 @@ impl Deletions {
             }
         }
         context.backend.hidden.lock().extend(&files);
-        Self { files, backups }
+        Self {
+            files,
+            replaced: Vec::new(),
+            backups,
+            is_unsaved: false,
+        }
     }
 
-    /// Needs the exclusive lock.
-    pub(crate) fn delete(mut self, context: &Context, snapshots: &[Id]) -> Result<()> {
+    /// Needs the exclusive lock. Call [`Self::finish`] afterwards.
+    pub(crate) fn delete(&mut self, context: &Context, snapshots: &[Id]) -> Result<()> {
         let backend = &context.backend;
         context.lock.confirm()?;
         if snapshots.is_empty() {
@@ -49,23 +58,40 @@ impl Deletions {
         self.backups.extend_from_slice(&ids);
         self.backups
             .drain(..self.backups.len().saturating_sub(limits::DELETIONS));
-        let record = IndexFile {
-            sanctum_deleted: self.backups,
-            ..IndexFile::default()
-        };
-        match record.write(context) {
-            Ok(record) => _ = backend.hidden.lock().insert(record),
-            Err(error) if error.kind == ErrorKind::Full => self.files.clear(),
-            Err(error) => return Err(error),
-        }
+        self.is_unsaved = true;
+        self.save(context)?;
         for id in snapshots {
             backend.delete(Name::In(SNAPSHOTS, *id))?;
         }
         context
             .service
             .notify(&Request::Finding(Finding::Deleted(ids)));
-        self.files
+        Ok(())
+    }
+
+    /// Stores the record if there was no room for it before, and deletes the records that it replaces.
+    pub(crate) fn finish(mut self, context: &Context) -> Result<()> {
+        self.save(context)?;
+        self.replaced
             .into_iter()
-            .try_for_each(|id| backend.delete(Name::In(INDEX, id)))
+            .try_for_each(|id| context.backend.delete(Name::In(INDEX, id)))
+    }
+
+    fn save(&mut self, context: &Context) -> Result<()> {
+        if !self.is_unsaved || context.lock.is_deferred() {
+            return Ok(());
+        }
+        let record = IndexFile {
+            sanctum_deleted: self.backups.clone(),
+            ..IndexFile::default()
+        };
+        match record.write(context) {
+            Ok(record) => _ = context.backend.hidden.lock().insert(record),
+            Err(error) if error.kind == ErrorKind::Full => return Ok(()),
+            Err(error) => return Err(error),
+        }
+        self.is_unsaved = false;
+        self.replaced.append(&mut self.files);
+        Ok(())
     }
 }

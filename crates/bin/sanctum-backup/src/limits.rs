@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Shortest wait for a response from the destination.
 pub(crate) const FIRST_RESPONSE: Duration = Duration::from_secs(20);
 
-/// Retry time for a server that has not responded yet in a job, and for a request that is optional or got HTTP 404.
+/// Retry time for a request that is optional or got HTTP 404.
 pub(crate) const SHORT_RETRY: Duration = Duration::from_secs(35);
 
 /// Time without progress after which a request to a server is repeated. It doubles each time.
@@ -58,3 +58,15 @@ pub(crate) const REREAD_CYCLE: u64 = 100;
 
 /// Repository size, in bytes, above which one prune rewrites at most a tenth of the data.
 pub(crate) const FULL_REPACK_BYTES: u64 = 10 << 30;
+
+/// Free bytes that a prune leaves for locks and file system metadata when it rewrites packs.
+pub(crate) const MARGIN_BYTES: u64 = 512 << 10;
+
+/// Space that a directory reserves for a prune on a full disk, in bytes. It is enough to rewrite one pack.
+pub(crate) const RESERVE_BYTES: u64 = 24 << 20;
+
+/// The reserve takes at most this part of a small file system.
+pub(crate) const RESERVE_DIVISOR: u64 = 16;
+
+/// Passes in which one prune rewrites packs. On a full destination, each pass makes room for the next.
+pub(crate) const REPACK_PASSES: usize = 16;

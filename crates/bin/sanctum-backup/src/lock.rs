@@ -3,7 +3,9 @@
 //! A process writes its lock and then looks for others, so of two conflicting processes at least one gives up.
 //! A stale lock is removed before it is ignored. Its owner, if still alive, finds it missing and fails.
 
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 
 use backup_protocol::{Error, ErrorKind, PROGRAM};
@@ -16,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backend::{Backend, id_of};
 use crate::pace::pause;
-use crate::store::{LOCKS, Name};
+use crate::store::{INDEX, LOCKS, Name, SNAPSHOTS};
 use crate::{Result, limits};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,10 @@ pub(crate) struct Lock {
     backend: Arc<Backend>,
     boot: Option<String>,
     file: Mutex<Option<Id>>,
+    /// Whether a shared lock is exclusive for now.
+    upgraded: AtomicBool,
+    /// While the lock is deferred: the snapshot and index files that existed at the start.
+    deferred: Mutex<Option<HashSet<Id>>>,
 }
 
 impl Lock {
@@ -74,6 +80,8 @@ impl Lock {
             backend,
             boot,
             file: Mutex::new(None),
+            upgraded: AtomicBool::new(false),
+            deferred: Mutex::new(None),
         }
     }
 
@@ -91,9 +99,11 @@ impl Lock {
             loop {
                 pause(limits::LOCK_RENEWAL);
                 let renewed = lock.confirm().and_then(|()| lock.write(access));
-                // A reader checks all that it reads, so it can continue without a lock.
+                // A reader checks all that it reads, so it can continue without a lock. On a full destination, the old
+                // lock file stays valid until another program removes it.
                 if let Err(error) = renewed
                     && access != Access::Read
+                    && error.kind != ErrorKind::Full
                 {
                     break lock.backend.fail(error);
                 }
@@ -102,8 +112,66 @@ impl Lock {
         Ok(())
     }
 
-    /// Fails if another program has removed the lock.
+    /// Takes the exclusive lock, or defers it if the destination is full. Other programs cannot write a lock then either.
+    pub(crate) fn acquire_or_defer(self: &Arc<Self>) -> Result<()> {
+        match self.acquire(Access::Exclusive) {
+            Err(error) if error.kind == ErrorKind::Full => {
+                *self.deferred.lock() = Some(self.list_content()?);
+                self.confirm()
+            }
+            result => result,
+        }
+    }
+
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.deferred.lock().is_some()
+    }
+
+    /// Takes the lock if it is deferred. Fails if another program has used the repository in the meantime.
+    pub(crate) fn acquire_deferred(self: &Arc<Self>) -> Result<()> {
+        if self.is_deferred() {
+            self.acquire(Access::Exclusive)?;
+            self.confirm()?;
+            *self.deferred.lock() = None;
+        }
+        Ok(())
+    }
+
+    fn list_content(&self) -> Result<HashSet<Id>> {
+        let store = &self.backend.store;
+        let files = store.list(SNAPSHOTS)?.into_iter().chain(store.list(INDEX)?);
+        Ok(files.map(|(id, _)| id).collect())
+    }
+
+    fn check_unchanged(&self, before: &HashSet<Id>) -> Result<()> {
+        self.check_others(Access::Exclusive)?;
+        let (now, needed) = (self.list_content()?, self.backend.snapshots.lock());
+        if now.is_subset(before) && needed.iter().all(|(id, _)| now.contains(id)) {
+            return Ok(());
+        }
+        let message = "another program changed the repository while it was too full for a lock. Run the job again";
+        Err(Error::new(ErrorKind::Locked, message))
+    }
+
+    /// Makes a backup's lock exclusive during `work`. Fails with `Locked` if another program holds any lock.
+    pub(crate) fn exclusively(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        self.check_others(Access::Exclusive)?;
+        self.set_upgraded(true)?;
+        let result = self.check_others(Access::Exclusive).and_then(|()| work());
+        self.set_upgraded(false).and(result)
+    }
+
+    fn set_upgraded(&self, upgraded: bool) -> Result<()> {
+        self.upgraded.store(upgraded, SeqCst);
+        let written = self.confirm().and_then(|()| self.write(Access::Append));
+        written.inspect_err(|error| self.backend.fail(error.clone()))
+    }
+
+    /// Fails if another program has removed the lock, or has used the repository while the lock is deferred.
     pub(crate) fn confirm(&self) -> Result<()> {
+        if let Some(before) = &*self.deferred.lock() {
+            return self.check_unchanged(before);
+        }
         let file = self.file.lock();
         let locks = self.backend.store.list(LOCKS)?;
         if locks.iter().any(|(id, _)| Some(*id) == *file) {
@@ -127,7 +195,7 @@ impl Lock {
         self.backend.check()?;
         let content = LockFile {
             time: Timestamp::now(),
-            exclusive: access == Access::Exclusive,
+            exclusive: access == Access::Exclusive || self.upgraded.load(SeqCst),
             hostname: hostname(),
             username: PROGRAM.to_owned(),
             pid: getpid().as_raw_pid(),
@@ -149,8 +217,8 @@ impl Lock {
         // A lock that is renewed during the first pass can be missed there, but not in the second.
         for _ in 0..2 {
             let locks = match own {
-                Some(_) => store.list(LOCKS)?,
-                None => store.list_if_present(LOCKS)?,
+                None if access == Access::Read => store.list_if_present(LOCKS)?,
+                _ => store.list(LOCKS)?,
             };
             for (id, _) in locks {
                 if seen.contains(&id) {

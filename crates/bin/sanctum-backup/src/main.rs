@@ -27,10 +27,13 @@ mod service;
 mod store;
 mod verify;
 
+use std::fs::Metadata;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
+use std::time::Duration;
 
 use backup_protocol::{Destination, Error, ErrorKind, Job, Operation, Outcome, PROGRAM, Request};
 
@@ -72,17 +75,27 @@ fn background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> R
     receiver
 }
 
+/// Enters a repository's directory. That blocks while the server of a network file system is down.
+fn enter(job: &Job, path: &Path, service: &Service) -> Result<Metadata> {
+    let (target, create) = (path.to_owned(), matches!(job.operation, Operation::Create));
+    let entered = background(move || store::enter_directory(&target, create));
+    let timeout = limits::FIRST_RESPONSE.max(Duration::from_secs(job.retry_seconds.into()));
+    let started = pace::now();
+    while started.elapsed() < timeout {
+        if let Ok(result) = entered.recv_timeout(limits::TICK) {
+            return result;
+        }
+        service.heartbeat(Some("no response".to_owned()));
+        service.check()?;
+    }
+    Err(store::no_response(path.display(), timeout))
+}
+
 /// Drops privileges. A repository directory becomes the working directory first.
-fn confine(job: &Job) -> Result<()> {
-    let owner = if let Destination::Directory { path } = &job.destination {
-        let create = matches!(job.operation, Operation::Create);
-        let target = path.clone();
-        let entered = background(move || store::enter_directory(&target, create))
-            .recv_timeout(limits::FIRST_RESPONSE)
-            .map_err(|_| store::no_response(path.display(), limits::FIRST_RESPONSE))?;
-        Some(entered?)
-    } else {
-        None
+fn confine(job: &Job, service: &Service) -> Result<()> {
+    let owner = match &job.destination {
+        Destination::Directory { path } => Some(enter(job, path, service)?),
+        _ => None,
     };
     privileges::restrict(owner.as_ref()).map_err(|error| {
         let message = format!("the backup worker cannot drop its privileges: {error}");
@@ -92,7 +105,8 @@ fn confine(job: &Job) -> Result<()> {
 
 fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
     let boot = lock::boot_id();
-    confine(&job)?;
+    service.phase("opening the repository", 0);
+    confine(&job, service)?;
     let store = Arc::new(Store::new(&job)?);
     let damage = Damage::new(service.clone(), store.location.clone());
     let backend = Arc::new(Backend::new(store.clone(), damage));
@@ -129,7 +143,6 @@ fn supervise(job: Job, service: &Arc<Service>) -> Result<Outcome> {
 }
 
 fn run(context: &Context, job: &Job) -> Result<Outcome> {
-    context.service.phase("opening the repository", 0);
     let (repository, created) = context.open(job)?;
     let lock = |access| context.lock.acquire(access);
     match &job.operation {
@@ -149,6 +162,7 @@ fn run(context: &Context, job: &Job) -> Result<Outcome> {
         }
         Operation::Backup(backup) => {
             lock(Access::Append)?;
+            context.backend.store.set_reserve(true);
             backup::run(context, repository, backup)
         }
         Operation::Restore { id, test, salvage } => {
@@ -162,16 +176,24 @@ fn run(context: &Context, job: &Job) -> Result<Outcome> {
         Operation::Prune {
             forget,
             grace_hours,
-        } => {
-            lock(Access::Exclusive)?;
+        } => with_reserve(context, || {
+            context.lock.acquire_or_defer()?;
             prune::run(context, repository, forget, *grace_hours)
-        }
+        }),
         Operation::Repair {
             read_data,
             accept_loss,
-        } => {
+        } => with_reserve(context, || {
             lock(Access::Exclusive)?;
             repair::run(context, repository, *read_data, *accept_loss)
-        }
+        }),
     }
+}
+
+/// Lets `work` use the reserved space. After an interruption, a later backup reserves it again.
+fn with_reserve(context: &Context, work: impl FnOnce() -> Result<Outcome>) -> Result<Outcome> {
+    context.backend.store.set_reserve(false);
+    let result = work();
+    context.backend.store.set_reserve(true);
+    result
 }

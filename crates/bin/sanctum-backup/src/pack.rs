@@ -140,6 +140,10 @@ impl Pack {
         Ok(Self { id, blobs })
     }
 
+    pub(crate) fn has_trees(&self) -> bool {
+        self.blobs.iter().any(|blob| blob.kind == BlobType::Tree)
+    }
+
     /// The size that the file should have.
     pub(crate) fn size(&self) -> u64 {
         let entry =

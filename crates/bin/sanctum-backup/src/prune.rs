@@ -1,17 +1,21 @@
 //! Deletes backups and unused data.
 
+mod sweep;
+
 use std::collections::HashSet;
 
-use backup_protocol::{Error, ErrorKind, Outcome};
+use backup_protocol::{Error, ErrorKind, Flaw, Outcome};
 use rustic_core::jiff::Span;
 use rustic_core::{LimitOption, PruneOptions};
 
+use self::sweep::Sweep;
 use crate::catalogue::Entry;
 use crate::deletions::Deletions;
 use crate::index::{Index, stored_packs};
 use crate::layout::Reader;
 use crate::pack::Pack;
 use crate::repository::{Context, Indexed, Opened};
+use crate::store::INDEX;
 use crate::{Result, catalogue, layout, limits, repair};
 
 pub(crate) fn run(
@@ -30,7 +34,9 @@ pub(crate) fn run(
     for id in forget {
         catalogue::find(&listed.entries, id)?;
     }
-    if let Some(id) = listed.missing.first() {
+    if let Some(id) = listed.missing.first()
+        && !Flaw::IgnoresMissing.is_planted()
+    {
         return Err(context.damaged(format!("backup {id:.8} is missing")));
     }
     let deletions = check_index(context, grace_hours)?;
@@ -43,29 +49,23 @@ pub(crate) fn run(
     let repository = repository.drop_index();
 
     context.service.phase("deleting unused data", 0);
-    backend.store.remove_partial()?;
     let before: u64 = stored_packs(context)?.values().sum();
     let ids = Vec::from_iter(deleted.iter().map(|entry| *entry.id));
     backend.snapshots.lock().retain(|(id, _)| !ids.contains(id));
-    // The first pass rewrites no packs, so it also frees space on a nearly full destination.
     let options = PruneOptions::default()
         .instant_delete(grace_hours == 0)
         .keep_delete(Span::new().hours(grace_hours));
-    let first = options.clone().max_repack(LimitOption::Percentage(0));
-    let plan = context.checked(repository.prune_plan(&first))?;
-    backend.damage.check()?;
-    deletions.delete(context, &ids)?;
-    context.checked(repository.prune(&first, plan))?;
-
-    let second = options.max_repack(if before > limits::FULL_REPACK_BYTES {
-        LimitOption::Percentage(10)
-    } else {
-        LimitOption::Unlimited
-    });
-    let plan = context.checked(repository.prune_plan(&second))?;
-    backend.damage.check()?;
-    context.lock.confirm()?;
-    context.checked(repository.prune(&second, plan))?;
+    let is_shared = backend.snapshots.lock().len() > kept.len();
+    Sweep::plan(context, &repository, &options, is_shared)?.apply(deletions, &ids)?;
+    if grace_hours > 0 {
+        // Rewriting packs frees nothing yet, so it must not use the reserve.
+        backend.store.set_reserve(true);
+    }
+    // A pack whose grace period has ended since the first pass is left for the checks of the next prune.
+    let options = options.keep_delete(Span::new().hours(2 * grace_hours));
+    if grace_hours == 0 || !backend.store.was_full() {
+        repack(context, &repository, &options, before)?;
+    }
     let mut stored = stored_packs(context)?;
     let freed_bytes = before.saturating_sub(stored.values().sum());
     for pack in Index::load(context)?.packs() {
@@ -75,6 +75,52 @@ pub(crate) fn run(
         freed_bytes,
         pending_bytes: stored.values().sum(),
     })
+}
+
+/// Rewrites partly used packs without filling the destination. `before` is the size of the packs before the prune.
+fn repack(
+    context: &Context,
+    repository: &Opened,
+    options: &PruneOptions,
+    before: u64,
+) -> Result<()> {
+    let mut allowed = if before > limits::FULL_REPACK_BYTES {
+        before / 10
+    } else {
+        u64::MAX
+    };
+    for _ in 0..limits::REPACK_PASSES {
+        // During the grace period, the old packs stay too. Most of the room is then left for backups.
+        let quarters = if options.instant_delete { 3 } else { 1 };
+        let bytes = allowed.min(room(context, before)? / 4 * quarters);
+        // rustic does not export the type of a size.
+        let limit = format!("{bytes}B").parse::<LimitOption>();
+        let options = options.clone().max_repack(context.checked(limit)?);
+        let plan = context.checked(repository.prune_plan(&options))?;
+        context.backend.damage.check()?;
+        if plan.repack_packs().is_empty() {
+            break;
+        }
+        context.lock.confirm()?;
+        context.checked(repository.prune(&options, plan))?;
+        if !options.instant_delete || bytes >= allowed.min(before) {
+            break;
+        }
+        allowed -= bytes;
+    }
+    Ok(())
+}
+
+/// The bytes of new packs that the destination can take beside a new index.
+fn room(context: &Context, before: u64) -> Result<u64> {
+    let store = &context.backend.store;
+    let free = match store.free_bytes()? {
+        Some(free) => free,
+        None if store.was_full() => before.saturating_sub(stored_packs(context)?.values().sum()),
+        None => u64::MAX,
+    };
+    let index: u64 = store.list(INDEX)?.iter().map(|(_, size)| size).sum();
+    Ok(free.saturating_sub(2 * index + limits::MARGIN_BYTES))
 }
 
 /// Refuses a damaged index, and an unfinished copy of a repository whose backups this host has never seen.
@@ -89,15 +135,17 @@ fn check_index(context: &Context, grace_hours: u32) -> Result<Deletions> {
                        `snapshots` is complete. If the data is from an interrupted backup, add --free-now";
         return Err(Error::new(ErrorKind::Invalid, message));
     }
-    // restic's prune deletes the packs in their grace period, and rustic would still try to read them.
+    // restic's prune deletes the packs in their grace period, and rustic would still try to read their trees.
     let stored = stored_packs(context)?;
     let is_stored = |pack: &Pack| stored.contains_key(&pack.id);
     let mut marked = index
         .files
         .iter()
-        .flat_map(|(_, file)| &file.packs_to_delete);
+        .flat_map(|(_, file)| &file.packs_to_delete)
+        .filter(|pack| pack.has_trees());
     if index.packs().all(is_stored) && !marked.all(is_stored) {
-        repair::delete_index_files(context, &repair::rebuild_index(context, false)?)?;
+        context.lock.acquire_deferred()?;
+        repair::rebuild_index(context, false)?.delete(context)?;
     }
     Ok(Deletions::of(context, &index))
 }
@@ -123,7 +171,9 @@ fn check_kept(
         let next = others
             .clone()
             .find(|entry| entry.backup.source.time_ms >= source.time_ms);
-        if let Some(successor) = next.or_else(|| others.next_back()) {
+        if let Some(successor) = next.or_else(|| others.next_back())
+            && !Flaw::TrustsSuccessor.is_planted()
+        {
             // In a damaged repository, the data that both backups share is in doubt too.
             let shared = context.known.damage.is_none().then(|| reader(old));
             reader(successor).read_back(shared.as_ref(), &mut done)?;

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use backup_protocol::Outcome;
+use backup_protocol::{Error, Outcome};
 use rustic_core::Id;
 
 use crate::backend::id_of;
@@ -17,7 +17,7 @@ use crate::store::{INDEX, Name, SNAPSHOTS};
 use crate::{Result, limits, verify};
 
 /// Indexes every intact blob and no damaged one. Returns the index files that this replaces, and hides them.
-pub(crate) fn rebuild_index(context: &Context, read_all: bool) -> Result<Vec<Id>> {
+pub(crate) fn rebuild_index(context: &Context, read_all: bool) -> Result<Obsolete> {
     let (backend, index) = (&context.backend, Index::load(context)?);
     let (corrupt, stored) = (index.scan(context, read_all)?, stored_packs(context)?);
     let is_good =
@@ -67,14 +67,11 @@ pub(crate) fn rebuild_index(context: &Context, read_all: bool) -> Result<Vec<Id>
         ..IndexFile::default()
     })?;
     record_absent(context, &index, &stored)?;
-    let obsolete = Vec::from_iter(
-        replaced
-            .iter()
-            .map(|(id, _)| id)
-            .chain(&index.corrupt)
-            .copied(),
-    );
-    backend.hidden.lock().extend(&obsolete);
+    let obsolete = Obsolete {
+        replaced: replaced.iter().map(|(id, _)| *id).collect(),
+        corrupt: index.corrupt,
+    };
+    backend.hidden.lock().extend(obsolete.files());
     Ok(obsolete)
 }
 
@@ -112,11 +109,40 @@ fn write_index(
     Ok(())
 }
 
-pub(crate) fn delete_index_files(context: &Context, files: &[Id]) -> Result<()> {
-    context.lock.confirm()?;
-    files
-        .iter()
-        .try_for_each(|id| context.backend.delete(Name::In(INDEX, *id)))
+/// The index files that a rebuilt index replaces.
+pub(crate) struct Obsolete {
+    replaced: Vec<Id>,
+    corrupt: Vec<Id>,
+}
+
+impl Obsolete {
+    fn files(&self) -> impl Iterator<Item = &Id> {
+        self.replaced.iter().chain(&self.corrupt)
+    }
+
+    /// Needs the exclusive lock.
+    pub(crate) fn delete(&self, context: &Context) -> Result<()> {
+        context.lock.confirm()?;
+        self.files()
+            .try_for_each(|id| context.backend.delete(Name::In(INDEX, *id)))
+    }
+
+    /// Deletes the files during a backup. Fails with `Locked` if another program may be reading them.
+    pub(crate) fn delete_if_alone(mut self, context: &Context) -> Result<()> {
+        if self.files().next().is_none() {
+            return Ok(());
+        }
+        context.lock.exclusively(|| {
+            // On some servers, a file looks corrupt while another program uploads it.
+            for id in std::mem::take(&mut self.corrupt) {
+                let data = context.backend.store.read(Name::In(INDEX, id), None)?;
+                if data.is_some_and(|data| id_of(&data) != id) {
+                    self.corrupt.push(id);
+                }
+            }
+            self.delete(context)
+        })
+    }
 }
 
 pub(crate) fn run(
@@ -128,7 +154,7 @@ pub(crate) fn run(
     let (backend, listed) = (&context.backend, catalogue::list(context, &repository)?);
     // An incomplete backup is deleted only for another one whose data was just read.
     let may_delete = accept_loss && read_data;
-    delete_index_files(context, &rebuild_index(context, read_data)?)?;
+    rebuild_index(context, read_data)?.delete(context)?;
     context.service.phase("checking the backups", 0);
     let repository = context.checked(repository.to_indexed())?;
     let (mut checker, mut protected, mut incomplete) =
@@ -143,6 +169,11 @@ pub(crate) fn run(
             Some(()) => _ = protected.insert(&entry.backup.source.identity),
             None => incomplete.push(entry),
         }
+    }
+    if let Some(name) = backend.store.unreadable_pack()
+        && !incomplete.is_empty()
+    {
+        return Err(unreliable(context, name));
     }
     let is_replaced =
         |entry: &Entry| may_delete && protected.contains(&entry.backup.source.identity);
@@ -168,7 +199,9 @@ pub(crate) fn run(
     }
     confirm_corrupt(context, &listed.corrupt)?;
     let ids = Vec::from_iter(incomplete.iter().map(|entry| *entry.id));
-    Deletions::of(context, &Index::load(context)?).delete(context, &ids)?;
+    let mut deletions = Deletions::of(context, &Index::load(context)?);
+    deletions.delete(context, &ids)?;
+    deletions.finish(context)?;
     for (id, _) in &listed.corrupt {
         backend.delete(Name::In(SNAPSHOTS, *id))?;
     }
@@ -187,11 +220,14 @@ fn confirm_corrupt(context: &Context, files: &[(Id, u64)]) -> Result<()> {
         let name = Name::In(SNAPSHOTS, *id);
         let data = context.backend.store.read(name, None)?.unwrap_or_default();
         if *size > 0 && (data.is_empty() || id_of(&data) == *id) {
-            let detail = format!(
-                "{name} cannot be read reliably; check the disk, and move that file away if it stays unreadable"
-            );
-            return Err(context.damaged(detail));
+            return Err(unreliable(context, name));
         }
     }
     Ok(())
+}
+
+fn unreliable(context: &Context, name: Name) -> Error {
+    context.damaged(format!(
+        "{name} cannot be read reliably; check the disk, and move that file away if it stays unreadable"
+    ))
 }

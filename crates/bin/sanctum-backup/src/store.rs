@@ -11,9 +11,9 @@ mod s3;
 use std::fmt::{self, Display};
 use std::io::{self, Read};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use backup_protocol::{Destination, Error, ErrorKind, Job};
@@ -66,6 +66,14 @@ trait Files: Send + Sync {
     fn remove(&self, name: Name) -> Result<()>;
     /// Removes the partial files of killed workers.
     fn remove_partial(&self) {}
+    /// Allocates or releases the space that is kept for a prune, if the destination supports that.
+    fn set_reserve(&self, _is_held: bool) -> io::Result<()> {
+        Ok(())
+    }
+    /// The free space, if the destination reports it.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The job's rate limit, and the progress of one attempt of a request.
@@ -107,16 +115,18 @@ pub(crate) struct Store {
     is_server: bool,
     retry_time: Duration,
     rate: Arc<RateLimit>,
-    responded: AtomicBool,
+    was_full: AtomicBool,
+    unreadable_pack: Arc<OnceLock<Name>>,
     retrying: Mutex<Option<String>>,
 }
 
 impl Store {
     pub(crate) fn new(job: &Job) -> Result<Self> {
         let (location, files): (_, Arc<dyn Files>) = match &job.destination {
-            Destination::Directory { path } => {
-                (path.display().to_string(), Arc::new(directory::Directory))
-            }
+            Destination::Directory { path } => (
+                path.display().to_string(),
+                Arc::new(directory::Directory::default()),
+            ),
             Destination::Rest { url, login, ca } => {
                 let files = rest::Rest::new(url, ca.as_deref(), login.clone())?;
                 (url.clone(), Arc::new(files))
@@ -139,7 +149,8 @@ impl Store {
             is_server: !matches!(job.destination, Destination::Directory { .. }),
             retry_time: Duration::from_secs(job.retry_seconds.into()),
             rate: Arc::new(RateLimit::new(job.transfer_rate)),
-            responded: AtomicBool::new(false),
+            was_full: AtomicBool::new(false),
+            unreadable_pack: Arc::default(),
             retrying: Mutex::default(),
         })
     }
@@ -147,6 +158,27 @@ impl Store {
     /// The error of the last request, if that request is being retried.
     pub(crate) fn retrying(&self) -> Option<String> {
         self.retrying.lock().clone()
+    }
+
+    /// Whether a request of this job has failed for lack of space.
+    pub(crate) fn was_full(&self) -> bool {
+        self.was_full.load(SeqCst)
+    }
+
+    /// The first pack in which this job met a medium error.
+    pub(crate) fn unreadable_pack(&self) -> Option<Name> {
+        self.unreadable_pack.get().copied()
+    }
+
+    pub(crate) fn free_bytes(&self) -> Result<Option<u64>> {
+        self.request("measure the free space", |files, _| Ok(files.free_bytes()))
+    }
+
+    /// Allocates or releases the space that is kept for a prune. Jobs also work without it.
+    pub(crate) fn set_reserve(&self, is_held: bool) {
+        _ = self.request("reserve space", move |files, _| {
+            files.set_reserve(is_held).map_err(classify)
+        });
     }
 
     pub(crate) fn create(&self) -> Result<()> {
@@ -174,12 +206,15 @@ impl Store {
     /// Reads a file or a part of it. Returns `None` if the file does not exist. A medium error in the repository's
     /// content gives no bytes, so that the caller's checksum test reports that file as corrupt.
     pub(crate) fn read(&self, name: Name, range: Option<&Range<u64>>) -> Result<Option<Vec<u8>>> {
-        let range = range.cloned();
+        let (range, unreadable) = (range.cloned(), self.unreadable_pack.clone());
         optional(self.request(&format!("read {name}"), move |files, meter| {
             let stream = Metered(files.read(name, range.clone())?, meter.clone());
             let is_content = matches!(name, Name::In(DATA | INDEX | SNAPSHOTS, _));
             match read_all(stream, range.clone().map_or(0, Iterator::count)) {
                 Err(error) if is_content && Errno::from_io_error(&error) == Some(Errno::IO) => {
+                    if matches!(name, Name::In(DATA, _)) {
+                        _ = unreadable.set(name);
+                    }
                     Ok(Vec::new())
                 }
                 result => result.map_err(classify),
@@ -261,17 +296,19 @@ impl Store {
             let mut error = match result.unwrap_or_else(|| Err(silence(timeout))) {
                 Err(error) if self.is_server && error.kind == ErrorKind::Unreachable => error,
                 result => {
-                    self.responded.store(true, SeqCst);
+                    if result
+                        .as_ref()
+                        .is_err_and(|error| error.kind == ErrorKind::Full)
+                    {
+                        self.was_full.store(true, SeqCst);
+                    }
                     *self.retrying.lock() = None;
                     return result.map_err(|error| explain(&self.location, action, &error));
                 }
             };
             // The time of a long transfer that made progress does not count.
             waited += started.elapsed().min(timeout);
-            let is_outage = match http::status_of(&error) {
-                Some(status) => status != 404,
-                None => has_stalled || self.responded.load(SeqCst),
-            };
+            let is_outage = http::status_of(&error) != Some(404);
             if waited >= time || (!is_outage && waited >= limits::SHORT_RETRY) {
                 if delay.as_secs() > 1 {
                     error.message += &format!(" (retried for {} s)", waited.as_secs());

@@ -5,7 +5,7 @@
 
 use api::backup::{BackupInfo, PruneBackups, RepositoryView};
 use api::{Code, Problem};
-use backup_protocol::{Operation, Outcome};
+use backup_protocol::{Flaw, Operation, Outcome};
 use changes::Admin;
 use san_config::schedule::Retention;
 use user_text::size;
@@ -90,7 +90,12 @@ async fn decide(
     results.require_exchange(admin, name).await?;
     let view = &view(admin, results, name)?;
     let has_jumped = admin.look(|admin| Ok(admin.check_clock())).await?;
-    let allowed = check_match(view).and_then(|()| match basis {
+    let matches = if Flaw::IgnoresMissing.is_planted() {
+        Ok(())
+    } else {
+        check_match(view)
+    };
+    let allowed = matches.and_then(|()| match basis {
         Basis::Named => Ok(()),
         Basis::Policy if has_jumped => Err(Problem::new(Code::Refused, "the SAN's clock jumped")
             .next(admin.how_to_resume_expiry())),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use backup_protocol::{Finding, Known};
+use backup_protocol::{Finding, Flaw, Known};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{CORRUPT_PACKS_MAX, NAMED_MAX};
@@ -50,6 +50,7 @@ impl Integrity {
                     self.missing.remove(id);
                 }
             }
+            Finding::Damage(_) if Flaw::ForgetsDamage.is_planted() => {}
             Finding::Damage(message) => _ = known.damage.get_or_insert_with(|| message.clone()),
             Finding::CorruptPack(id) => {
                 known.needs_scan |= known.corrupt_packs.len() >= CORRUPT_PACKS_MAX

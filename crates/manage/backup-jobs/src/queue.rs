@@ -10,6 +10,7 @@ use api::backup::{
 use api::{Code, Problem};
 use backup_protocol::{Operation, Outcome, Secret};
 use changes::{Admin, AuditEntry, By};
+use events::Draft;
 use parking_lot::Mutex;
 use san_config::info::DeviceInfo;
 use tasks::Running;
@@ -116,18 +117,21 @@ impl Jobs {
             task: None,
             results: None,
         };
-        // If the location of known backups is empty, its disk is probably not mounted.
+        // If a repository with backups is replaced by an empty location, that is probably mistyped or not mounted.
         let had_backups = repository(admin, &new.settings.name).is_ok_and(|old| {
-            old.location == new.settings.location
-                && self
-                    .results
-                    .edit(&old, |record| !record.integrity.known.backups.is_empty())
+            self.results.edit(&old, |record| {
+                record.integrity.is_new() || !record.integrity.known.backups.is_empty()
+            })
         });
         let opened = match new.existing.unwrap_or(had_backups) {
             false => self.query(&worker, Operation::Create).await,
-            true => self.query(&worker, Operation::Connect).await.map_err(|problem| match problem.code {
-                Code::NotFound => problem.next("to start an empty repository there, use `sanctum backup repository create --new`"),
-                _ => problem,
+            true => self.query(&worker, Operation::Connect).await.map_err(|problem| {
+                // The worker reports a missing directory as unreachable.
+                let is_unreachable = new.existing.is_none() && problem.code == Code::Internal && problem.next_step.is_empty();
+                if is_unreachable || problem.code == Code::NotFound {
+                    return problem.next("to start an empty repository there, use `sanctum backup repository create --new`");
+                }
+                problem
             }),
         };
         match opened? {
@@ -137,6 +141,17 @@ impl Jobs {
                     format!("{} already holds a repository", new.settings.location),
                 )
                 .next("give another location, or use `sanctum backup repository connect`"))
+            }
+            Outcome::Opened { created: true, .. } if new.existing.is_none() => {
+                let Repository { name, location, .. } = &new.settings;
+                let what = format!(
+                    "No repository was found at {location}, so {name} is a new, empty repository"
+                );
+                let next = "if you expected backups there, correct the location with `sanctum backup repository connect --replace`";
+                admin
+                    .events()
+                    .record(Draft::warning("repository-created", name, &what).next_step(next));
+                Ok(true)
             }
             Outcome::Opened { created, .. } => Ok(created),
             _ => Err(unexpected()),

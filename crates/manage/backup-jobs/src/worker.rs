@@ -12,8 +12,8 @@ use std::sync::Arc;
 use api::backup::{Location, Repository};
 use api::{Code, Problem};
 use backup_protocol::{
-    Destination, EXIT_TIMEOUT, ErrorKind, Finding, Handler, Operation, Outcome, PROGRAM, Plan,
-    Progress, Secret,
+    Destination, EXIT_TIMEOUT, ErrorKind, Finding, Flaw, Handler, Operation, Outcome, PROGRAM,
+    Plan, Progress, Secret,
 };
 use changes::Admin;
 use parking_lot::Mutex;
@@ -142,6 +142,7 @@ fn spawn() -> io::Result<(Child, UnixStream)> {
     let child = Command::new(std::env::current_exe()?.with_file_name(PROGRAM))
         .env_clear()
         .env("TZ", "UTC0")
+        .envs(Flaw::variable())
         .current_dir("/")
         .stdin(OwnedFd::from(theirs))
         .stdout(Stdio::null())

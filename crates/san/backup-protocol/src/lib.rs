@@ -8,12 +8,14 @@
 
 #![forbid(unsafe_code)]
 
+mod flaw;
 mod job;
 mod outcome;
 mod wire;
 
 use std::time::Duration;
 
+pub use flaw::Flaw;
 pub use job::{BackupJob, Destination, Job, Known, Operation, Secret, Source};
 pub use outcome::{Backup, BackupReport, Error, ErrorKind, Finding, Outcome, Progress};
 pub use wire::{Handler, PieceRanges, Plan, Reply, Request, pieces_of, receive, send, serve};

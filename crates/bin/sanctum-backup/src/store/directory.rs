@@ -3,20 +3,27 @@
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use atomic_file::AtomicFile;
 use rustic_core::{BytesList, Id};
+use rustix::fs::{FallocateFlags, Mode, OFlags};
 
 use super::{
     DATA, FOLDERS, Files, LOCKS, Name, STEP, Stream, classify, explain, missing_as_unreachable,
     optional,
 };
-use crate::Result;
+use crate::{Result, limits};
 
 /// Holds files until they are complete. restic ignores this folder.
 const PARTIAL: &str = "./.sanctum-partial";
+
+/// An empty file with allocated blocks. A copy of the repository does not take that space, and restic ignores the file.
+const RESERVE: &str = "./.sanctum-reserve";
+
+const BTRFS: rustix::fs::FsWord = 0x9123_683e;
 
 /// Makes `path` the working directory, and returns its metadata.
 pub(crate) fn enter(path: &Path, create: bool) -> Result<Metadata> {
@@ -61,7 +68,11 @@ fn walk(folder: &Path, descend: bool, found: &mut dyn FnMut(&str, u64)) -> Resul
     Ok(())
 }
 
-pub(super) struct Directory;
+#[derive(Default)]
+pub(super) struct Directory {
+    /// Bytes of the reserve that this job has released.
+    released: AtomicU64,
+}
 
 impl Files for Directory {
     fn create(&self) -> Result<()> {
@@ -108,6 +119,39 @@ impl Files for Directory {
         File::open(folder)
             .and_then(|folder| folder.sync_all())
             .map_err(classify)
+    }
+
+    fn set_reserve(&self, is_held: bool) -> io::Result<()> {
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+        let file = File::from(rustix::fs::open(RESERVE, flags, Mode::RUSR | Mode::WUSR)?);
+        let held = file.metadata()?.blocks() * 512;
+        if !is_held {
+            self.released.store(held, SeqCst);
+            return file.set_len(0);
+        }
+        let system = rustix::fs::fstatvfs(&file)?;
+        let total = system.f_blocks.saturating_mul(system.f_frsize);
+        let mut wanted = limits::RESERVE_BYTES.min(total / limits::RESERVE_DIVISOR);
+        if held < wanted && self.free_bytes() < Some(2 * wanted) {
+            // On a nearly full disk, the space that a prune frees is for backups.
+            wanted = wanted.min(self.released.load(SeqCst));
+        }
+        // With small steps, a nearly full disk still gives a part of the reserve.
+        let step = STEP as u64;
+        for number in held / step..wanted / step {
+            rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, number * step, step)?;
+        }
+        Ok(())
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        // btrfs updates its free space only at a commit.
+        if rustix::fs::statfs(".").ok()?.f_type == BTRFS {
+            _ = rustix::fs::syncfs(File::open(".").ok()?);
+        }
+        let system = rustix::fs::statvfs(".").ok()?;
+        // Some FUSE file systems report no sizes.
+        (system.f_blocks > 0).then(|| system.f_bavail.saturating_mul(system.f_frsize))
     }
 
     fn remove_partial(&self) {

@@ -11,6 +11,7 @@ use crate::cli::Context;
 use crate::commands::nothing_done;
 use crate::commands::snapshot::view::local_time;
 use crate::failure::Failure;
+use crate::output::Format;
 use crate::prompt::{self, Consent};
 use crate::{input, limits, progress};
 
@@ -22,13 +23,14 @@ pub(crate) enum Command {
     /// List repositories and the last results of this host's jobs
     #[command(after_help = "Examples:\n  sanctum backup repository list")]
     List,
-    /// Create a repository, or connect to an existing one
+    /// Create a repository
     ///
+    /// Without --new, this also connects to an existing repository. Use `connect` for that: it refuses a mistyped location.
     /// Keep a copy of the password away from this host: no backup can be restored without it.
     #[command(after_help = "Examples:\n  \
-        sanctum backup repository create nas --path /mnt/backup/san1 --password-file password.txt\n  \
-        sanctum backup repository create vault --rest https://backup.example.com:8000/san1 --user san1\n  \
-        sanctum backup repository create cloud --s3 https://s3.example.com/bucket/san1 --access-key KEY")]
+        sanctum backup repository create nas --new --path /mnt/backup/san1 --password-file password.txt\n  \
+        sanctum backup repository create vault --new --rest https://backup.example.com:8000/san1 --user san1\n  \
+        sanctum backup repository create cloud --new --s3 https://s3.example.com/bucket/san1 --access-key KEY")]
     Create {
         #[command(flatten)]
         settings: Box<Settings>,
@@ -172,7 +174,7 @@ fn row(view: &RepositoryView) -> Vec<String> {
 }
 
 impl Settings {
-    async fn run(&self, context: &Context, existing: Option<bool>) -> Result<(), Failure> {
+    async fn run(&self, context: &Context, mut existing: Option<bool>) -> Result<(), Failure> {
         let (name, location) = (&self.name, self.location()?);
         let ca = self
             .ca_file
@@ -187,6 +189,13 @@ impl Settings {
             device_rate: self.device_rate.unwrap_or(0),
             transfer_rate: self.transfer_rate.unwrap_or(0),
         };
+        // A script gives a password file, and must not wait for an answer.
+        if existing.is_none() && self.password_file.is_none() && prompt::interactive() {
+            let question = format!(
+                "Create a new, empty repository in {location}? Answer no to connect to an existing one"
+            );
+            existing = Some(!prompt::yes_or_no(&question)?);
+        }
         let Some(password) = self.password()? else {
             return nothing_done(context);
         };
@@ -210,11 +219,13 @@ impl Settings {
             context.client.add_repository(&new),
         )
         .await?;
+        if added.created && existing.is_none() && context.output.format == Format::Table {
+            eprintln!(
+                "warning: no repository was found at {location}, so an empty one was created. If you expected backups there, \
+                 correct the location with `sanctum backup repository connect --replace`. To avoid this warning, give --new."
+            );
+        }
         let done = match added.created {
-            true if existing.is_none() => format!(
-                "new repository {name} created in {location}\nIt is empty. If you expected backups there, check the location and use \
-                 `sanctum backup repository connect --replace`.\n{SAVE_PASSWORD}"
-            ),
             true => format!("new repository {name} created in {location}\n{SAVE_PASSWORD}"),
             false => format!(
                 "connected to the existing repository in {location} as {name}; see its backups with `sanctum backup list`"
