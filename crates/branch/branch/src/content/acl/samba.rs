@@ -48,6 +48,11 @@ fn shares(file: &Path, has_database: bool) -> Vec<PathBuf> {
             .path
             .or_else(|| global.path.clone())
             .or_else(|| (name == "homes").then(|| "/home".into()))?;
+        let path = if path.starts_with("%H") {
+            "/home".into()
+        } else {
+            path
+        };
         // A variable such as %U can stand for any name.
         let fixed: PathBuf = path
             .iter()
@@ -162,6 +167,7 @@ mod tests {
                 "[a]\nvfs objects = acl_tdb\n[b]\npath = /b\ncopy = A",
                 &["/b"],
             ),
+            ("[a]\nvfs objects = acl_tdb\npath = %H/files", &["/home"]),
             (&include(&other), &["/a"]),
             (&include(&file), &["/"]),
             ("include = registry", &["/"]),
