@@ -22,13 +22,13 @@ class Refused(Exception):
 
 
 class _Server(SanctumServer):
-    def call(self, path: str, body: object = None) -> Any:
-        """The response to a GET, or to a POST of `body`."""
+    def call(self, path: str, body: object = None, method: str = "GET") -> Any:
+        """The response to a request without a body, or to a POST of `body`."""
         with contextlib.closing(HTTPConnection("localhost")) as connection:
             connection.sock = socket.socket(socket.AF_UNIX)
             connection.sock.settimeout(120)
             connection.sock.connect(str(self.cli.socket))
-            method, text = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
+            method, text = (method, None) if body is None else ("POST", json.dumps(body).encode())
             # A handler that takes no body can respond before the body is sent.
             with contextlib.suppress(BrokenPipeError):
                 connection.request(method, f"/api/v1/{path}", text, {"Content-Type": "application/json"})

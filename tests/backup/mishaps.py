@@ -37,6 +37,8 @@ Job = tuple[str, dict[str, Any]]
 #: The device's blocks at `_OFFSETS`.
 Content = list[bytes]
 
+_HOURLY = {"name": "hourly", "devices": ["disk"], "every": "year", "keep": {"last": 2}}
+_NIGHTLY = {**_HOURLY, "name": "nightly", "job": "backup", "repository": "nas"}
 _SCHEDULED_BACKUP: Job = ("schedules/nightly/run", {})
 _SCHEDULED_SNAPSHOT: Job = ("schedules/hourly/run", {})
 _BACKUP: Job = ("repositories/nas/backups", {"devices": ["disk"]})
@@ -63,9 +65,13 @@ _PASSING = ("hide_folder", "fill", "fill_images", "unmount", "jump_clock", "kill
 
 
 def rounds(seed: int) -> list[tuple[list[str], list[Job]]]:
-    """The mishaps and the jobs of each round."""
+    """The mishaps and the jobs of each round. A reconnection is a third mishap, because it matters only after another."""
     chance = random.Random(f"rounds {seed}")
-    return [(chance.sample(_LASTING + _PASSING, 2), chance.choices(_JOBS, k=5)) for _ in range(2)]
+    chosen = [(chance.sample(_LASTING + _PASSING, 2), chance.choices(_JOBS, k=5)) for _ in range(2)]
+    for mishaps, _ in chosen:
+        if "unmount" not in mishaps and chance.random() < 0.4:
+            mishaps.append("reconnect")
+    return chosen
 
 
 def _content(image: Path) -> Content | None:
@@ -91,7 +97,7 @@ class Run:
         site.context.cleanup.callback(_shell, "umount", "--lazy", self.place)
         self.disk, self.repository = site.disk(size=_SIZE), Repository(site, path=self.place / "nas")
         self.reader = worker.Repository(self.repository.path)
-        self.undo, self.kills = contextlib.ExitStack(), False
+        self.undo, self.kills, self.has_jumped = contextlib.ExitStack(), False, False
         #: What the device must hold, and what it held at the time of each backup and snapshot.
         self.data: Content = [bytes(_BLOCK)] * 2
         self.contents: dict[str, Content] = {}
@@ -99,9 +105,8 @@ class Run:
         self.scheduled: set[Path] = set()
         #: The repository's files, in an order that depends neither on their random names nor on timing.
         self.order: dict[Path, int] = {}
-        schedule = {"devices": ["disk"], "every": "year"}
-        site.call("schedules", {**schedule, "name": "hourly", "keep": {"last": 2}})
-        site.call("schedules", {**schedule, "name": "nightly", "keep": {"last": 2}, "job": "backup", "repository": "nas"})
+        site.call("schedules", _HOURLY)
+        site.call("schedules", _NIGHTLY)
         self._protect()
         self.earlier = shutil.copytree(self.repository.path, site.directory / "earlier")
         self._protect()
@@ -262,12 +267,26 @@ class Run:
     def jump_clock(self) -> None:
         now = self.chance.choice(["2030-02-01T00:00:00", "2030-11-01T00:00:00"])
         self.site.clock.jump_to(now)
+        self.has_jumped = True
         # The retry of a failed run can be due now. It must not start by itself between a write and its check.
         if self.site.call("schedules/nightly")["next_run"] < now:
             self.job(_SCHEDULED_BACKUP)
 
     def kill(self) -> None:
         self.kills = True
+
+    def reconnect(self) -> None:
+        """Disconnects the repository and connects it again, which must hide no fault."""
+        call = self.site.call
+        call("repositories/nas/backups")
+        [before] = call("repositories")
+        call("schedules/nightly", method="DELETE")
+        call("repositories/nas", method="DELETE")
+        call("repositories", {"settings": before["settings"], "password": worker.PASSWORD, "existing": True})
+        call("schedules", _NIGHTLY)
+        [after] = call("repositories")
+        for fault in ("damage", "mismatch"):
+            assert after.get(fault) == before.get(fault), f"a reconnection changed the {fault}"
 
     def play(self) -> None:
         for mishaps, jobs in rounds(self.seed):
@@ -277,7 +296,9 @@ class Run:
             with self._checking_survival(), self.undo:
                 for name in filter(mishaps.__contains__, _PASSING):
                     getattr(self, name)()
-                for job in jobs:
+                for number, job in enumerate(jobs):
+                    if "reconnect" in mishaps and number % 2:
+                        self.reconnect()
                     if self.chance.random() < 0.4:
                         self.write()
                     self.job(job)
@@ -298,5 +319,11 @@ class Run:
         self.kills = False
         self.job(_VERIFY)
         self.job(_BACKUP)
-        assert self.job(("repositories/nas/repair", {"accept_loss": True}))
+        repair: Job = ("repositories/nas/repair", {"accept_loss": True})
+        if not self.job(repair):
+            # After the clock has jumped back, the new backup is not the newest one.
+            backups = self.site.call("repositories/nas/backups")
+            assert self.has_jumped and backups[-1].get("damaged")
+            assert self.job(("repositories/nas/prune", {"backups": [it["id"] for it in backups if it.get("damaged")]}))
+            assert self.job(repair)
         assert self.has_backup(undamaged=True)

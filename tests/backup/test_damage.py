@@ -1,7 +1,9 @@
 """Missing and damaged repository files are reported, stop expiry, and can be repaired."""
 
+import json
 import os
 import pty
+import select
 import shutil
 import subprocess
 from datetime import datetime
@@ -35,9 +37,12 @@ def test_missing_backups_stop_prune_and_fail_verification_until_confirmed(site, 
     away = (repository.path / "snapshots").rename(site.directory / "away")
     for words in (["prune"], ["prune", "--dry-run"], ["prune", "--free-now"], ["verify"], ["repair"]):
         assert f"missing: {lost[:8]}" in repository.refused(*words)
-    assert "data but no backups" in Repository(new_site("ext4")).refused("prune")
+    assert "data but no backups" in Repository(new_site("ext4")).refused("prune", "--free-now")
     expect_check(site, "backup-missing")
     away.rename(repository.path / "snapshots")
+    (repository.path / "data").rename(away)
+    assert "fully mounted or copied" in repository.refused("repair")
+    away.rename(repository.path / "data")
     assert repository.restored("disk") == disk.read()
     repository.run("verify")
 
@@ -56,6 +61,39 @@ def test_verification_fails_when_every_backup_is_gone_from_a_moved_repository(si
     lost = repository.back_up("disk")
     copy = shutil.copytree(repository.path, site.directory / "copy", ignore=shutil.ignore_patterns(lost))
     assert lost[:8] in Repository(site, "--replace", path=copy).refused("verify", "--test-restore")
+
+
+def test_connecting_again_under_another_name_hides_no_fault(site):
+    disk, repository = filled(site)
+    first = repository.back_up("disk")
+    flip_bit(repository.packs()[-1])
+    repository.refused("verify")
+    site.run("backup", "repository", "delete", "nas")
+    site.restart(crash=True)
+    (repository.path / "snapshots" / first).unlink()
+    again = Repository(site, name="again", path=repository.path)
+    assert f"missing: {first[:8]}" in again.refused("prune", "--free-now")
+    assert again.restored(again.back_up("disk")) == disk.read()
+    assert "without --quick" in again.refused("repair", "--quick", "--accept-loss")
+    again.run("repair")
+
+
+def test_data_without_backups_is_freed_after_a_confirmation(site):
+    repository = Repository(site)
+    worker.Repository(repository.path).backup(worker.Lun(MIB))
+    for folder in ("snapshots", "index"):
+        shutil.rmtree(repository.path / folder)
+    assert "--accept-loss" in repository.refused("prune", "--free-now")
+    repository.run("repair", "--accept-loss")
+    repository.run("prune", "--free-now")
+    assert repository.packs() == []
+
+
+def test_deleting_a_repository_that_a_pool_grants_fails_health(site):
+    Repository(site)
+    site.run("pool", "create", "main", "--path", site.images, "--repository", "nas")
+    site.run("backup", "repository", "delete", "nas")
+    expect_check(site, "backup-unavailable")
 
 
 def test_a_deletion_by_another_host_is_no_loss(site, new_site):
@@ -156,11 +194,12 @@ def test_an_empty_file_does_not_block_the_repository(site, folder):
 def test_stored_results_are_compared_with_the_repository(site):
     site.run("device", "create", "image", "data", "--size", "1M", "--naa", "6" + "1" * 31)
     repository, file = Repository(site), site.server.data_dir / "backup-results.json"
-    for fixture, reason in [("1", "missing: all of device data"), ("1-integrity", "missing: 11111111")]:
+    own_id = json.loads(file.read_text())["repositories"][0]["integrity"]["id"]
+    for fixture, missing in [("1", "all of device data"), ("1-former", "33333333"), ("1-integrity", "11111111")]:
         stored = Path(__file__).with_name(f"backup-results-{fixture}.json").read_text()
-        file.write_text(stored.replace("/srv/backup", str(repository.path)))
+        file.write_text(stored.replace("/srv/backup", str(repository.path)).replace("REPOSITORY-ID", own_id))
         site.restart()
-        assert reason in repository.refused("prune")
+        assert f"missing: {missing}" in repository.refused("prune")
     assert repository.status()["damage"] == "a pack is corrupt"
     file.write_text("")
     site.restart()
@@ -176,25 +215,26 @@ def test_connecting_never_creates_a_repository(site):
     for command in ("create", "connect"):
         assert "no repository" in site.refused("backup", "repository", command, *options, repository.path).text
     site.refused("backup", "repository", "connect", *options, repository.path / "typo")
-    assert "--new" in site.refused("backup", "repository", "create", *options, repository.path / "typo").text
     assert not list(repository.path.iterdir())
     assert "already holds" in site.refused("backup", "repository", "create", "--new", *options, moved).text
     assert not site.run("backup", "repository", "connect", *options, moved)["created"]
+    assert site.run("backup", "repository", "create", *options, site.directory / "next-quarter")["created"]
 
 
 def test_create_asks_on_a_terminal_before_it_creates_a_repository(site):
     (ours, theirs), path = pty.openpty(), site.directory / "typo"
     command = [site.cli.program, "--socket", site.cli.socket, "backup", "repository", "create", "nas", "--path", path]
     with open(ours, "r+b", buffering=0) as terminal, open(theirs, "r+b", buffering=0) as program:
-        terminal.write(b"\ntest-only\ntest-only\nyes\n")
-        done = subprocess.run(["setsid", "--ctty", *command], stdin=program, stderr=program, timeout=60, check=False)
-        program.write(b"END")
-        shown = b""
-        while not shown.endswith(b"END"):
-            shown += terminal.read(4096)
-    assert b"Create a new, empty repository" in shown
-    assert b"cannot open the directory" in shown
-    assert done.returncode == 1
+        client = site.context.cleanup.enter_context(subprocess.Popen(command, stdin=program, stderr=program))
+        site.context.cleanup.callback(client.kill)
+        dialog = [("new, empty repository", ""), ("password", "test"), ("Retype", "test"), ("you saved", "yes")]
+        for question, answer in [*dialog, ("cannot open the directory", "")]:
+            shown = ""
+            while question not in shown:
+                assert select.select([terminal], [], [], 60)[0], shown
+                shown += terminal.read(4096).decode()
+            terminal.write(f"{answer}\n".encode())
+        assert client.wait(60) == 1
     assert not path.exists()
 
 

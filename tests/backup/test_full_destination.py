@@ -54,6 +54,20 @@ def test_a_completely_full_disk_is_freed_without_a_reserve(context, kind):
     Repository(repository.path, known={"backups": [old["id"]]}).prune()
 
 
+def test_a_prune_reports_that_it_has_no_room_to_rewrite_a_pack(context):
+    place, lun = mount(context, "ext4", 24 * MIB), Lun(4 * MIB)
+    repository = Repository.empty(place / "nas")
+    lun.change(0, 1, lun.size)
+    old = repository.backup(lun)["backup"]
+    lun.pieces[0] = lun.pieces[0][: 3 * MIB] + bytes(MIB)
+    lun.changed["cut-0"].add(0)
+    repository.backup(lun)
+    fill_up(place)
+    assert repository.run({"Prune": {"forget": [old["id"]], "grace_hours": 0}})["lacks_room"]
+    (place / "filler").unlink()
+    assert not repository.run({"Prune": {"forget": [], "grace_hours": 0}})["lacks_room"]
+
+
 def test_a_prune_without_a_lock_respects_a_running_backup(context):
     place = mount(context, "ext4", 24 * MIB)
     repository, lun, old, _ = backed_up(place / "nas")
@@ -90,5 +104,8 @@ def test_an_interrupted_prune_of_a_full_server_loses_nothing(tmp_path, mishap):
         with pytest.raises(Failed, match="Full: " if mishap == "stays full" else "Locked: another program changed"):
             full.prune(old)
     assert direct.restore(backups[-1]) == lun.data()
+    # The data of the deleted packs recurs.
+    lun.change(0, 1, lun.size)
+    assert direct.restore(direct.backup(lun)["backup"]) == lun.data()
     direct.prune()
-    assert direct.verify() == 1 + len(backups)
+    assert direct.verify() == 2 + len(backups)

@@ -326,8 +326,8 @@ def test_a_repair_without_the_data_folder_loses_nothing(repository, tmp_path):
     backup = repository.backup(small())["backup"]
     flip_bit(repository.files("data")[-1], -10)
     away = shutil.move(repository.path / "data", tmp_path)
-    with pytest.raises(Failed, match="remain incomplete"):
-        repository.run({"Repair": {"read_data": True, "accept_loss": True}})
+    outcome = repository.run({"Repair": {"read_data": True, "accept_loss": True}})
+    assert outcome["incomplete"] and not outcome["deleted"]
     shutil.move(away, repository.path)
     assert repository.restore(backup) == small().data()
 

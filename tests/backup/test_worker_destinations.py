@@ -80,7 +80,7 @@ def test_long_s3_listings_have_pages(tmp_path):
     for number in range(1100):
         (path / f"data/00/{number:064}").write_text("x")
     with s3_server(tmp_path) as url:
-        assert Repository(path, destination=s3(url)).prune() == 1100
+        assert Repository(path, destination=s3(url), known={"is_empty": True}).prune() == 1100
 
 
 def test_long_an_append_only_server_refuses_prune(tmp_path):

@@ -71,7 +71,7 @@ const COLUMNS: Column<Repository>[] = [
 
 const removal = (repository: string): Question => ({
   title: `Remove repository ${repository}?`,
-  lost: "The backups are kept, but this host forgets the repository password. Without your own copy of the password, they cannot be restored.",
+  lost: "The backups are kept, but this host forgets the repository password. Without your own copy of the password, they cannot be restored. If a pool grants the repository, its VM backups stop.",
   act: "Remove",
   done: `Repository ${repository} removed`,
   type: repository,

@@ -22,6 +22,7 @@ const COLUMNS: Column<Backup>[] = [
   { title: "Size", by: ({ size }) => size, cell: ({ size }) => bytes(size) },
   { title: "Added", cell: ({ stored_bytes }) => bytes(stored_bytes) },
   { title: "Schedule", cell: ({ schedule }) => schedule },
+  { title: "Notes", cell: ({ damaged, held }) => (damaged ? "Damaged" : held && "Held") },
 ];
 
 const removal = (backup: Backup): Question => ({

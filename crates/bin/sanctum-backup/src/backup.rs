@@ -5,7 +5,7 @@ use std::io::Cursor;
 use std::ops::Range;
 use std::path::Path;
 
-use backup_protocol::{BackupJob, BackupReport, Error, ErrorKind, Outcome, Request};
+use backup_protocol::{BackupJob, BackupReport, Error, ErrorKind, Finding, Outcome, Request};
 use parking_lot::Mutex;
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -14,6 +14,7 @@ use rustic_core::{
 };
 
 use crate::catalogue::{self, Entry};
+use crate::index::{Index, stored_packs};
 use crate::layout::{self, FOLDER_BYTES, Manifest, PIECES, Reader, ZEROS_TIME};
 use crate::plan::{Plan, Step, is_zero};
 use crate::repository::{Context, Indexed, Opened};
@@ -31,7 +32,7 @@ pub(crate) fn run(context: &Context, repository: Opened, job: &BackupJob) -> Res
     let parent = earlier
         .iter()
         .rfind(|entry| entry.backup.source.identity == job.source.identity);
-    let repository = without_damage(context, repository, parent, job.full)?;
+    let repository = without_damage(context, repository, &earlier, parent, job.full)?;
     let reader = parent.map(|entry| Reader::new(context, &repository, entry));
     let mut plan = Plan::new(context, job, reader.as_ref(), time)?;
     for bytes in layout::merge(plan.ranges(false)) {
@@ -74,10 +75,22 @@ pub(crate) fn run(context: &Context, repository: Opened, job: &BackupJob) -> Res
 fn without_damage(
     context: &Context,
     repository: Opened,
+    earlier: &[Entry],
     parent: Option<&Entry>,
     full: bool,
 ) -> Result<Indexed> {
+    let lacks_packs = {
+        let (index, stored) = (Index::load(context)?, stored_packs(context)?);
+        if earlier.is_empty() && stored.is_empty() && index.files.is_empty() {
+            context.service.notify(&Request::Finding(Finding::Empty));
+        }
+        index.packs().any(|pack| !stored.contains_key(&pack.id))
+    };
     let repository = context.checked(repository.to_indexed())?;
+    if lacks_packs {
+        // An interrupted prune leaves index entries of unused packs. This reports damage only if a backup needs one.
+        _ = layout::check_complete(context, &repository, earlier);
+    }
     if let Some(parent) = parent {
         // Only the reported damage matters here: a backup can do without its parent.
         _ = layout::check_complete(context, &repository, std::slice::from_ref(parent));
@@ -86,7 +99,7 @@ fn without_damage(
         }
     }
     let (known, damage) = (&context.known, &context.backend.damage);
-    if known.damage.is_none() && damage.check().is_ok() {
+    if !lacks_packs && known.damage.is_none() && damage.check().is_ok() {
         return Ok(repository);
     }
     let repository = repository.drop_index();

@@ -281,6 +281,13 @@ impl Checker {
         })
     }
 
+    /// Counts the packs that are known to be corrupt as missing.
+    pub(crate) fn without_corrupt(mut self, context: &Context) -> Self {
+        self.packs
+            .retain(|id, _| !context.backend.damage.has_pack(id));
+        self
+    }
+
     pub(crate) fn check(&mut self, reader: &Reader<'_>) -> Result<()> {
         for folder in reader.folders()? {
             let key = (folder.node.subtree, folder.bytes.clone());

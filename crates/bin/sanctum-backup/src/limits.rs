@@ -62,7 +62,8 @@ pub(crate) const FULL_REPACK_BYTES: u64 = 10 << 30;
 /// Free bytes that a prune leaves for locks and file system metadata when it rewrites packs.
 pub(crate) const MARGIN_BYTES: u64 = 512 << 10;
 
-/// Space that a directory reserves for a prune on a full disk, in bytes. It is enough to rewrite one pack.
+/// Space that a directory reserves for a prune on a full disk, in bytes, in addition to twice the size of the index.
+/// It is enough to rewrite one pack.
 pub(crate) const RESERVE_BYTES: u64 = 24 << 20;
 
 /// The reserve takes at most this part of a small file system.

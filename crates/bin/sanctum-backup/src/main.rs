@@ -163,7 +163,9 @@ fn run(context: &Context, job: &Job) -> Result<Outcome> {
         Operation::Backup(backup) => {
             lock(Access::Append)?;
             context.backend.store.set_reserve(true);
+            // The reserve grows with the index.
             backup::run(context, repository, backup)
+                .inspect(|_| context.backend.store.set_reserve(true))
         }
         Operation::Restore { id, test, salvage } => {
             lock(Access::Read)?;

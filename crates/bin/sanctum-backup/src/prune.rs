@@ -2,11 +2,11 @@
 
 mod sweep;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use backup_protocol::{Error, ErrorKind, Flaw, Outcome};
 use rustic_core::jiff::Span;
-use rustic_core::{LimitOption, PruneOptions};
+use rustic_core::{Id, LimitOption, PruneOptions};
 
 use self::sweep::Sweep;
 use crate::catalogue::Entry;
@@ -48,7 +48,7 @@ pub(crate) fn run(
     check_kept(context, &repository, &deleted, &kept)?;
     let repository = repository.drop_index();
 
-    context.service.phase("deleting unused data", 0);
+    context.service.phase("finding unused data", 0);
     let before: u64 = stored_packs(context)?.values().sum();
     let ids = Vec::from_iter(deleted.iter().map(|entry| *entry.id));
     backend.snapshots.lock().retain(|(id, _)| !ids.contains(id));
@@ -63,9 +63,8 @@ pub(crate) fn run(
     }
     // A pack whose grace period has ended since the first pass is left for the checks of the next prune.
     let options = options.keep_delete(Span::new().hours(2 * grace_hours));
-    if grace_hours == 0 || !backend.store.was_full() {
-        repack(context, &repository, &options, before)?;
-    }
+    let lacks_room = (grace_hours == 0 || !backend.store.was_full())
+        && repack(context, &repository, &options, before)?;
     let mut stored = stored_packs(context)?;
     let freed_bytes = before.saturating_sub(stored.values().sum());
     for pack in Index::load(context)?.packs() {
@@ -74,16 +73,18 @@ pub(crate) fn run(
     Ok(Outcome::Pruned {
         freed_bytes,
         pending_bytes: stored.values().sum(),
+        lacks_room,
     })
 }
 
 /// Rewrites partly used packs without filling the destination. `before` is the size of the packs before the prune.
+/// Returns whether it stopped for lack of room.
 fn repack(
     context: &Context,
     repository: &Opened,
     options: &PruneOptions,
     before: u64,
-) -> Result<()> {
+) -> Result<bool> {
     let mut allowed = if before > limits::FULL_REPACK_BYTES {
         before / 10
     } else {
@@ -99,7 +100,12 @@ fn repack(
         let plan = context.checked(repository.prune_plan(&options))?;
         context.backend.damage.check()?;
         if plan.repack_packs().is_empty() {
-            break;
+            if bytes >= allowed.min(before) {
+                break;
+            }
+            drop(plan);
+            let wanted = repository.prune_plan(&options.max_repack(LimitOption::Unlimited));
+            return Ok(!context.checked(wanted)?.repack_packs().is_empty());
         }
         context.lock.confirm()?;
         context.checked(repository.prune(&options, plan))?;
@@ -108,7 +114,7 @@ fn repack(
         }
         allowed -= bytes;
     }
-    Ok(())
+    Ok(false)
 }
 
 /// The bytes of new packs that the destination can take beside a new index.
@@ -127,16 +133,11 @@ fn room(context: &Context, before: u64) -> Result<u64> {
 fn check_index(context: &Context, grace_hours: u32) -> Result<Deletions> {
     let index = Index::load(context)?;
     context.backend.damage.check()?;
-    if grace_hours > 0
-        && context.backend.snapshots.lock().is_empty()
-        && index.packs().next().is_some()
-    {
-        let message = "the repository holds data but no backups, so nothing was deleted. Check that its folder \
-                       `snapshots` is complete. If the data is from an interrupted backup, add --free-now";
-        return Err(Error::new(ErrorKind::Invalid, message));
+    let stored = stored_packs(context)?;
+    if context.backend.snapshots.lock().is_empty() {
+        check_unused(context, &index, &stored, grace_hours)?;
     }
     // restic's prune deletes the packs in their grace period, and rustic would still try to read their trees.
-    let stored = stored_packs(context)?;
     let is_stored = |pack: &Pack| stored.contains_key(&pack.id);
     let mut marked = index
         .files
@@ -148,6 +149,34 @@ fn check_index(context: &Context, grace_hours: u32) -> Result<Deletions> {
         repair::rebuild_index(context, false)?.delete(context)?;
     }
     Ok(Deletions::of(context, &index))
+}
+
+/// Without any snapshot file, all data looks unused. That needs other evidence.
+fn check_unused(
+    context: &Context,
+    index: &Index,
+    stored: &HashMap<Id, u64>,
+    grace_hours: u32,
+) -> Result<()> {
+    let marked = index
+        .files
+        .iter()
+        .flat_map(|(_, file)| &file.packs_to_delete);
+    let marked: HashSet<_> = marked.map(|pack| pack.id).collect();
+    let is_indexed = index.packs().next().is_some();
+    let remedy = match context.known.is_empty {
+        false if is_indexed || stored.keys().any(|id| !marked.contains(id)) => {
+            "If no backup should exist, run `sanctum backup repair --accept-loss`, then prune with --free-now"
+        }
+        true if is_indexed && grace_hours > 0 => {
+            "If the data is from an interrupted backup, add --free-now"
+        }
+        _ => return Ok(()),
+    };
+    let message = format!(
+        "the repository holds data but no backups, so nothing was deleted. Check that its folder `snapshots` is complete. {remedy}"
+    );
+    Err(Error::new(ErrorKind::Invalid, message))
 }
 
 /// Checks that each restorable backup in `deleted` leaves a restorable backup of its device, if it leaves any.

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use backup_protocol::{Error, Outcome};
+use backup_protocol::{Error, Finding, Outcome, Request};
 use rustic_core::Id;
 
 use crate::backend::id_of;
@@ -12,7 +12,7 @@ use crate::deletions::Deletions;
 use crate::index::{Index, IndexFile, stored_packs};
 use crate::layout::{Checker, Reader};
 use crate::pack::{Blob, Pack};
-use crate::repository::{Context, Opened};
+use crate::repository::{Context, Indexed, Opened};
 use crate::store::{INDEX, Name, SNAPSHOTS};
 use crate::{Result, limits, verify};
 
@@ -152,66 +152,87 @@ pub(crate) fn run(
     accept_loss: bool,
 ) -> Result<Outcome> {
     let (backend, listed) = (&context.backend, catalogue::list(context, &repository)?);
-    // An incomplete backup is deleted only for another one whose data was just read.
+    if !accept_loss && !listed.entries.is_empty() && stored_packs(context)?.is_empty() {
+        return Err(context.damaged("its folder `data` is missing or empty; nothing was changed"));
+    }
+    // An incomplete backup is deleted only for a newer one whose data was just read.
     let may_delete = accept_loss && read_data;
     rebuild_index(context, read_data)?.delete(context)?;
-    context.service.phase("checking the backups", 0);
     let repository = context.checked(repository.to_indexed())?;
-    let (mut checker, mut protected, mut incomplete) =
-        (Checker::new(context)?, HashSet::new(), Vec::new());
-    for entry in &listed.entries {
-        let reader = Reader::new(context, &repository, entry);
-        match unless_damaged(
-            checker
-                .check(&reader)
-                .and_then(|()| reader.check_size_file()),
-        )? {
-            Some(()) => _ = protected.insert(&entry.backup.source.identity),
-            None => incomplete.push(entry),
-        }
-    }
+    let [replaced, kept] = find_incomplete(context, &repository, &listed.entries, may_delete)?;
+    let ids = Vec::from_iter(
+        replaced
+            .iter()
+            .chain(&kept)
+            .map(|entry| entry.backup.id.clone()),
+    );
     if let Some(name) = backend.store.unreadable_pack()
-        && !incomplete.is_empty()
+        && !ids.is_empty()
     {
         return Err(unreliable(context, name));
     }
-    let is_replaced =
-        |entry: &Entry| may_delete && protected.contains(&entry.backup.source.identity);
-    let mut lost = Vec::new();
-    if !incomplete.iter().all(|entry| is_replaced(entry)) {
-        lost.extend(
-            incomplete
-                .iter()
-                .map(|entry| format!("{} of {}", entry.id, entry.backup.source.device)),
-        );
-    }
+    let finding = Finding::DamagedBackups {
+        ids,
+        is_complete: read_data,
+    };
+    context.service.notify(&Request::Finding(finding));
+    let mut incomplete = Vec::from_iter(
+        kept.iter()
+            .map(|entry| format!("{} of {}", entry.id, entry.backup.source.device)),
+    );
     let unreadable = listed
         .corrupt
         .iter()
         .filter(|(_, size)| *size > 0 && !may_delete);
-    lost.extend(unreadable.map(|(id, _)| format!("{id} (unreadable)")));
-    if !lost.is_empty() {
-        let detail = format!(
-            "the intact data was recovered, but these backups remain incomplete: {}",
-            lost.join(", ")
-        );
-        return Err(context.damaged(detail));
+    incomplete.extend(unreadable.map(|(id, _)| format!("{id} (unreadable)")));
+    if !incomplete.is_empty() && !may_delete {
+        return Err(context.damaged(format!(
+            "these backups remain incomplete: {}",
+            incomplete.join(", ")
+        )));
     }
     confirm_corrupt(context, &listed.corrupt)?;
-    let ids = Vec::from_iter(incomplete.iter().map(|entry| *entry.id));
+    let ids = Vec::from_iter(replaced.iter().map(|entry| *entry.id));
     let mut deletions = Deletions::of(context, &Index::load(context)?);
     deletions.delete(context, &ids)?;
     deletions.finish(context)?;
     for (id, _) in &listed.corrupt {
         backend.delete(Name::In(SNAPSHOTS, *id))?;
     }
-    backend.damage.reset();
-    verify::run(context, repository.drop_index(), false)?;
-    let deleted = incomplete
-        .iter()
-        .map(|entry| entry.backup.clone())
-        .collect();
-    Ok(Outcome::Repaired { deleted })
+    if incomplete.is_empty() {
+        backend.damage.reset();
+        verify::run(context, repository.drop_index(), false)?;
+    }
+    let deleted = replaced.iter().map(|entry| entry.backup.clone()).collect();
+    Ok(Outcome::Repaired {
+        deleted,
+        incomplete,
+    })
+}
+
+/// The incomplete backups to delete because their device has a newer complete backup, and those to keep.
+fn find_incomplete<'a>(
+    context: &Context,
+    repository: &Indexed,
+    entries: &'a [Entry],
+    may_delete: bool,
+) -> Result<[Vec<&'a Entry>; 2]> {
+    context.service.phase("checking the backups", 0);
+    let (mut checker, mut protected) = (Checker::new(context)?, HashSet::new());
+    let (mut replaced, mut kept) = (Vec::new(), Vec::new());
+    for entry in entries.iter().rev() {
+        let reader = Reader::new(context, repository, entry);
+        let identity = &entry.backup.source.identity;
+        let checked = checker
+            .check(&reader)
+            .and_then(|()| reader.check_size_file());
+        match unless_damaged(checked)? {
+            Some(()) => _ = protected.insert(identity),
+            None if may_delete && protected.contains(identity) => replaced.push(entry),
+            None => kept.push(entry),
+        }
+    }
+    Ok([replaced, kept])
 }
 
 /// Reads corrupt snapshot files again before they are deleted. An I/O error does not show that the content is lost.

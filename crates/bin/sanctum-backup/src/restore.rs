@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use backup_protocol::Outcome;
+use backup_protocol::{ErrorKind, Finding, Outcome, Request};
 use parking_lot::Mutex;
 use rustic_core::repofile::BlobType;
 
@@ -12,12 +12,12 @@ use crate::layout::{self, Checker, Part, Reader};
 use crate::repository::{Context, Opened};
 use crate::{Result, catalogue, limits};
 
-fn with_backup<T>(
+fn with_backup(
     context: &Context,
     repository: Opened,
     id: &str,
-    work: impl FnOnce(&Reader<'_>) -> Result<T>,
-) -> Result<T> {
+    work: impl FnOnce(&Reader<'_>) -> Result<Outcome>,
+) -> Result<Outcome> {
     let listed = catalogue::list(context, &repository)?;
     if listed
         .corrupt
@@ -28,12 +28,24 @@ fn with_backup<T>(
     }
     let entry = catalogue::find(&listed.entries, id)?;
     let repository = &context.checked(repository.to_indexed())?;
-    work(&Reader {
+    let result = work(&Reader {
         context,
         repository,
         entry,
         copies: Some(&Copies::default()),
-    })
+    });
+    let is_damaged = match &result {
+        Ok(outcome) => matches!(outcome, Outcome::Restored { lost, .. } if !lost.is_empty()),
+        Err(error) => error.kind == ErrorKind::Damaged,
+    };
+    if is_damaged {
+        let finding = Finding::DamagedBackups {
+            ids: vec![id.to_owned()],
+            is_complete: false,
+        };
+        context.service.notify(&Request::Finding(finding));
+    }
+    result
 }
 
 pub(crate) fn describe(context: &Context, repository: Opened, id: &str) -> Result<Outcome> {

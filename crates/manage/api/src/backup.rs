@@ -129,6 +129,12 @@ pub struct BackupInfo {
     /// Present if this is one disk in the backup of a VM, whose ID is `group`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm: Option<VmLabels>,
+    /// A verification, restore or repair found that the backup needs a damaged or missing file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub damaged: bool,
+    /// Retention rules keep this backup, because its device was later restored with lost ranges.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
 }
 
 /// Identifies a device's backup as one disk in the backup of a VM.
@@ -186,10 +192,10 @@ pub struct VerifyBackups {
 #[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RepairBackups {
-    /// Read only the data that is known to be damaged. This deletes no incomplete backup, and leaves `damage` set.
+    /// Read only the data that is known to be damaged. This deletes no incomplete backup, and fails if `damage` is set.
     pub quick: bool,
     /// Accept the repository as it is: forget missing backups, and delete those that cannot be repaired. A device's
-    /// incomplete backups are deleted only if it also has a complete backup.
+    /// incomplete backups are deleted only if it has a newer complete backup.
     pub accept_loss: bool,
 }
 
@@ -220,7 +226,8 @@ pub struct RestoreBackup {
     /// schedules. The device gets a new image file, and its previous file is kept. Needs the administrator role.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
-    /// Restore the intact part of a damaged backup. Lost ranges read as zeros, and the report lists them.
+    /// Restore the intact part of a damaged backup. Lost ranges read as zeros, and the report lists them. With
+    /// `in_place`, lost ranges make the task fail after the device has switched to the restored data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub salvage: bool,
 }

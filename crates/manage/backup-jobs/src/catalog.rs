@@ -2,13 +2,14 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::backup::{BackupInfo, PruneBackups};
+use api::backup::{BackupInfo, PruneBackups, Repository};
 use api::{Code, Problem};
 use backup_protocol::{Backup, Outcome};
 use jiff::Timestamp;
 use san_config::schedule::Retention;
 
 use crate::limits::ID_DIGITS_MIN;
+use crate::results::Results;
 use crate::sets;
 use crate::worker::unexpected;
 
@@ -29,14 +30,25 @@ pub(crate) fn info(repository: &str, backup: Backup) -> BackupInfo {
         schedule: source.labels.remove(SCHEDULE_LABEL),
         group: source.labels.remove(GROUP_LABEL),
         vm: sets::from_labels(source.labels),
+        damaged: false,
+        held: false,
     }
 }
 
-pub(crate) fn listed(repository: &str, outcome: Outcome) -> Result<Vec<BackupInfo>, Problem> {
+pub(crate) fn listed(
+    results: &Results,
+    repository: &Repository,
+    outcome: Outcome,
+) -> Result<Vec<BackupInfo>, Problem> {
     let Outcome::Listed(backups) = outcome else {
         return Err(unexpected());
     };
-    let mut backups = Vec::from_iter(backups.into_iter().map(|backup| info(repository, backup)));
+    let mut backups = Vec::from_iter(
+        backups
+            .into_iter()
+            .map(|backup| info(&repository.name, backup)),
+    );
+    results.edit(repository, |record| record.integrity.mark(&mut backups));
     backups.sort_by_key(|backup| backup.created);
     Ok(backups)
 }
@@ -132,6 +144,7 @@ pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
         let indexes = tasks::retention::expired(keep, &times);
         expired.extend(indexes.into_iter().map(|index| device[index].clone()));
     }
+    expired.retain(|backup| !backup.held);
     expired.sort_by_key(|backup| backup.created);
     expired
 }
@@ -141,6 +154,7 @@ pub(crate) fn to_prune(
     mut backups: Vec<BackupInfo>,
     request: &PruneBackups,
 ) -> Result<Vec<BackupInfo>, Problem> {
+    let mut damaged = Vec::from_iter(backups.iter().filter(|backup| backup.damaged).cloned());
     if let Some(device) = &request.device {
         backups.retain(|backup| backup.device == *device);
         if backups.is_empty() {
@@ -167,5 +181,16 @@ pub(crate) fn to_prune(
     // The backups of one device do not show which sets are complete.
     others.retain(|backup| request.device.is_none() || backup.vm.is_none());
     deleted.extend(expired(&others, &request.keep));
+    damaged.retain(|backup| !deleted.contains(backup));
+    if let Some(kept) = damaged.last()
+        && !deleted.is_empty()
+    {
+        let what = format!(
+            "old backups are kept because backup {} of {} is damaged",
+            kept.short_id(),
+            kept.device
+        );
+        return Err(Problem::new(Code::Refused, what).next("run `sanctum backup repair`, or also give the IDs of all damaged backups in `sanctum backup list`"));
+    }
     Ok(deleted)
 }

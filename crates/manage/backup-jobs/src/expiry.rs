@@ -194,6 +194,7 @@ impl Job {
         let Outcome::Pruned {
             freed_bytes,
             pending_bytes,
+            lacks_room,
         } = outcome?
         else {
             return Err(unexpected());
@@ -209,6 +210,9 @@ impl Job {
             what += &format!(
                 "; a prune after {hours} hours, or one with --free-now, frees another {pending}"
             );
+        }
+        if lacks_room {
+            what += "; partly unused files remain because there is no room to rewrite them: free some space and prune again";
         }
         self.announce_deletion("repository-pruned", what, backups);
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::backup::BackupInfo;
 use backup_protocol::{Finding, Flaw, Known};
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ use crate::limits::{CORRUPT_PACKS_MAX, NAMED_MAX};
 #[serde(default)]
 pub(crate) struct Integrity {
     /// The repository's ID.
-    id: Option<String>,
+    pub(crate) id: Option<String>,
     /// The ID of another repository that was last found at the location.
     other_id: Option<String>,
     /// An administrator has changed the location, so another ID is no fault.
@@ -21,6 +22,10 @@ pub(crate) struct Integrity {
     missing: BTreeSet<String>,
     /// Devices whose backups are all gone, according to the results of a release that stored no backup IDs.
     pub(crate) missing_devices: Vec<String>,
+    /// See [`BackupInfo::damaged`].
+    damaged: BTreeSet<String>,
+    /// See [`BackupInfo::held`].
+    pub(crate) held: BTreeSet<String>,
 }
 
 impl Integrity {
@@ -46,9 +51,18 @@ impl Integrity {
             }
             Finding::Deleted(ids) => {
                 for id in ids {
-                    known.backups.remove(id);
+                    known.is_empty |= known.backups.remove(id) && known.backups.is_empty();
                     self.missing.remove(id);
+                    self.damaged.remove(id);
+                    self.held.remove(id);
                 }
+            }
+            Finding::Empty => known.is_empty = known.backups.is_empty(),
+            Finding::DamagedBackups { ids, is_complete } => {
+                if *is_complete && self.other_id.is_none() {
+                    self.damaged.clear();
+                }
+                self.damaged.extend(ids.iter().cloned());
             }
             Finding::Damage(_) if Flaw::ForgetsDamage.is_planted() => {}
             Finding::Damage(message) => _ = known.damage.get_or_insert_with(|| message.clone()),
@@ -61,6 +75,33 @@ impl Integrity {
             Finding::Scanned if self.other_id.is_some() => {}
             Finding::Scanned => known.needs_scan = known.corrupt_packs.len() >= CORRUPT_PACKS_MAX,
         }
+    }
+
+    /// Adds what the host knew of the repository at an earlier connection. Call this after the first listing.
+    pub(crate) fn inherit(&mut self, earlier: Self) {
+        let known = &mut self.known;
+        self.missing.extend(&earlier.known.backups - &known.backups);
+        known.backups.extend(earlier.known.backups);
+        known.damage = known.damage.take().or(earlier.known.damage);
+        known.corrupt_packs.extend(earlier.known.corrupt_packs);
+        known.needs_scan |= earlier.known.needs_scan;
+        if self.missing_devices.is_empty() {
+            self.missing_devices = earlier.missing_devices;
+        }
+        self.damaged.extend(earlier.damaged);
+        self.held.extend(earlier.held);
+    }
+
+    pub(crate) fn mark(&self, backups: &mut [BackupInfo]) {
+        for backup in backups {
+            backup.damaged = self.damaged.contains(&backup.id);
+            backup.held = self.held.contains(&backup.id);
+        }
+    }
+
+    /// Whether the repository has been listed at its current location.
+    pub(crate) const fn is_identified(&self) -> bool {
+        !self.is_new() && !self.moved
     }
 
     /// A backup that another gateway deleted during a listing is not missing.
@@ -76,6 +117,7 @@ impl Integrity {
     pub(crate) fn add(&mut self, backup: &str) {
         if self.other_id.is_none() {
             self.known.backups.insert(backup.to_owned());
+            self.known.is_empty = false;
         }
     }
 
@@ -99,17 +141,18 @@ impl Integrity {
         }
     }
 
-    /// Forgets the ID and the backups, so that the next listing sets them. Damage stays.
+    /// Accepts the repository at the location. The next listing sets its backups. Damage stays.
     pub(crate) fn forget_content(&mut self) {
+        self.id = self.other_id.take().or_else(|| self.id.take());
         self.known.backups.clear();
-        *self = Self {
-            known: std::mem::take(&mut self.known),
-            ..Self::default()
-        };
+        self.missing.clear();
+        self.missing_devices.clear();
     }
 
     pub(crate) fn clear_damage(&mut self) {
+        self.damaged.clear();
         self.known = Known {
+            is_empty: self.known.is_empty,
             backups: std::mem::take(&mut self.known.backups),
             ..Known::default()
         };

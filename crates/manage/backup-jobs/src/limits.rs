@@ -30,6 +30,9 @@ pub(crate) const ENDLESS_GRACE_HOURS: u32 = 1000 * 365 * 24;
 /// Corrupt packs that are remembered for one repository. With more, each backup reads all packs until a repair.
 pub(crate) const CORRUPT_PACKS_MAX: usize = 1000;
 
+/// Repositories whose backups and damage a host remembers, connected or not. The least recently connected is dropped.
+pub(crate) const REMEMBERED_MAX: usize = 100;
+
 /// Missing backups or lost ranges that a message names.
 pub(crate) const NAMED_MAX: usize = 20;
 

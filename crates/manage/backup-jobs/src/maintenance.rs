@@ -2,7 +2,7 @@
 
 use api::backup::{RepairBackups, Verification, VerifyBackups};
 use api::{Code, Problem};
-use backup_protocol::{Operation, Outcome};
+use backup_protocol::{Finding, Operation, Outcome};
 use jiff::Timestamp;
 
 use crate::catalog;
@@ -102,7 +102,11 @@ impl Job {
             read_data: !quick,
             accept_loss,
         };
-        let Outcome::Repaired { deleted } = self.worker.run(operation).await? else {
+        let Outcome::Repaired {
+            deleted,
+            incomplete,
+        } = self.worker.run(operation).await?
+        else {
             return Err(unexpected());
         };
         if accept_loss && let Some(mismatch) = self.view()?.mismatch {
@@ -114,11 +118,32 @@ impl Job {
             self.announce("repository-loss-accepted", name, what, &[]);
         }
         check_match(&self.view()?)?;
+        if accept_loss {
+            self.results.edit(&self.worker.repository, |record| {
+                record.integrity.apply(&Finding::Empty)
+            });
+        }
         let deleted = Vec::from_iter(
             deleted
                 .into_iter()
                 .map(|backup| catalog::info(name, backup)),
         );
+        if !incomplete.is_empty() {
+            let number = count(deleted.len() as u64);
+            if !deleted.is_empty() {
+                let what = format!("partly repaired repository {name}: {number} deleted");
+                self.announce_deletion("repository-repaired", what, &deleted);
+            }
+            let what = format!(
+                "{number} deleted; these incomplete backups are kept because no newer backup of their device is complete: {}",
+                incomplete.join(", ")
+            );
+            return Err(Problem::new(Code::Refused, what).next("check that the repository is fully mounted or copied. If its data is lost, restore the intact part with `sanctum backup restore ID --salvage`. Then back up the devices, or delete these backups with `sanctum backup prune ID...`, and repeat the repair"));
+        }
+        if quick && self.view()?.damage.is_some() {
+            let what = "the structure is now intact, but a quick repair cannot show that the known damage is gone";
+            return Err(Problem::new(Code::Refused, what).next("repeat the repair without --quick"));
+        }
         let scope = if quick { "the structure of " } else { "" };
         let what = format!(
             "repaired {scope}repository {name}: {} deleted",

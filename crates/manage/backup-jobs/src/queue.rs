@@ -117,11 +117,10 @@ impl Jobs {
             task: None,
             results: None,
         };
-        // If a repository with backups is replaced by an empty location, that is probably mistyped or not mounted.
+        // If the location of a repository with backups is empty, its disk is probably not mounted.
         let had_backups = repository(admin, &new.settings.name).is_ok_and(|old| {
-            self.results.edit(&old, |record| {
-                record.integrity.is_new() || !record.integrity.known.backups.is_empty()
-            })
+            old.location == new.settings.location
+                && self.results.edit(&old, |record| record.has_backups())
         });
         let opened = match new.existing.unwrap_or(had_backups) {
             false => self.query(&worker, Operation::Create).await,
@@ -158,7 +157,8 @@ impl Jobs {
         }
     }
 
-    /// Drops the key and the last results of a repository that was removed or initialized again.
+    /// Drops the key and the last results of a repository that was removed or initialized again. Its known backups and
+    /// damage apply again when it is connected.
     #[boxed::future]
     pub async fn forget(&self, admin: &Admin, name: &str) {
         self.drop_unused_queues(admin);
@@ -172,7 +172,17 @@ impl Jobs {
         self.results.try_exchange(admin).await;
         // On some servers, a file that a running job is uploading looks corrupt.
         worker.results.take_if(|_| self.is_busy(name));
-        let listed = self.query(&worker, Operation::List).await;
+        let may_inherit = self.results.may_inherit(&worker.repository);
+        let mut listed = self.query(&worker, Operation::List).await;
+        if may_inherit
+            && listed.is_ok()
+            && self.results.edit(&worker.repository, |record| {
+                record.integrity.mismatch().is_some()
+            })
+        {
+            // Another host may have recorded the deletion of backups that the first worker did not know.
+            listed = self.query(&worker, Operation::List).await;
+        }
         let listed = listed.map_err(|mut problem| {
             problem.what = format!(
                 "cannot list the backups in repository {name}: {}",
@@ -180,7 +190,7 @@ impl Jobs {
             );
             problem
         });
-        catalog::listed(name, listed?)
+        catalog::listed(&self.results, &worker.repository, listed?)
     }
 
     /// Waits until the earlier jobs of the repository have ended, or the task is canceled.
@@ -209,6 +219,13 @@ impl Jobs {
         task.step("starting");
         self.results.try_exchange(admin).await;
         let mut worker = self.worker(admin, name)?;
+        if self.results.may_inherit(&worker.repository) {
+            // The job needs the known damage from its start. It reports an unreachable destination itself.
+            tokio::select! {
+            () = task.cancelled() => return Err(canceled()),
+            _ = self.query(&worker, Operation::List) => {}
+            }
+        }
         worker.task = Some(Arc::clone(task));
         Ok(Job {
             admin: admin.clone(),
@@ -285,7 +302,11 @@ impl Job {
     /// The backups in the repository, oldest first.
     #[boxed::future]
     pub async fn list(&self) -> Result<Vec<BackupInfo>, Problem> {
-        catalog::listed(self.name(), self.worker.run(Operation::List).await?)
+        catalog::listed(
+            &self.results,
+            &self.worker.repository,
+            self.worker.run(Operation::List).await?,
+        )
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -4,6 +4,7 @@ mod in_place;
 
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::backup::{BackupInfo, LostRange, RestoreBackup};
@@ -32,6 +33,8 @@ pub struct Restore {
     /// The existing device that `device` replaces.
     pub replaces: Option<Device>,
     salvage: bool,
+    /// The other backups with the identity of `device`, oldest first.
+    others: Vec<BackupInfo>,
     /// The image file, or `POOL/IMAGE`.
     path: PathBuf,
     notes: Vec<String>,
@@ -47,6 +50,7 @@ impl Job {
         let naa = self.live(&request.backup).map(|live| live.naa);
         let host = &current.document.service.name;
         let backup = catalog::find(&backups, &request.backup, host, naa.as_deref())?.clone();
+        let namesake = namesake_note(&backups, &backup, &request)?;
         let (details, mut notes) = match self.details(&backup).await {
             Err(problem)
                 if request.salvage
@@ -57,11 +61,20 @@ impl Job {
             }
             details => (details?, Vec::new()),
         };
+        notes.extend(namesake);
         notes.extend(group_notes(&backups, &backup, &details.group));
-        match request.in_place {
+        let mut restore = match request.in_place {
             true => self.plan_in_place(request, backup, details, notes).await,
             false => self.plan_new(request, backup, details, notes).await,
-        }
+        }?;
+        restore.others.extend(backups.into_iter().filter(|other| {
+            other.id != restore.backup.id
+                && other
+                    .naa
+                    .parse()
+                    .is_ok_and(|naa| restore.device.naa == Some(naa))
+        }));
+        Ok(restore)
     }
 
     /// Replaces a lost manifest with that of the device's newest other backup, or with the device's settings.
@@ -156,6 +169,7 @@ impl Job {
             key: encrypt.then(changes::new_key).transpose()?,
             replaces: None,
             salvage: request.salvage,
+            others: Vec::new(),
             path,
             notes,
             vm_definition: details.snapshot.vm_definition,
@@ -227,10 +241,13 @@ impl Job {
             _ => None,
         };
         let found = self.admin.look(move |admin| {
-            // Without the image and its sidecar file, the directory may be the mount point of a lost disk.
-            let is_taken = |path: &Path| path.exists() || disk::document_of_image(path).exists();
             let directory = match &original {
-                Some(path) if admin.paths().look(path, is_taken).unwrap_or(false) => {
+                Some(path)
+                    if admin
+                        .paths()
+                        .look(path, is_on_mounted_disk)
+                        .unwrap_or(false) =>
+                {
                     path.with_file_name("")
                 }
                 _ => admin.data_dir().images()?,
@@ -321,12 +338,29 @@ impl Job {
             Ok((result?, file?))
         });
         let (lost, file) = restored.await?;
+        self.record_loss(restore, lost).await;
+        Ok(file)
+    }
+
+    async fn record_loss(&self, restore: &Restore, lost: Vec<Range<u64>>) {
+        if !lost.is_empty() && restore.device.naa.is_some() {
+            // New backups of the device will have the zeros, and must not displace those with the lost data.
+            let held = restore
+                .others
+                .iter()
+                .chain([&restore.backup])
+                .filter(|backup| backup.vm.is_none());
+            let ids = held.map(|backup| backup.id.clone());
+            self.results.edit(&self.worker.repository, |record| {
+                record.integrity.held.extend(ids)
+            });
+            self.results.save(&self.admin).await;
+        }
         let lost = lost.into_iter().map(|range| LostRange {
             offset: range.start,
             length: range.end - range.start,
         });
         self.task.report(|report| report.lost.extend(lost));
-        Ok(file)
     }
 
     /// Reports a restore whose device is in the settings.
@@ -365,12 +399,76 @@ impl Job {
                     lost.len()
                 ));
             }
+            if !lost.is_empty() {
+                report.summary.extend(hold_note(&restore.others));
+            }
             report.summary.extend(restore.notes);
             report.device = Some(device.name);
             report.vm_definition = restore.vm_definition;
         });
         self.warn_if_damaged();
     }
+}
+
+fn is_taken(path: &Path) -> bool {
+    path.exists() || disk::document_of_image(path).exists()
+}
+
+/// False if the image's directory may be the mount point of a disk that is not mounted. Blocks.
+fn is_on_mounted_disk(image: &Path) -> bool {
+    let directory = image.with_file_name("");
+    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+    let mut files = directory.read_dir().into_iter().flatten().flatten();
+    is_taken(image)
+        || device(&directory) != device(&directory.join(".."))
+        || files.any(|file| disk::document_of_image(&file.path()).exists())
+}
+
+/// Names the backup and the point in time that it holds.
+fn describe(backup: &BackupInfo) -> String {
+    format!(
+        "backup {} from {}",
+        backup.short_id(),
+        backup.created.strftime("%F %T UTC")
+    )
+}
+
+fn hold_note(others: &[BackupInfo]) -> Option<String> {
+    let newest = describe(others.iter().rfind(|other| !other.damaged)?);
+    Some(format!(
+        "{newest} has no known damage, and may have the lost data. The device's other backups are held until you delete them with `sanctum backup prune ID`"
+    ))
+}
+
+/// If a lost device was created again, its name selects the backups of the new, possibly empty device.
+fn namesake_note(
+    backups: &[BackupInfo],
+    backup: &BackupInfo,
+    request: &RestoreBackup,
+) -> Result<Option<String>, Problem> {
+    let others = backups
+        .iter()
+        .filter(|other| other.device == request.backup && other.naa != backup.naa);
+    let Some(other) = others.max_by_key(|other| other.host == backup.host) else {
+        return Ok(None);
+    };
+    let note = format!(
+        "another device named {} on {} has {}",
+        other.device,
+        other.host,
+        describe(other)
+    );
+    if request.in_place && other.host == backup.host {
+        let what = format!(
+            "the name is ambiguous: it selects {}, but {note}",
+            describe(backup)
+        );
+        let name = request.name.as_ref().unwrap_or(&backup.device);
+        return Err(Problem::new(Code::InvalidRequest, what).next(format!(
+            "choose one with `sanctum backup restore ID {name} --in-place`"
+        )));
+    }
+    Ok(Some(note))
 }
 
 fn parse_naa(text: &str) -> Result<Naa, Problem> {

@@ -1,5 +1,6 @@
 //! The last results of the jobs, kept across restarts for the health checks and for expiry.
 
+mod history;
 mod shared;
 
 use std::collections::{BTreeMap, HashMap};
@@ -29,14 +30,19 @@ pub(crate) struct Results {
     /// The file was unreadable, and the records do not say so yet.
     lost: AtomicBool,
     records: Mutex<Vec<Record>>,
+    /// The last saved state of current and former repositories. Lock `records` first.
+    history: Mutex<Vec<Record>>,
     /// Locked during an exchange with the gateway group.
     exchanging: tokio::sync::Mutex<()>,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 struct Stored {
     version: u32,
     repositories: Vec<Record>,
+    /// Repositories that are no longer connected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former: Vec<Record>,
 }
 
 /// The results of one repository.
@@ -55,6 +61,9 @@ pub(crate) struct Record {
     /// The gateway group's record at the last exchange, with its key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<(String, serde_json::Value)>,
+    /// Why the last exchange with the gateway group left this record out.
+    #[serde(skip)]
+    skipped: Option<shared::Skipped>,
     /// The last measurement of a directory repository.
     #[serde(skip)]
     pub(crate) space: Option<Result<RepositorySpace, String>>,
@@ -75,7 +84,7 @@ impl DeviceRecord {
 
 impl Record {
     /// `in_job` says that no other job can have changed the repository since the finding.
-    pub(crate) fn apply(&mut self, finding: &Finding, in_job: bool) {
+    fn apply(&mut self, finding: &Finding, in_job: bool) {
         let knew_none = self.integrity.is_new();
         self.integrity.apply(finding);
         let Finding::Inventory { present, .. } = finding else {
@@ -93,6 +102,14 @@ impl Record {
         if in_job {
             self.correct_last_successes(present);
         }
+    }
+
+    pub(crate) fn has_backups(&self) -> bool {
+        !self.integrity.known.backups.is_empty()
+            || self
+                .devices
+                .values()
+                .any(|it| it.status.last_success.is_some())
     }
 
     /// A backup that is gone must not remain the last success of its device.
@@ -121,12 +138,11 @@ impl Record {
     }
 }
 
-fn decode(bytes: &[u8]) -> io::Result<Vec<Record>> {
+fn decode(bytes: &[u8]) -> io::Result<Stored> {
     match serde_json::from_slice(bytes)? {
-        Stored {
-            version: VERSION,
-            repositories,
-        } => Ok(repositories),
+        stored @ Stored {
+            version: VERSION, ..
+        } => Ok(stored),
         Stored { version, .. } => Err(io::Error::other(format!("unknown version {version}"))),
     }
 }
@@ -167,7 +183,11 @@ impl Results {
             lost = true;
             tracing::warn!(%error, path = %path.display(), "cannot read the last backup results");
         }
-        let mut records = records.unwrap_or_default();
+        let Stored {
+            repositories: mut records,
+            mut former,
+            ..
+        } = records.unwrap_or_default();
         for record in &mut records {
             // Earlier releases stored damage only as a failed verification.
             if record.integrity.is_new()
@@ -184,8 +204,10 @@ impl Results {
                 record.device(&device, "").last_failure = Some(failure);
             }
         }
+        history::update(&mut former, &records);
         Self {
             path,
+            history: Mutex::new(former),
             saved: Mutex::default(),
             lost: lost.into(),
             records: Mutex::new(records),
@@ -270,6 +292,8 @@ impl Results {
         let document = &admin.current()?.document;
         let mut records = self.records.lock();
         self.mark_if_lost(&mut records, &document.repositories);
+        let mut history = self.history.lock();
+        history::update(&mut history, &records);
         records.retain_mut(|record| {
             record
                 .devices
@@ -282,8 +306,13 @@ impl Results {
         let stored = Stored {
             version: VERSION,
             repositories: records.clone(),
+            former: history
+                .iter()
+                .filter(|old| !old.is_among(&records))
+                .cloned()
+                .collect(),
         };
-        drop(records);
+        drop((history, records));
         let json = serde_json::to_vec_pretty(&stored).map_err(|error| tasks::internal(&error))?;
         if json != *saved {
             atomic_file::write(&self.path, &json).map_err(|error| tasks::internal(&error))?;

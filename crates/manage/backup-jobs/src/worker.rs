@@ -174,7 +174,8 @@ impl Session {
                 "restore another backup, or the intact part of this one with `sanctum backup restore --salvage`; then run `sanctum backup repair`"
             }
             Operation::Repair { .. } => {
-                "back up the devices again, then repeat the repair with --accept-loss to delete the backups that are still \
+                "first check that the repository is fully mounted or copied. If its data is lost, \
+                 back up the devices again, then repeat the repair with --accept-loss to delete the backups that are still \
                  incomplete; `sanctum backup restore --salvage` restores their intact part"
             }
             _ => "run `sanctum backup repair`",
@@ -248,7 +249,7 @@ impl Handler for Relay<'_> {
             ..
         } = self.worker;
         if let Some((admin, results)) = results {
-            results.edit(repository, |record| record.apply(&finding, task.is_some()));
+            results.apply(repository, &finding, task.is_some());
             results.save_now(admin);
         }
     }

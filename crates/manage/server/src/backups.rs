@@ -1,5 +1,6 @@
 //! Runs backup jobs as tasks, for requests and for schedules.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -159,22 +160,41 @@ pub(crate) async fn usable(app: &App, names: &[String]) -> Result<Vec<String>, P
     let (mut usable, mut failure) = (Vec::new(), None);
     for name in names {
         let Ok(repository) = backup_jobs::repository(app, name) else {
+            failure.get_or_insert_with(|| not_connected(name));
             continue;
         };
         if shared_schedules::is_member(app)
             && let Some(Err(cause)) = measure(app, &repository).await
         {
-            failure = Some(format!("repository {name} is not accessible: {cause}"));
+            let what = format!("repository {name} is not accessible: {cause}");
+            failure = Some(
+                Problem::new(api::Code::Refused, what).next("mount its disk on a running gateway"),
+            );
         } else {
             usable.push(repository.name);
         }
     }
-    match failure.filter(|_| usable.is_empty()) {
-        Some(what) => {
-            Err(Problem::new(api::Code::Refused, what).next("mount its disk on a running gateway"))
-        }
-        None => Ok(usable),
-    }
+    failure
+        .filter(|_| usable.is_empty())
+        .map_or(Ok(usable), Err)
+}
+
+fn not_connected(name: &str) -> Problem {
+    Problem::new(api::Code::NotFound, format!("repository {name} is granted to a pool, but is not connected to the SAN"))
+.next(format!("on the SAN, run `sanctum backup repository connect {name}`, or change the grant with `sanctum pool set`"))
+}
+
+/// The repositories that a pool grants and this host lacks.
+pub(crate) fn unconnected(app: &App) -> BTreeSet<String> {
+    let Ok(current) = app.current() else {
+        return BTreeSet::new();
+    };
+    let pools = current.document.iscsi.pools.iter();
+    pools
+        .flat_map(|pool| &pool.repositories)
+        .filter(|name| backup_jobs::repository(app, name).is_err())
+        .cloned()
+        .collect()
 }
 
 fn space_of(config: &Path) -> Result<RepositorySpace, String> {

@@ -73,6 +73,7 @@ fn protection(app: &App) -> Protection {
     Protection {
         devices,
         repositories: backups::views(app),
+        unconnected: backups::unconnected(app),
         schedules: schedules::views(app),
     }
 }

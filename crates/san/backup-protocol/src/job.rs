@@ -51,6 +51,8 @@ pub struct Known {
     pub corrupt_packs: BTreeSet<String>,
     /// Whether other packs may be corrupt too. The next backup then reads all packs.
     pub needs_scan: bool,
+    /// The repository should have no backups, so any data in it is from an interrupted job.
+    pub is_empty: bool,
 }
 
 /// Where a repository is.

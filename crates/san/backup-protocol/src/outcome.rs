@@ -42,11 +42,16 @@ pub enum Outcome {
         freed_bytes: u64,
         /// Bytes of unused packs in their grace period.
         pending_bytes: u64,
+        /// Partly unused packs remain, because the destination has no room to rewrite them.
+        lacks_room: bool,
     },
-    /// The repository is consistent.
+    /// The repository is consistent, except for the `incomplete` backups.
     Repaired {
         /// The incomplete backups that were deleted.
         deleted: Vec<Backup>,
+        /// The incomplete backups that remain, as text.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        incomplete: Vec<String>,
     },
 }
 
@@ -66,6 +71,15 @@ pub enum Finding {
     Deleted(Vec<String>),
     /// The first damage that the job found.
     Damage(String),
+    /// Backups that need a damaged or missing file.
+    DamagedBackups {
+        /// The IDs of the backups.
+        ids: Vec<String>,
+        /// All data was read, so the other backups are intact.
+        is_complete: bool,
+    },
+    /// The repository holds neither backups nor data.
+    Empty,
     /// The ID of a pack with corrupt data.
     CorruptPack(String),
     /// The damage may be in any pack.

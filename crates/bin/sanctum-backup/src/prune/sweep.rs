@@ -78,9 +78,14 @@ impl<'a> Sweep<'a> {
             }
         }
         kept.retain(|pack| keys(pack).any(|key| dropped.contains(&key)));
-        context.for_each(&kept, &|pack| match pack.inspect(&context.backend)?.0 {
-            true => Ok(()),
-            false => Err(context.backend.damage.report_pack(pack.id)),
+        let total = kept.iter().map(|pack| pack.size()).sum();
+        context.service.phase("checking rewritten data", total);
+        context.for_each(&kept, &|pack| {
+            if !pack.inspect(&context.backend)?.0 {
+                return Err(context.backend.damage.report_pack(pack.id));
+            }
+            context.service.advance(pack.size());
+            Ok(())
         })?;
         // After an interruption, rustic could still read a marked pack of trees, or either copy of an indexed blob.
         let unindexed = unindexed.iter().filter(|pack| !pack.has_trees());
@@ -95,6 +100,7 @@ impl<'a> Sweep<'a> {
     /// Deletes the snapshots and the unused packs. Afterwards, the job holds the exclusive lock.
     pub(super) fn apply(self, mut deletions: Deletions, snapshots: &[Id]) -> Result<()> {
         let (context, backend) = (self.context, &self.context.backend);
+        context.service.phase("deleting unused data", 0);
         let (mut spare, lock) = (self.unindexed, || context.lock.acquire_deferred());
         context.lock.confirm()?;
         backend.store.remove_partial()?;

@@ -12,8 +12,8 @@ use rustic_core::{BytesList, Id};
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 
 use super::{
-    DATA, FOLDERS, Files, LOCKS, Name, STEP, Stream, classify, explain, missing_as_unreachable,
-    optional,
+    DATA, FOLDERS, Files, INDEX, LOCKS, Name, STEP, Stream, classify, explain,
+    missing_as_unreachable, optional,
 };
 use crate::{Result, limits};
 
@@ -131,7 +131,9 @@ impl Files for Directory {
         }
         let system = rustix::fs::fstatvfs(&file)?;
         let total = system.f_blocks.saturating_mul(system.f_frsize);
-        let mut wanted = limits::RESERVE_BYTES.min(total / limits::RESERVE_DIVISOR);
+        let mut wanted = limits::RESERVE_BYTES;
+        _ = self.list(INDEX, &mut |_, size| wanted += 2 * size);
+        wanted = wanted.min(total / limits::RESERVE_DIVISOR);
         if held < wanted && self.free_bytes() < Some(2 * wanted) {
             // On a nearly full disk, the space that a prune frees is for backups.
             wanted = wanted.min(self.released.load(SeqCst));

@@ -82,7 +82,7 @@ pub(crate) enum Command {
         /// Read only the data that is known to be damaged
         #[arg(long)]
         quick: bool,
-        /// Forget missing backups, and delete incomplete backups of devices that also have a complete one
+        /// Forget missing backups, and delete incomplete backups of devices that have a newer complete one
         #[arg(long)]
         accept_loss: bool,
     },
@@ -264,7 +264,7 @@ fn print(context: &Context, report: &BackupTaskReport) -> Result<(), Failure> {
     context.output.done(report, &report.summary.join("\n"))
 }
 
-const HEADER: [&str; 8] = [
+const HEADER: [&str; 9] = [
     "id",
     "repository",
     "host",
@@ -273,6 +273,7 @@ const HEADER: [&str; 8] = [
     "size",
     "stored",
     "schedule",
+    "notes",
 ];
 
 fn rows(backups: &[BackupInfo]) -> Vec<Vec<String>> {
@@ -286,6 +287,12 @@ fn rows(backups: &[BackupInfo]) -> Vec<Vec<String>> {
             size::show(backup.size),
             size::show(backup.stored_bytes),
             backup.schedule.clone().unwrap_or_default(),
+            match (backup.damaged, backup.held) {
+                (true, _) => "damaged",
+                (false, true) => "held",
+                (false, false) => "",
+            }
+            .to_owned(),
         ]
     };
     backups.iter().map(row).collect()
@@ -320,11 +327,6 @@ async fn list(
 
 impl Restore {
     async fn run(self, context: &Context) -> Result<(), Failure> {
-        let what =
-            "This replaces the device's data with the backup. Its previous image file is kept.";
-        if self.in_place && !self.consent.unless_declined(what, "Continue?")? {
-            return nothing_done(context);
-        }
         let request = RestoreBackup {
             backup: self.backup,
             name: self.new,
@@ -336,6 +338,12 @@ impl Restore {
             salvage: self.salvage,
         };
         let repository = self.repository.name(context).await?;
+        if self.in_place && !self.consent.yes {
+            let what = describe_replacement(context, &repository, &request).await?;
+            if !self.consent.given(&what, "Continue?")? {
+                return nothing_done(context);
+            }
+        }
         let mut report = follow(
             context,
             context.client.restore_backup(&repository, &request).await?,
@@ -354,6 +362,40 @@ impl Restore {
         }
         print(context, &report)
     }
+}
+
+/// The confirmation text of an in-place restore. The service refuses a backup that is unknown or ambiguous.
+async fn describe_replacement(
+    context: &Context,
+    repository: &str,
+    request: &RestoreBackup,
+) -> Result<String, Failure> {
+    let (client, wanted) = (&context.client, &request.backup);
+    let backups = progress::waiting("read the repository", client.backups(repository)).await?;
+    let live = client.device(wanted).await.ok().and_then(|it| it.live);
+    let named = backups.iter().filter(|backup| backup.device == *wanted);
+    let backup = named
+        .max_by_key(|backup| live.as_ref().is_some_and(|live| live.naa == backup.naa))
+        .or_else(|| {
+            backups
+                .iter()
+                .find(|it| it.id.starts_with(&wanted.to_ascii_lowercase()))
+        })
+        .ok_or_else(|| {
+            Problem::new(
+                Code::NotFound,
+                format!("no backup has the ID or device name {wanted}"),
+            )
+            .next("see `sanctum backup list`")
+        })?;
+    Ok(output::plain(&format!(
+        "This replaces the data of device {} with backup {} of {} from {} ({}). No image is deleted.",
+        request.name.as_ref().unwrap_or(&backup.device),
+        backup.short_id(),
+        backup.device,
+        local_time(backup.created),
+        size::show(backup.size)
+    )))
 }
 
 impl Prune {

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use api::backup::{BackupInfo, RestoreBackup};
 use api::{Code, Problem};
+use changes::Admin;
 use san_config::{Backing, Device};
+use user_text::size;
 
 use super::{Restore, parse_naa};
 use crate::details::Details;
@@ -34,6 +36,7 @@ impl Job {
             Some(live) => (live.serial, live.naa),
             None => (details.serial, backup.naa.clone()),
         };
+        notes.extend(self.check_geometry(&old, &backup, details.block_size, naa == backup.naa)?);
         let (backing, path) = self
             .replacement(&request, &old, &backup, details.block_size)
             .await?;
@@ -49,16 +52,10 @@ impl Job {
             ..old.clone()
         };
         notes.push(format!("{name} keeps its identity, LUNs and schedules. Its new image is thin, and has no snapshots or reservations"));
-        let previous = match &old.backing {
-            Backing::Rbd { pool, image, .. } => Some(Path::new(pool).join(image)),
-            other => other.path().map(ToOwned::to_owned),
-        };
-        if let Some(previous) = previous.filter(|previous| *previous != path) {
-            notes.push(format!(
-                "{} and its snapshots were not changed, and are no longer used",
-                previous.display()
-            ));
-        }
+        notes.extend(
+            self.previous_note(&old, &path, request.path.is_none())
+                .await,
+        );
         let encrypt = request
             .encrypt
             .unwrap_or_else(|| details.encrypted || old.encryption.is_some());
@@ -68,10 +65,84 @@ impl Job {
             key: encrypt.then(changes::new_key).transpose()?,
             replaces: Some(old),
             salvage: request.salvage,
+            others: Vec::new(),
             path,
             notes,
             vm_definition: details.snapshot.vm_definition,
         })
+    }
+
+    /// Like [`Self::report_restore`], but fails if the device now serves zeros in place of lost data.
+    pub fn report_in_place(&self, restore: Restore) -> Result<(), Problem> {
+        let what = format!(
+            "only a part is intact. Device {} now has that part, and zeros in the lost ranges",
+            restore.device.name
+        );
+        self.report_restore(restore);
+        let mut result = Ok(());
+        self.task.report(|report| {
+if !report.lost.is_empty() {
+let problem = Problem::new(Code::Refused, what).next("check the file system on the device before you use it, or restore another backup");
+result = Err(report.summary.iter().cloned().fold(problem, Problem::detail));
+}
+});
+        result
+    }
+
+    /// Only the device's own backup may change its size or block size. Returns a warning if it does.
+    fn check_geometry(
+        &self,
+        old: &Device,
+        backup: &BackupInfo,
+        block_size: u32,
+        is_own: bool,
+    ) -> Result<Option<String>, Problem> {
+        let (name, new) = (&old.name, (backup.size, block_size));
+        let current = match old.backing {
+            Backing::Image {
+                size, block_size, ..
+            }
+            | Backing::Rbd {
+                size, block_size, ..
+            } => (size, block_size),
+            _ => self
+                .live(name)
+                .filter(|live| !live.serial.is_empty())
+                .map_or(new, |live| (live.size, live.block_size)),
+        };
+        let [from, to] = [current, new]
+            .map(|(bytes, block)| format!("{} with {block}-byte blocks", size::show(bytes)));
+        if current == new || is_own {
+            return Ok((current != new).then(|| {
+                format!("warning: {name} changed from {from} to {to}, as in the backup")
+            }));
+        }
+        let what = format!(
+            "device {name} has {from}, but backup {} is of another device, which had {to}",
+            backup.short_id()
+        );
+        Err(Problem::new(Code::Refused, what)
+            .next("check the names, or omit --in-place to restore the backup as a new device"))
+    }
+
+    /// Says what became of the storage that `new` replaces.
+    async fn previous_note(&self, old: &Device, new: &Path, is_default: bool) -> Option<String> {
+        let previous = match &old.backing {
+            Backing::Rbd { pool, image, .. } => Path::new(pool).join(image),
+            other => other.path().filter(|path| *path != new)?.to_owned(),
+        };
+        let path = previous.clone();
+        let exists = move |admin: &Admin| admin.paths().look(&path, Path::exists);
+        let state = if old.backing.is_rbd() {
+            "is no longer used; the restore deleted no image or snapshot"
+        } else if self.admin.look(exists).await.unwrap_or(false) {
+            "and its snapshots were not changed, and are no longer used"
+        } else if is_default && previous.parent() != new.parent() {
+            "is missing. Its disk may not be mounted, so the new image is in the default directory; --path chooses another"
+        } else {
+            "is missing, and is not used if it returns"
+        };
+        Some(format!("{} {state}", previous.display()))
     }
 
     /// The new storage of the device, and its location.

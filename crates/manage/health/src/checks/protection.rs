@@ -1,6 +1,6 @@
 //! Checks of snapshots, backups and their schedules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::Code;
 use api::backup::{DeviceBackupStatus, RepositorySpace, RepositoryView};
@@ -22,6 +22,8 @@ pub struct Protection {
     pub devices: BTreeMap<String, DeviceSnapshots>,
     /// Backup repositories.
     pub repositories: Vec<RepositoryView>,
+    /// Names of the repositories that a pool grants and this host lacks.
+    pub unconnected: BTreeSet<String>,
     /// Schedules.
     pub schedules: Vec<ScheduleView>,
 }
@@ -85,6 +87,11 @@ impl Protection {
             checks.extend(self.unavailable(repository));
             checks.extend(repository.devices.iter().filter_map(tracking_mismatch));
         }
+        checks.extend(self.unconnected.iter().map(|name| {
+let message = format!("VMs cannot be backed up to repository {name}");
+let remedy = "use `sanctum backup repository connect`, or change the grant with `sanctum pool set`";
+HealthCheck::new(Warning, "backup-unavailable", name, message).cause("a pool grants it, but it is not connected to this host").remedy(remedy)
+}));
         for view in self.schedules.iter().filter(|view| !view.schedule.paused) {
             checks.extend(self.schedule_failed(view));
             checks.extend(self.age(view, now));

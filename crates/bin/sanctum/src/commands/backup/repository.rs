@@ -116,8 +116,13 @@ impl Command {
                     .list(&views, &header, views.iter().map(row).collect())
             }
             Self::Delete { name, consent } => {
+                let pools = context.client.pools().await.unwrap_or_default();
+                let granted = pools
+                    .iter()
+                    .filter(|pool| pool.repositories.contains(&name));
+                let warnings = Vec::from_iter(granted.map(|pool| format!("\nwarning: pool {} grants {name}; its cluster cannot back up or restore VMs there until you connect it again", pool.name))).concat();
                 let what = format!(
-                    "This removes repository {name} and its password from this host. {SAVE_PASSWORD}"
+                    "This removes repository {name} and its password from this host. {SAVE_PASSWORD}{warnings}"
                 );
                 if !consent.unless_declined(&what, "Continue?")? {
                     return nothing_done(context);
@@ -125,7 +130,9 @@ impl Command {
                 let applied = context.client.remove_repository(&name).await?;
                 context.output.done(
                     &applied,
-                    &format!("repository {name} removed from this host; its backups are kept"),
+                    &format!(
+                        "repository {name} removed from this host; its backups are kept{warnings}"
+                    ),
                 )
             }
         }
