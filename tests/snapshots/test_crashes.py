@@ -144,3 +144,19 @@ def test_a_missing_file_is_shown_as_lost(site):
     assert site.serve("copy").read(0, MIB) == disk.read(0, MIB) == data
     site.run("snapshot", "delete", "disk", "gone")
     assert states(site) == {"kept": "complete"}
+
+
+def test_an_image_that_is_copied_back_is_not_rolled_back(site):
+    disk, image = site.disk(size=8 * MIB), site.images / "disk.img"
+    disk.write(0, pattern(MIB))
+    create(site, "old")
+    disk.write(0, data := pattern(MIB))
+    backup = {file: file.read_bytes() for file in (image, Path(f"{image}.sanctum"))}
+    crash_during(site, image, IN_MODIFY, "snapshot", "rollback", "disk", "old")
+    for file, contents in backup.items():
+        file.write_bytes(contents)
+    site.server.start()
+    assert "unfinished rollback" in site.cli.device("disk")["live"]["reason"]
+    site.run("device", "load", "disk")
+    site.restart()
+    assert disk.read(0, MIB) == data

@@ -202,6 +202,11 @@ def test_reservations_snapshots_and_locks_outlive_the_sidecar_file(site, mishap)
     elif mishap == "added again":
         (site.server.data_dir / "devices/pin-disk.json").unlink()
     site.server.start()
+    if mishap == "lost":
+        assert "outdated reservations" in site.cli.device("disk")["live"]["reason"]
+        site.run("device", "load", "disk")
+    if mishap != "added again":
+        wait.until("the event", lambda: any(event["code"] == "sidecar-restored" for event in site.cli.events()))
     assert [snapshot["name"] for snapshot in site.run("snapshot", "list")] == ["monday", "tuesday"]
     assert "locked" in str(site.refused("snapshot", "delete", "disk", "monday"))
     write(disk.session(), 0, bytes(512)).conflict()
@@ -245,3 +250,11 @@ def test_an_encrypted_block_device_with_a_blank_start_is_not_served_as_plain_dat
     assert "--encrypt" in str(site.refused(*add))
     site.run(*add, "--encrypt")
     assert site.serve("back").read(offset, 512) == data
+
+
+def test_a_deleted_image_is_closed_only_on_request(site):
+    site.cli.delete_target(site.disk(size=SIZE).target.name)
+    (site.images / "disk.img").unlink()
+    assert "check the path" not in site.refused("device", "load", "disk").text
+    assert "only copy" in site.refused("device", "delete", "disk").text
+    site.run("device", "delete", "disk", "--delete-file")

@@ -136,3 +136,6 @@ def test_owners_outlive_the_service_and_the_target(context: Context) -> None:
     write(owner, 0, pattern(512)).good()
     cli.run("device", "release", cluster.device)
     write(other, 0, pattern(512)).good()
+    # Only a gate can fence a cluster's VM, so it does not write without one.
+    vm = f"iqn.2026-11.local.sanctum:cluster.{cluster.id}.node1.01234567-89ab-cdef-0123-456789abcdef.1"
+    write(log_in(context, moved, vm), 0, pattern(512)).conflict()

@@ -21,6 +21,7 @@ export interface Storage extends Rbd {
   blockSize: "512" | "4096";
   asynchronous: boolean;
   encrypt: boolean;
+  forceRaw: boolean;
   cache: Schemas["CacheMode"];
   cacheLimit: string;
 }
@@ -37,6 +38,7 @@ export const storageAtFirst: Storage = {
   blockSize: "512",
   asynchronous: true,
   encrypt: false,
+  forceRaw: false,
   cache: "none",
   cacheLimit: "",
 };
@@ -48,6 +50,9 @@ export const hasCacheMode = ({ type, kind }: Storage) => type === "disk" && kind
 /** Whether the device gets a new image file or RBD image. */
 export const createsImage = ({ type, kind, existing }: Storage) =>
   type === "disk" && (kind === "image" || kind === "rbd") && !existing;
+
+const hasExistingData = ({ type, kind, existing }: Storage) =>
+  type === "disk" && (kind === "block" || (kind === "image" && existing));
 
 const WHOLE_PATH = "Enter an absolute path, starting with /.";
 
@@ -76,7 +81,8 @@ export function deviceOf(name: string, storage: Storage): Schemas["NewDevice"] {
   const { path, existing, asynchronous, cache, cacheLimit } = storage;
   if (storage.type === "optical") return { name, backing: { kind: "iso", path }, asynchronous };
   const limit = cache === "write-back" ? sizeOf(cacheLimit) : undefined;
-  const more = { cache, ...(limit && { cache_limit: limit }), ...(storage.encrypt && { encrypt: true }) };
+  const raw = hasExistingData(storage) && storage.forceRaw && { force_raw: true };
+  const more = { cache, ...raw, ...(limit && { cache_limit: limit }), ...(storage.encrypt && { encrypt: true }) };
   const block_size = Number(storage.blockSize);
   if (storage.kind === "block") return { name, backing: { kind: "block", path }, asynchronous, ...more };
   const size = sizeOf(storage.size) ?? 0;
@@ -211,6 +217,14 @@ export function OptionFields({ storage, change }: Props) {
           help="The service generates and stores the key. Without the key, the data is unreadable. Encryption cannot be enabled later."
           value={storage.encrypt}
           onChange={(encrypt) => change({ encrypt })}
+        />
+      )}
+      {hasExistingData(storage) && (
+        <CheckField
+          label="Force raw"
+          help="Serve the data as it is, even if it looks like qcow2, VHDX or a copy of an encrypted device."
+          value={storage.forceRaw}
+          onChange={(forceRaw) => change({ forceRaw })}
         />
       )}
       {image && !storage.existing && (

@@ -50,6 +50,10 @@ ServiceError::Gateway { .. } => Problem::new(Code::Refused, text).next("check `s
         } => Problem::new(Code::NoSpace, text)
             .causes(error)
             .next("free some space or choose a smaller size; nothing was changed"),
+        ServiceError::Device {
+            fault: Fault::Refused,
+            ..
+        } => Problem::new(Code::Refused, text).next("follow the steps in the message; nothing was changed"),
         ServiceError::Device { device, .. } => Problem::new(Code::Refused, text)
             .causes(error)
             .next(format!(
@@ -220,6 +224,7 @@ pub fn snapshot(error: &SnapshotError) -> Problem {
         Code::NotFound => "check the names with `sanctum device list` and `sanctum snapshot list`",
         Code::AlreadyExists => "choose another name",
         Code::Busy => "try again later",
+        Code::NoSpace => "delete unneeded snapshots or free other space, then try again",
         _ => "",
     })
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use events::Draft;
 use iscsi_target::provision;
-pub use iscsi_target::provision::ImageFault;
+pub use iscsi_target::provision::{COPY_BEHIND, ImageFault};
 use san_config::{Backing, pattern};
 use settings::Document;
 

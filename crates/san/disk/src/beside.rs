@@ -22,13 +22,11 @@ mod identity;
 mod key;
 mod key_record;
 mod pin;
-mod revision;
 
-pub use copies::{Copies, SavedCopy};
+pub use copies::{Copies, CopyRecord, SavedCopy};
 pub use key::lasting_name;
 pub use key_record::{KeyRecord, Sample};
 pub use pin::Pin;
-pub use revision::Revision;
 mod storage;
 
 use std::collections::BTreeSet;
@@ -75,18 +73,6 @@ pub enum BesideError {
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
-    },
-    /// It may be older or newer than the host's copy, and admits other writers.
-    #[error(
-        "the sidecar file {path} is from an earlier release, and its reservations or epoch gate differ from those last \
-         served here. If it is an old copy, replace it with {copy}. If an earlier release has served the device since, \
-         delete {copy}"
-    )]
-    Ambiguous {
-        /// The sidecar file.
-        path: PathBuf,
-        /// The host's copy.
-        copy: PathBuf,
     },
     /// Another release wrote it. It stays as it is.
     #[error(
@@ -226,6 +212,15 @@ impl Beside {
             return Err(damaged("its checksum does not match".to_owned()));
         }
         serde_json::from_str(whole.beside.get()).map_err(|error| damaged(error.to_string()))
+    }
+
+    /// Names the unfinished erase or rollback, which resumes when the device is served.
+    pub fn pending_overwrite(&self) -> Option<String> {
+        if self.erasing.is_some() {
+            return Some("erase".to_owned());
+        }
+        let snapshot = self.snapshots.as_ref()?.get("rollback")?.as_str()?;
+        Some(format!("rollback to {snapshot}"))
     }
 
     /// Whether a cryptographic erase is to exchange the key, or has just done so and not noted it.
@@ -473,8 +468,6 @@ pub struct BesideStore {
     storage: Arc<dyn Storage>,
     /// One save at a time; true once the document is known to be ours to overwrite.
     known: Mutex<bool>,
-    /// The next save gets a higher revision than this.
-    revision: Mutex<Revision>,
 }
 
 impl BesideStore {
@@ -505,7 +498,6 @@ impl BesideStore {
             path,
             storage,
             known: Mutex::new(false),
-            revision: Mutex::default(),
         }
     }
 
@@ -517,11 +509,6 @@ impl BesideStore {
     /// Where the journal of atomic writes lies ([`crate::FileMaintenance::use_journal`]), whether or not there is one.
     pub fn journal(&self) -> PathBuf {
         journal_of(&self.path)
-    }
-
-    /// The revision that was last loaded or saved.
-    pub fn revision(&self) -> Revision {
-        *self.revision.lock()
     }
 
     /// The document, or `None` where there is none.
@@ -554,21 +541,11 @@ impl BesideStore {
     /// [`BesideError::Save`] with the step that failed; also what [`BesideStore::load`] says of a
     /// document that was never read and may not be overwritten.
     pub fn save(&self, beside: &Beside) -> Result<(), DeviceError> {
-        self.save_after(beside, Revision::UNKNOWN).map(drop)
-    }
-
-    /// Like [`BesideStore::save`], with a revision above `floor`. Returns the bytes of the file.
-    ///
-    /// # Errors
-    /// As [`BesideStore::save`].
-    pub fn save_after(&self, beside: &Beside, floor: Revision) -> Result<Vec<u8>, DeviceError> {
         let mut known = self.known.lock();
         if !*known {
             self.read()?;
             *known = true;
         }
-        let revision = self.revision().max(floor).next();
-        *self.revision.lock() = revision;
         let bytes = self.encode(beside)?;
         let failed = |step, source| BesideError::Save {
             path: self.path.clone(),
@@ -578,8 +555,7 @@ impl BesideStore {
         let made = self.storage.make_directory(self.directory());
         made.map_err(|source| failed("creating the directory", source))?;
         let replaced = self.storage.replace(&self.path, &bytes);
-        replaced.map_err(|error| failed(describe(error.step), error.source))?;
-        Ok(bytes)
+        Ok(replaced.map_err(|error| failed(describe(error.step), error.source))?)
     }
 
     fn directory(&self) -> &Path {
@@ -589,11 +565,7 @@ impl BesideStore {
         }
     }
 
-    /// The bytes of a sidecar file with this state and the current revision.
-    ///
-    /// # Errors
-    /// [`BesideError::TooLarge`].
-    pub fn encode(&self, beside: &Beside) -> Result<Vec<u8>, BesideError> {
+    fn encode(&self, beside: &Beside) -> Result<Vec<u8>, BesideError> {
         let failed = |error: serde_json::Error| BesideError::Save {
             path: self.path.clone(),
             step: "encoding as JSON",
@@ -609,7 +581,6 @@ impl BesideStore {
         };
         let mut bytes = serde_json::to_vec(&written).map_err(failed)?;
         bytes.push(b'\n');
-        self.revision().append_to(&mut bytes);
         let len = bytes.len() as u64;
         if len > BESIDE_BYTES_MAX {
             return Err(BesideError::TooLarge {
@@ -626,9 +597,6 @@ impl BesideStore {
             path: self.path.clone(),
             source,
         })?;
-        if let Some(bytes) = &bytes {
-            *self.revision.lock() = Revision::of(bytes);
-        }
         bytes
             .map(|bytes| Beside::decode(&self.path, &bytes))
             .transpose()

@@ -166,3 +166,6 @@ const _: () = {
     assert!(LINE_TIME_MAX.as_secs() < MODE_DRAIN_SECONDS);
     assert!(SEALED_BYTES_MAX >= 2 * TRANSFER_BYTES_MAX);
 };
+/// Earlier states of a sidecar file that the host's copy recognizes. An older file is recognized only by its lower epoch or
+/// reservation generation.
+pub const SIDECAR_HISTORY_MAX: usize = 256;

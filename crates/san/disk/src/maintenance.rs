@@ -75,6 +75,11 @@ pub trait FileMaintenance {
         None
     }
 
+    /// Whether the open image file has no name left, so that closing it discards its data. Blocks.
+    fn is_deleted(&self) -> bool {
+        false
+    }
+
     /// Starts to watch for writes by other processes. `None` if they cannot reach the device. Blocks.
     fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {
         None

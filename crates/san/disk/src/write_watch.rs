@@ -30,7 +30,7 @@ static GROUPS: Mutex<BTreeMap<u64, Weak<Group>>> = Mutex::new(BTreeMap::new());
 struct Group {
     queue: OwnedFd,
     /// The watched files, by handle. Locked while the queue is read.
-    files: Mutex<Vec<(Vec<u8>, Weak<Seen>)>>,
+    files: Mutex<BTreeMap<Vec<u8>, Vec<Weak<Seen>>>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,8 +39,8 @@ struct Seen {
     outside: AtomicBool,
 }
 
-/// Watches one image or block device. It does not keep the device open, and its methods do not block.
-#[derive(Debug, Default)]
+/// Watches one image or block device. It does not keep the device open, and its methods do no disk I/O.
+#[derive(Clone, Debug, Default)]
 pub struct WriteWatch {
     groups: Vec<Arc<Group>>,
     seen: Arc<Seen>,
@@ -73,29 +73,41 @@ impl WriteWatch {
         // The queue may hold events from an earlier watch of the file.
         group.drain();
         let mut files = group.files.lock();
-        files.retain(|(_, seen)| seen.strong_count() > 0);
-        files.push((handle, Arc::downgrade(&self.seen)));
+        files.retain(|_, watches| {
+            watches.retain(|seen| seen.strong_count() > 0);
+            !watches.is_empty()
+        });
+        files
+            .entry(handle)
+            .or_default()
+            .push(Arc::downgrade(&self.seen));
         drop(files);
         ioctl::fanotify_mark(group.queue.as_fd(), &path, FAN_MODIFY | FAN_CLOSE_WRITE)?;
         self.groups.push(group);
         Ok(())
     }
 
-    /// Whether another process may have written since the last call.
+    /// Reads the kernel's events. It waits for other watches of the same file system.
+    pub fn poll(&self) {
+        for group in &self.groups {
+            group.drain();
+        }
+    }
+
+    /// Records a write by another process, for a simulated device.
+    pub fn report_outside(&self) {
+        self.seen.outside.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether a [poll](Self::poll) since the last call has found that another process may have written.
     pub fn take_outside(&self) -> bool {
-        self.take(&self.seen.outside)
+        self.seen.outside.swap(false, Ordering::SeqCst)
     }
 
     /// Whether this process may have written since the last call.
     pub fn take_own(&self) -> bool {
-        self.take(&self.seen.own)
-    }
-
-    fn take(&self, flag: &AtomicBool) -> bool {
-        for group in &self.groups {
-            group.drain();
-        }
-        flag.swap(false, Ordering::SeqCst)
+        self.poll();
+        self.seen.own.swap(false, Ordering::SeqCst)
     }
 }
 
@@ -116,20 +128,22 @@ impl Group {
 
     fn drain(&self) {
         let files = self.files.lock();
-        let report = |handle: Option<&[u8]>, is_own: bool| {
-            let affected = files
-                .iter()
-                .filter(|(each, _)| handle.is_none_or(|handle| each == handle));
-            for seen in affected.filter_map(|(_, seen)| seen.upgrade()) {
+        let report = |watches: &[Weak<Seen>], is_own: bool| {
+            for seen in watches.iter().filter_map(Weak::upgrade) {
                 let flag = if is_own { &seen.own } else { &seen.outside };
                 flag.store(true, Ordering::SeqCst);
             }
         };
-        if self
-            .read(|handle, process| report(Some(handle), process == std::process::id()))
-            .is_none()
-        {
-            report(None, false);
+        let own = std::process::id();
+        let complete = self.read(|handle, process| {
+            if let Some(watches) = files.get(handle) {
+                report(watches, process == own);
+            }
+        });
+        if complete.is_none() {
+            for watches in files.values() {
+                report(watches, false);
+            }
         }
     }
 

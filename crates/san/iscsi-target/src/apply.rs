@@ -159,6 +159,7 @@ impl Service {
             allowed(old, device, unit)?;
         }
         self.check_snapshots_allow(&before, &config)?;
+        self.check_removed_images(&before.config, &config).await?;
         fits_memory(&before.config, &config)?;
         crate::group::check_addresses(&before.config, &config)?;
         let mut ready = Ready::default();
@@ -211,16 +212,19 @@ impl Service {
                         .filter_map(|name| config.device(name).cloned())
                         .collect();
                     let checked = self.check_offline_owners(&unit, offline).await;
-                    checked.map_err(|reason| device_error(device, reason))?;
+                    if let Err(reason) = checked {
+                        self.forget_duplicate(device, &unit).await;
+                        return Err(device_refused(device, reason));
+                    }
                     ready.units.insert(device.name.clone(), unit);
                 }
                 Ok(unit) => {
                     return Err(device_error(device, unit.trouble().unwrap_or_default()));
                 }
-                Err(reason) if as_before => {
+                Err(ServiceError::Device { reason, .. }) if as_before => {
                     ready.failed.insert(device.name.clone(), reason);
                 }
-                Err(reason) => return Err(device_error(device, reason)),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -578,6 +582,15 @@ pub(crate) fn device_error(device: &Device, reason: String) -> ServiceError {
         device: device.name.clone(),
         reason,
         fault: Fault::Other,
+    }
+}
+
+/// A refusal whose `reason` contains the remedy.
+pub(crate) fn device_refused(device: &Device, reason: String) -> ServiceError {
+    ServiceError::Device {
+        device: device.name.clone(),
+        reason,
+        fault: Fault::Refused,
     }
 }
 

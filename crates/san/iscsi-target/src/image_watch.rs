@@ -1,20 +1,32 @@
 //! Checks that the files of open images are still in place.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use disk::FileId;
 use lun::{ImageFault, LogicalUnit};
 
-use crate::config::Backing;
-use crate::service::Service;
+use crate::apply::device_refused;
+use crate::config::{Backing, Config, Device};
+use crate::service::{Service, ServiceError};
 
 impl Service {
     /// Starts a check of all open images. A file system that does not respond keeps one thread and delays no other.
+    /// Also repeats failed saves of sidecar copies.
     pub fn check_images(&self) {
         let exports = self.shared().exports.load();
+        for unit in exports.units.values() {
+            if let Ok(durable) = unit.durable.try_lock() {
+                let is_behind = durable
+                    .store
+                    .as_ref()
+                    .is_some_and(|store| store.retry_copy());
+                unit.copy_is_behind.store(is_behind, Ordering::Relaxed);
+            }
+        }
         let mut images: HashMap<_, Vec<(PathBuf, _)>> = HashMap::new();
         for device in &exports.config.devices {
             if let Backing::Image { path, .. } = &device.backing
@@ -46,6 +58,50 @@ impl Service {
         }
     }
 
+    /// Allows a change to discard a device's deleted image file while the result lives. `None` if the file exists. Blocks.
+    pub fn permit_discard(&self, device: &str) -> Option<Arc<()>> {
+        let unit = self.unit(device).ok().filter(|unit| is_deleted(unit))?;
+        let permit = Arc::new(());
+        *unit.discard_permit.lock() = Arc::downgrade(&permit);
+        Some(permit)
+    }
+
+    /// Refuses settings that would close a deleted image file. A pool's volume is exempt: its cluster deletes the data.
+    pub(crate) async fn check_removed_images(
+        &self,
+        before: &Config,
+        config: &Config,
+    ) -> Result<(), ServiceError> {
+        let volumes = before.pools.iter().flat_map(|pool| &pool.volumes);
+        let kept = config.devices.iter().map(|device| &device.name);
+        let exempt: HashSet<_> = kept.chain(volumes.map(|volume| &volume.device)).collect();
+        for device in &before.devices {
+            if !exempt.contains(&device.name) {
+                self.check_closable(device).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to close a deleted image file, which is the only copy of its data.
+    pub(crate) async fn check_closable(&self, device: &Device) -> Result<(), ServiceError> {
+        let name = &device.name;
+        let (Backing::Image { .. }, Ok(unit)) = (&device.backing, self.unit(name)) else {
+            return Ok(());
+        };
+        let is_permitted = unit.discard_permit.lock().strong_count() > 0;
+        // A device on storage that does not respond must remain removable.
+        if is_permitted || self.opening(move || is_deleted(&unit)).await != Ok(true) {
+            return Ok(());
+        }
+        let reason = format!(
+            "its image file was deleted, and the open file is the only copy of the data. To keep the data, log out the \
+             initiators and run `sanctum snapshot create {name} rescue`, then `sanctum snapshot rollback {name} rescue`. \
+             To discard it, run `sanctum device delete {name} --delete-file`"
+        );
+        Err(device_refused(device, reason))
+    }
+
     /// The devices in which the last check found a fault. Does no I/O.
     pub fn image_faults(&self) -> HashMap<String, ImageFault> {
         let exports = self.shared().exports.load();
@@ -54,6 +110,13 @@ impl Service {
             .filter_map(|unit| Some((unit.name.clone(), unit.image_fault()?)))
             .collect()
     }
+}
+
+fn is_deleted(unit: &LogicalUnit) -> bool {
+    unit.disk().is_some_and(|disk| {
+        disk.maintenance()
+            .is_some_and(disk::FileMaintenance::is_deleted)
+    })
 }
 
 /// Checks an open image, writes its sidecar file again if that was deleted, and records the result. Blocks.

@@ -11,7 +11,7 @@ use scsi::{Medium, Unit};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
-use crate::apply::{Ready, blocking, device_error, device_failed, to_the_end};
+use crate::apply::{Ready, blocking, device_error, device_failed, device_refused, to_the_end};
 use crate::config::{Backing, Config, Device};
 use crate::devices;
 use crate::exports::Exports;
@@ -159,6 +159,7 @@ impl Service {
                 if broken.is_some() {
                     drop(broken);
                     self.check_no_snapshot_work(unit, "reopen the device")?;
+                    self.check_closable(device).await?;
                     self.let_go(unit).await?;
                     was_open = true;
                 }
@@ -233,10 +234,8 @@ impl Service {
                     .await?
             }
             None => {
-                let unit = self
-                    .open_device(&config, device, key, others, Patience::Some)
-                    .await;
-                unit.map_err(|reason| device_error(device, reason))?
+                self.open_device(&config, device, key, others, Patience::Some)
+                    .await?
             }
         };
         let trouble = unit.trouble();
@@ -336,6 +335,7 @@ impl Service {
         )
         .await;
         closed.map_err(|_| not_switched(&device.name))?;
+        let confirmed = unit.trouble().filter(|_| opened.is_none());
         let disk = match opened {
             Some(disk) => disk,
             None => {
@@ -351,7 +351,14 @@ impl Service {
         let (claim, counters) = (Arc::clone(&disk), Arc::clone(&unit.counters));
         let snapshots = Arc::clone(&unit.snapshots);
         let taking = blocking(move || {
-            let taken = Reopened::load(&backed, &data_dir, &durable, &snapshots, (disk, key));
+            let taken = Reopened::load(
+                &backed,
+                &data_dir,
+                &durable,
+                confirmed.as_deref(),
+                &snapshots,
+                (disk, key),
+            );
             counters.measure(claim.as_ref());
             drop(claim);
             (durable, taken)
@@ -361,6 +368,7 @@ impl Service {
         let failed = |reason| device_error(device, reason);
         let (mut durable, taken) = taken.map_err(failed)?;
         let taken = taken.map_err(failed)?;
+        self.report_restored(unit, &taken.durable);
         let applied = taken.change(&unit.published(), device);
         unit.set_doubt(taken.durable.state.clone());
         // While nobody reaches the disk: no flush may succeed before who wrote is told, and nobody
@@ -390,7 +398,7 @@ impl Service {
         let fault = self.open_alone(device, move |_| image_watch::check(&path, &unit));
         if let Some(fault) = fault.await.map_err(|reason| reason.of(device))? {
             let reason = format!("{}; {}", fault.cause(), fault.remedy(&device.name));
-            return Err(device_error(device, reason));
+            return Err(device_refused(device, reason));
         }
         Ok(())
     }

@@ -80,6 +80,11 @@ pub enum Notice {
         /// The device.
         device: String,
     },
+    /// A missing or outdated sidecar file was corrected from the host's copy.
+    SidecarRestored {
+        /// The device.
+        device: String,
+    },
     /// This gateway has become the owner of a device.
     DeviceOwned {
         /// The device.
@@ -208,6 +213,7 @@ impl Notice {
             Self::ShardFailed { .. } => "shard-failed",
             Self::DeviceFailed { .. } => "device-failed",
             Self::DeviceReady { .. } => "device-ready",
+            Self::SidecarRestored { .. } => "sidecar-restored",
             Self::DeviceOwned { .. } => "device-owned",
             Self::GatewayFenced { .. } => "gateway-fenced",
             Self::RolledBack { .. } => "snapshot-rolled-back",
@@ -249,6 +255,7 @@ impl Notice {
             | Self::IsnsFailed { .. }
             | Self::GatewayFenced { .. }
             | Self::SpaceShort { .. }
+            | Self::SidecarRestored { .. }
             | Self::WritesInDoubt { .. } => Severity::Warning,
             Self::DeviceFailed { .. }
             | Self::ShardFailed { .. }
@@ -268,6 +275,7 @@ impl Notice {
             | Self::LoginRefused { target, .. } => target,
             Self::DeviceFailed { device, .. }
             | Self::DeviceReady { device }
+            | Self::SidecarRestored { device }
             | Self::DeviceOwned { device }
             | Self::RolledBack { device, .. }
             | Self::DeviceGrown { device, .. }
@@ -296,6 +304,7 @@ impl Notice {
                 "check the initiator's name, address and CHAP secret against the target's access rules and accounts, \
                  and that the portal is not drained",
             ),
+            Self::SidecarRestored { .. } => Some("check the device's reservations and cluster"),
             Self::DeviceFailed { .. } => Some("fix the cause, then load the device"),
             Self::NoSpace { .. } | Self::SpaceShort { .. } => {
                 Some("free space on the file system that holds the image")
@@ -380,6 +389,7 @@ impl fmt::Display for Notice {
                 write!(f, "device {device} is not ready: {reason}")
             }
             Self::DeviceReady { device } => write!(f, "device {device} is ready"),
+            Self::SidecarRestored { device } => write!(f, "sidecar file of {device} restored"),
             Self::DeviceOwned { device } => write!(f, "this gateway now owns device {device}"),
             Self::GatewayFenced { gateway } => write!(f, "unresponsive gateway {gateway} fenced"),
             Self::RolledBack { device, snapshot } => {

@@ -20,7 +20,7 @@ use san_config::info::hex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::apply::{Ready, blocking, device_error};
+use crate::apply::{Ready, blocking, device_error, device_refused};
 use crate::config::{Config, Device};
 use crate::devices;
 use crate::limits;
@@ -156,8 +156,10 @@ impl Service {
             if pending {
                 ready.pending.push(device.name.clone());
             }
-            let opened =
-                opened.and_then(|unit| self.admit(config, device, unit, ready.units.values()));
+            let opened = match opened {
+                Ok(unit) => self.admit(config, device, unit, ready.units.values()).await,
+                Err(reason) => Err(reason),
+            };
             let trouble = match &opened {
                 Ok(unit) => unit.trouble(),
                 Err(reason) => Some(reason.clone()),
@@ -261,11 +263,13 @@ impl Service {
         key: DeviceKey,
         others: impl Iterator<Item = &Arc<LogicalUnit>>,
         patience: Patience,
-    ) -> Result<Arc<LogicalUnit>, String> {
+    ) -> Result<Arc<LogicalUnit>, ServiceError> {
         let exposure = Exposure::of(config, &device.name);
         let outcome = self.open_within(device, key, &exposure, patience).await;
-        let outcome = outcome.map_err(|reason| reason.to_string())?;
-        self.admit(config, device, outcome.opened?, others)
+        let opened = outcome.map_err(|reason| reason.of(device))?.opened;
+        let unit = opened.map_err(|reason| device_error(device, reason))?;
+        let admitted = self.admit(config, device, unit, others).await;
+        admitted.map_err(|reason| device_refused(device, reason))
     }
 
     /// The same with what [`Service::open_disk`] has opened.
@@ -283,11 +287,12 @@ impl Service {
         let unit = unit.map_err(|_| not_switched(&device.name))?;
         let unit = unit.map_err(|reason| device_error(device, reason))?;
         self.admit(config, device, unit, others)
-            .map_err(|reason| device_error(device, reason))
+            .await
+            .map_err(|reason| device_refused(device, reason))
     }
 
     /// Accepts an opened unit unless it has the identity of one of `others`, or one that `config` gives to another device.
-    fn admit<'a>(
+    async fn admit<'a>(
         &self,
         config: &Config,
         device: &Device,
@@ -298,19 +303,38 @@ impl Service {
             && let Err(reason) =
                 check_unassigned(config, device, &unit).and_then(|()| alone(device, &unit, others))
         {
-            // It is not served under this identity, so it must be free to get another one.
-            let _ = std::fs::remove_file(Pin::file(&device.name, &self.inner.options.data_dir));
-            if let (Some(_), Some(path), Some(sidecar)) =
-                (unit.disk(), device.backing.path(), document(&unit))
-            {
-                Copies::of(path, &sidecar, &self.inner.options.data_dir)
-                    .remove()
-                    .ok();
-            }
+            self.forget_duplicate(device, &unit).await;
             return Err(reason);
+        }
+        if let Ok(durable) = unit.durable.try_lock() {
+            self.report_restored(&unit, &durable);
         }
         self.tell_doubt(&unit);
         Ok(Arc::new(unit))
+    }
+
+    /// Removes the records of a unit that is not served under its identity, so that it can get another one.
+    pub(crate) async fn forget_duplicate(&self, device: &Device, unit: &LogicalUnit) {
+        let (device, data_dir) = (device.clone(), self.inner.options.data_dir.clone());
+        let sidecar = unit.disk().and_then(|_| document(unit));
+        let forget = move || {
+            std::fs::remove_file(Pin::file(&device.name, &data_dir)).ok();
+            if let Some((path, sidecar)) = device.backing.path().zip(sidecar) {
+                Copies::of(path, &sidecar, &data_dir).remove().ok();
+            }
+        };
+        self.opening(forget).await.ok();
+    }
+
+    pub(crate) fn report_restored(&self, unit: &LogicalUnit, durable: &lun::store::Durable) {
+        if durable
+            .store
+            .as_ref()
+            .is_some_and(|store| store.was_restored())
+        {
+            let device = unit.name.clone();
+            self.shared().tell(Notice::SidecarRestored { device });
+        }
     }
 
     /// Refuses a new unit that has the identity of one of the `offline` devices.

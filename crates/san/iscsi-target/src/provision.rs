@@ -24,6 +24,7 @@ use disk::beside::{Copies, KeyRecord, Pin};
 use disk::{BesideStore, DeviceError, Key, Kind};
 pub use disk::{FileId, check_raw, check_signature};
 pub use lun::ImageFault;
+pub use lun::store::COPY_BEHIND;
 use zeroize::Zeroizing;
 
 use crate::config::{Device, Provisioning};
@@ -88,6 +89,8 @@ pub enum Fault {
     Cancelled,
     /// Size or block size cannot be.
     Invalid,
+    /// The storage is accessible, and the message contains the remedy.
+    Refused,
     /// Anything else; the text and its causes tell.
     Other,
 }
@@ -162,7 +165,7 @@ pub fn remove_image(path: &Path, image: FileId) -> Result<(), ProvisionError> {
 ///
 /// # Errors
 /// [`ProvisionError::Remove`].
-pub fn forget_key(path: &Path, data_dir: &Path) -> Result<(), ProvisionError> {
+pub fn forget_image(path: &Path, data_dir: &Path) -> Result<(), ProvisionError> {
     let sidecar = disk::document_of_image(path);
     // A copy that remains matches no other image.
     Copies::of(path, &sidecar, data_dir).remove().ok();

@@ -49,6 +49,7 @@ pub fn assemble(
             .unwrap_or_else(|| chain(&error))
     })?;
     let (generation, known) = store::load(store.as_ref()).map_err(|error| chain(&error))?;
+    let opened = opened.and_then(|disk| store.unconfirmed().map_or(Ok(disk), Err));
     let is_known = known.is_some();
     let mut state = match (known, &opened) {
         (Some(state), _) => state,
@@ -125,7 +126,8 @@ pub struct Reopened {
 
 impl Reopened {
     /// Loads the state of an opened device, which another process may have changed while the device
-    /// was closed. `known` is the unit's last state. Blocks.
+    /// was closed. `known` is the unit's last state. `confirmed` is the reason that the administrator was shown for the
+    /// device being offline. Blocks.
     ///
     /// # Errors
     /// The reason why it is not the disk that initiators know, or why it cannot be used.
@@ -133,6 +135,7 @@ impl Reopened {
         device: &Device,
         data_dir: &Path,
         known: &Durable,
+        confirmed: Option<&str>,
         snapshots: &Arc<Snapshots>,
         (disk, key): (Arc<dyn Disk>, DeviceKey),
     ) -> Result<Self, String> {
@@ -153,6 +156,12 @@ impl Reopened {
                 known.path.display()
             ));
         };
+        if let Some(reason) = store
+            .unconfirmed()
+            .filter(|reason| Some(reason.as_str()) != confirmed)
+        {
+            return Err(reason);
+        }
         let adopted = key
             .as_ref()
             .is_ok_and(|key| recovery::adopt_snapshots(device, key.as_ref(), &mut state, data_dir));

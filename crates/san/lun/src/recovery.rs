@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use disk::beside::{Copies, KeyRecord, Revision, Sample};
+use disk::beside::{Copies, KeyRecord, Sample};
 use disk::folder::{Folder, LocalFolder};
 use disk::{Backing, Beside, BesideStore, DeviceError, Key};
 use san_config::Device;
@@ -57,19 +57,19 @@ pub(crate) fn new_state(
         )
     })?;
     let naa = device.naa.map(|naa| naa.0);
-    let copies = Copies::of(path, sidecar, data_dir).find(naa);
+    let stored = Copies::of(path, sidecar, data_dir);
+    let copies = stored.find(naa);
     for saved in copies
         .iter()
         .rev()
-        .filter_map(|copy| catalogue::of(&copy.state))
+        .filter_map(|copy| catalogue::of(&copy.record.state))
     {
         catalogue.restore_details(&saved);
     }
-    if let Some(copy) = copies
-        .iter()
-        .find(|copy| copy.same_storage || Some(copy.state.naa) == naa)
-    {
-        mirror::inherit(&mut state, &copy.state);
+    let own = copies.iter().find(|copy| copy.same_storage);
+    let identities = naa.into_iter().chain(own.map(|copy| copy.record.state.naa));
+    if let Some(newest) = identities.flat_map(|naa| stored.of_lun(naa)).next() {
+        mirror::inherit(&mut state, &newest.record.state);
     }
     if !catalogue.is_empty() {
         state.snapshots = Some(serde_json::to_value(catalogue).map_err(|error| chain(&error))?);
@@ -92,8 +92,8 @@ fn refuse_possible_copy(path: &Path, data_dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds the snapshot files that are newer than the sidecar file and missing from `state`, for a host that has no copy of
-/// the sidecar file. Returns `true` if the state changed.
+/// Adds the snapshot files that are missing from `state`, if the host has no copy of the sidecar file.
+/// Returns `true` if the state changed.
 pub(crate) fn adopt_snapshots(
     device: &Device,
     key: Option<&Key>,
@@ -103,24 +103,29 @@ pub(crate) fn adopt_snapshots(
     let Ok(store) = BesideStore::for_device(&device.backing, &device.name, data_dir) else {
         return false;
     };
+    let has_copy = |path| {
+        !Copies::of(path, store.path(), data_dir)
+            .of_lun(state.naa)
+            .is_empty()
+    };
+    if device.backing.path().is_none_or(has_copy) {
+        return false;
+    }
     let folder = LocalFolder::beside(store.path());
     let listed: HashSet<_> = catalogue::of(state)
         .unwrap_or_default()
         .files()
         .map(|file| folder.path().join(file))
         .collect();
-    let is_newer = |file: &Path| {
-        if listed.contains(file)
-            || store.load().is_err()
-            || Revision::at(file.metadata()?.modified()?) < store.revision()
-        {
+    let is_missing = |file: &Path| {
+        if listed.contains(file) {
             return Ok(false);
         }
         let sample = Sample::of(file).map_err(std::io::Error::other)?;
         let record = KeyRecord::find(device, store.path(), data_dir);
         Ok(sample.fits(key, record.as_ref()) || record.is_none() && sample.is_random())
     };
-    match Catalogue::from_files(&folder, is_newer) {
+    match Catalogue::from_files(&folder, is_missing) {
         Ok(newer) => catalogue::merge(state, newer, store.path()),
         Err(error) => {
             tracing::warn!(device = %device.name, %error, "cannot look for unlisted snapshots");

@@ -1,6 +1,7 @@
 //! The status of a logical unit, as the API reports it.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use disk::{Disk, DiskError};
 use san_config::Device;
@@ -54,6 +55,11 @@ pub fn info(device: &Device, unit: &LogicalUnit) -> DeviceInfo {
             .map_or_else(Vec::new, |disk| notes(disk.as_ref()))
             .into_iter()
             .chain(not_yet(&published))
+            .chain(
+                unit.copy_is_behind
+                    .load(Ordering::Relaxed)
+                    .then(|| crate::store::COPY_BEHIND.to_owned()),
+            )
             .chain(unit.image_fault().map(|fault| fault.cause().to_owned()))
             .collect(),
         serial: published.identity.serial.clone(),

@@ -21,6 +21,9 @@ use san_config::Device;
 use crate::live::Live;
 use sidecar::Sidecar;
 
+/// The note in the status of a device whose sidecar file has no current copy.
+pub const COPY_BEHIND: &str = "the copy of the sidecar file cannot be saved in the data directory";
+
 /// Version of the shared state in a store. Every save of the shared state changes it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Generation(pub u64);
@@ -82,6 +85,21 @@ pub enum StoreError {
 pub trait StateStore: Send + Sync + fmt::Debug {
     /// Identifies the state, in messages too. Stores with the same location belong to the same LUN.
     fn location(&self) -> &Path;
+
+    /// Why the loaded state must not be served until an administrator loads the device.
+    fn unconfirmed(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the stored state was corrected from the host's copy. Does no I/O.
+    fn was_restored(&self) -> bool {
+        false
+    }
+
+    /// Repeats a failed save of the host's copy. Returns `true` while that copy is behind. Does not block.
+    fn retry_copy(&self) -> bool {
+        false
+    }
 
     /// Called when the device is open and its state is saved.
     fn mark_served(&self) {}

@@ -65,6 +65,10 @@ pub struct LogicalUnit {
     pub counters: Arc<Counters>,
     /// Space beneath it has run short, and that was told.
     pub is_short: AtomicBool,
+    /// The last check found that the sidecar file has no current copy.
+    pub copy_is_behind: AtomicBool,
+    /// Live while a request may discard the deleted image file that the unit has open.
+    pub discard_permit: Mutex<std::sync::Weak<()>>,
     /// Snapshots and changed-block tracking.
     pub snapshots: Arc<Snapshots>,
     /// Present if a gateway group serves the unit.
@@ -115,6 +119,8 @@ impl LogicalUnit {
             stuck: AtomicBool::new(false),
             medium_before: Mutex::new(None),
             counters,
+            copy_is_behind: AtomicBool::new(false),
+            discard_permit: Mutex::default(),
             is_short: AtomicBool::new(false),
         }
     }

@@ -371,6 +371,19 @@ impl Enrolment {
     }
 }
 
+/// Whether an initiator is a cluster's VM that logs in itself, as `NODE.UUID.LUN`. Only the gate fences such a VM, so it must
+/// not write to a unit that has lost its gate. A node stops by itself when its reservation key is gone.
+pub(crate) fn is_cluster_vm(initiator: &str) -> bool {
+    let Some(name) = initiator.strip_prefix("iqn.2026-11.local.sanctum:cluster.") else {
+        return false;
+    };
+    let mut parts = name.rsplit('.');
+    parts.next().is_some_and(|lun| lun.parse::<u16>().is_ok())
+        && parts
+            .next()
+            .is_some_and(|uuid| uuid.split('-').map(str::len).eq([8, 4, 4, 4, 12]))
+}
+
 /// Whether the unit's gate keeps a nexus from a change of its reservations, which then ends with
 /// RESERVATION CONFLICT.
 pub(crate) fn refuses(unit: &Unit, nexus: &Nexus, change: &Change) -> bool {

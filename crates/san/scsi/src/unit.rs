@@ -326,7 +326,10 @@ impl Unit {
     }
 
     fn admits(&self, nexus: &Nexus) -> bool {
-        self.gate.as_ref().is_none_or(|gate| gate.admits(nexus))
+        match &self.gate {
+            Some(gate) => gate.admits(nexus),
+            None => !crate::epoch::is_cluster_vm(&nexus.initiator),
+        }
     }
 
     /// Whether a nexus may not write, and why.

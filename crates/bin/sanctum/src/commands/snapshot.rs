@@ -332,6 +332,13 @@ async fn roll_back(context: &Context, snapshot: Name, consent: Consent) -> Resul
         view::local_time(snapshot.created)
     )];
     notes.extend(copy_costs(context, std::slice::from_ref(&device)).await?);
+    if snapshot.state == api::snapshot::SnapshotState::Lost {
+        let reason = snapshot.reason.as_deref().unwrap_or("its file is missing");
+        let what =
+            format!("cannot roll back to snapshot {name} of device {device}: it is lost: {reason}");
+        let next = "put the file back, or use another snapshot or a backup";
+        return Err(Problem::new(Code::InvalidRequest, what).next(next).into());
+    }
     if !snapshot.group.is_empty() {
         notes.push(format!(
             "The snapshot is part of a consistency group; roll back each of {}.",

@@ -7,7 +7,7 @@ use std::time::Instant;
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::view::{DeviceInfo, DeviceState};
-use changes::warnings::ImageFault;
+use changes::warnings::{COPY_BEHIND, ImageFault};
 
 use crate::limits;
 use crate::tracker::Findings;
@@ -67,9 +67,17 @@ impl Devices {
                 now - activity.progress >= limits::HUNG_AFTER,
                 error,
             ));
+            findings.checks.extend(check_sidecar_copy(device));
             self.0.insert(device.name.clone(), activity);
         }
     }
+}
+
+fn check_sidecar_copy(device: &DeviceInfo) -> Option<HealthCheck> {
+    device.notes.iter().find(|note| *note == COPY_BEHIND)?;
+    let summary = format!("device {} has no current sidecar copy", device.name);
+    let check = HealthCheck::new(Warning, "sidecar-copy", &device.name, summary).cause(COPY_BEHIND);
+    Some(check.remedy("check the disk, the free space and the permissions of the data directory"))
 }
 
 fn check(device: &DeviceInfo, is_hung: bool, error: Option<&String>) -> Option<HealthCheck> {

@@ -422,13 +422,20 @@ async fn remove(
             let key = find(document, &device)?.encryption.clone();
             crate::snapshots::check_device_removal(&looking, &device, delete_file)?;
             let path = take(looking.paths(), document, &device, delete_file)?;
+            let permit = path
+                .as_ref()
+                .and_then(|_| looking.san().running()?.permit_discard(&device));
+            if permit.is_some() {
+                // The key and the sidecar file stay: the image may have been moved to another file system.
+                return Ok((None, None, permit));
+            }
             let removal = path.map(|path| recognised(&looking, &device, &path));
-            Ok((removal.transpose()?, key.filter(|_| delete_file)))
+            Ok((removal.transpose()?, key.filter(|_| delete_file), None))
         };
         let mut changed = Box::pin(admin.edit_alone(&by, &what, edit)).await?;
         // Also where nobody waits for the answer any more. A command that does not end holds the
         // open file, not its name.
-        let (removal, key) = std::mem::take(&mut changed.value);
+        let (removal, key, _) = std::mem::take(&mut changed.value);
         if let Some(key) = key {
             admin.drop_key(&name, key).await;
         }

@@ -302,7 +302,7 @@ pub(super) async fn remove_files(app: &App, pool: &Pool, ids: Vec<String>) -> Re
             if let Some(Backing::Image { path, .. }) = backing
                 && !path.exists()
             {
-                iscsi_target::provision::forget_key(&path, &data_dir).ok();
+                iscsi_target::provision::forget_image(&path, &data_dir).ok();
             }
             Ok(())
         })

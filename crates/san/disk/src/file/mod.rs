@@ -452,6 +452,10 @@ impl FileMaintenance for FileDisk {
         Some(Arc::new(StoredData(Arc::clone(&self.core))))
     }
 
+    fn is_deleted(&self) -> bool {
+        rustix::fs::fstat(&self.core.file).is_ok_and(|file| file.st_nlink == 0)
+    }
+
     fn watch_writes(&self) -> Option<std::io::Result<WriteWatch>> {
         Some(WriteWatch::of(std::os::fd::AsFd::as_fd(&self.core.file)))
     }

@@ -193,7 +193,9 @@ impl Capture {
         }
         if self.method == SnapshotMethod::Copy && self.folder.free()? < SNAPSHOT_COPY_FREE_MIN {
             let path = self.folder.path().display();
-            return Err(ErrorKind::NoSpace.because(format!("no space left in {path}")));
+            let minimum = SNAPSHOT_COPY_FREE_MIN >> 20;
+            let reason = format!("no space left in {path}: a copy must leave {minimum} MiB free");
+            return Err(ErrorKind::NoSpace.because(reason));
         }
         let rest = data - data % PIECE_BYTES..bytes.end;
         transfer::fill(self.method, image, self.file.as_ref(), rest)?;

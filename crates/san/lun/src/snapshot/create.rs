@@ -165,7 +165,7 @@ impl Member {
         }
         capture.fill(progress)?;
         owner.captures.remove(capture);
-        owner.check_intact()?;
+        owner.audit_device()?;
         capture.file.sync()?;
         owner.folder.rename(&entry.partial_file(), &entry.file())?;
         Ok(owner.folder.sync()?)
@@ -180,7 +180,7 @@ impl Snapshots {
         group: &[String],
     ) -> Result<Member, Error> {
         let image = self.image()?;
-        self.check_intact()?;
+        self.audit_device()?;
         let entry = Entry {
             name: new.name.clone(),
             id,
@@ -216,8 +216,8 @@ impl Snapshots {
         })
     }
 
-    /// Refuses a device whose stored bytes may differ from what initiators wrote. Also audits tracking.
-    pub(super) fn check_intact(&self) -> Result<(), Error> {
+    /// Tracks unreported writes by other programs, and refuses a device whose stored bytes may differ from what initiators wrote.
+    pub(super) fn audit_device(&self) -> Result<(), Error> {
         if let Some(tracker) = self.tracker() {
             tracker.audit();
         }

@@ -108,7 +108,7 @@ impl Temporary {
         let id = CheckpointId::random();
         let create = || -> Result<_, Error> {
             let image = owner.image()?;
-            owner.check_intact()?;
+            owner.audit_device()?;
             if owner.tracker().is_none() || !owner.state.lock().catalogue.tracking {
                 owner.update(|catalogue| {
                     owner.start_tracking(catalogue, &image);

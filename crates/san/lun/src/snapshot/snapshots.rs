@@ -351,6 +351,7 @@ impl Snapshots {
         let path = self.directory().join(entry.file());
         let reason = format!("the file {} {problem}", path.display());
         self.state.lock().lost.insert(entry.id, reason.clone());
+        let reason = format!("{reason}; put the file back, or use another snapshot or a backup");
         Err(ErrorKind::Invalid.because(reason).context("it is lost"))
     }
 

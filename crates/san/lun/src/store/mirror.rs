@@ -1,16 +1,14 @@
 //! Keeps the host's copy of a sidecar file current, and corrects a sidecar file from that copy.
 //!
-//! The sidecar file is saved first, so a copy with a higher revision proves that the file is outdated. A file with a higher
-//! revision counts: another host may have served the image.
+//! A sidecar file is outdated if the copy has superseded its state, or has a higher epoch or reservation generation. Any
+//! other file counts, because another host or an earlier release may have served the image.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use disk::beside::{Copies, Revision, SavedCopy};
-use disk::{Beside, BesideError};
+use disk::Beside;
+use disk::beside::{Copies, CopyRecord};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::catalogue;
 use crate::limits::SIDECAR_COPY_WAIT_MAX;
 
 /// Saves on its own thread, so that a hung data directory does not stop reservations and fencing.
@@ -24,9 +22,11 @@ pub(super) struct Mirror {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The NAA identifier and the bytes of the newest unsaved copy.
-    next: Option<([u8; 16], Vec<u8>)>,
+    /// The newest unsaved copy.
+    next: Option<CopyRecord>,
     running: bool,
+    /// The last save has failed or is overdue.
+    behind: bool,
 }
 
 impl Mirror {
@@ -39,89 +39,64 @@ impl Mirror {
         })
     }
 
-    /// Waits for at most [`SIDECAR_COPY_WAIT_MAX`], and not at all while an earlier save is overdue.
-    pub(super) fn save(self: &Arc<Self>, naa: [u8; 16], bytes: Vec<u8>) {
+    /// Waits for at most [`SIDECAR_COPY_WAIT_MAX`], and not at all after a failed or overdue save.
+    pub(super) fn save(self: &Arc<Self>, record: CopyRecord) {
         let mut queue = self.queue.lock();
-        queue.next = Some((naa, bytes));
-        if std::mem::replace(&mut queue.running, true) {
-            return;
+        queue.next = Some(record);
+        self.start(&mut queue);
+        if !queue.behind {
+            self.idle
+                .wait_while_for(&mut queue, |queue| queue.running, SIDECAR_COPY_WAIT_MAX);
+            queue.behind |= queue.running || queue.next.is_some();
         }
-        let (mirror, thread) = (Arc::clone(self), std::thread::Builder::new());
-        if thread
-            .name("sidecar-copy".to_owned())
-            .spawn(move || mirror.run())
-            .is_err()
-        {
-            MutexGuard::unlocked(&mut queue, || self.run());
+    }
+
+    /// Repeats a failed save in the background. Returns `true` while the copy is behind.
+    pub(super) fn retry(self: &Arc<Self>) -> bool {
+        let mut queue = self.queue.lock();
+        self.start(&mut queue);
+        queue.behind
+    }
+
+    fn start(self: &Arc<Self>, queue: &mut Queue) {
+        if queue.next.is_some() && !queue.running {
+            let mirror = Arc::clone(self);
+            let thread = std::thread::Builder::new().name("sidecar-copy".to_owned());
+            queue.running = thread.spawn(move || mirror.run()).is_ok();
         }
-        self.idle
-            .wait_while_for(&mut queue, |queue| queue.running, SIDECAR_COPY_WAIT_MAX);
     }
 
     fn run(&self) {
         let mut queue = self.queue.lock();
-        while let Some((naa, bytes)) = queue.next.take() {
-            if let Err(error) = MutexGuard::unlocked(&mut queue, || self.copies.save(naa, &bytes)) {
-                tracing::warn!(device = %self.device, %error, "cannot save the copy of the sidecar file; check the data directory");
+        while let Some(record) = queue.next.take() {
+            if let Err(error) = MutexGuard::unlocked(&mut queue, || self.copies.save(&record)) {
+                if !queue.behind {
+                    tracing::warn!(device = %self.device, %error, "cannot save the copy of the sidecar file; check the data directory");
+                }
+                queue.next.get_or_insert(record);
+                break;
             }
         }
-        queue.running = false;
+        (queue.running, queue.behind) = (false, queue.next.is_some());
         self.idle.notify_all();
     }
 }
 
-/// The state to serve, given the state `found` in the file `sidecar` and the copy of the same LUN. Blocks.
-pub(super) fn reconcile(
-    found: &Beside,
-    revision: Revision,
-    copy: &SavedCopy,
-    sidecar: &Path,
-) -> Result<Beside, BesideError> {
+/// Whether the state `found` is older than a copy of the same LUN.
+pub(super) fn is_outdated(found: &Beside, copy: &CopyRecord) -> bool {
     let saved = &copy.state;
-    let (mut state, other) = if revision == Revision::UNKNOWN {
-        if !keeps_fencing(found, saved) {
-            return Err(BesideError::Ambiguous {
-                path: sidecar.into(),
-                copy: copy.path.clone(),
-            });
-        }
-        (found.clone(), saved)
-    } else if revision >= copy.revision {
-        return Ok(found.clone());
-    } else if copy.same_storage {
-        // The image may have been overwritten with data that needs the older key.
-        (
-            Beside {
-                key_check: found.key_check.or(saved.key_check),
-                ..saved.clone()
-            },
-            found,
-        )
-    } else {
-        // The image was restored or moved too. An unfinished erase or rollback belongs to the other file.
-        let mut state = found.clone();
-        inherit(&mut state, saved);
-        (state, saved)
-    };
-    catalogue::merge(
-        &mut state,
-        catalogue::of(other).unwrap_or_default(),
-        sidecar,
-    );
-    Ok(state)
-}
-
-/// Whether `found` admits no writer that `saved` has shut out, or is known to be newer.
-fn keeps_fencing(found: &Beside, saved: &Beside) -> bool {
     match (&found.gate, &saved.gate) {
-        (Some(new), Some(old))
-            if new.enrolment == old.enrolment && new.highest() > old.highest() =>
+        (None, Some(_)) => true,
+        (Some(own), Some(other))
+            if own.enrolment == other.enrolment && own.highest() != other.highest() =>
         {
-            true
+            own.highest() < other.highest() || copy.supersedes(found)
         }
-        (new, old) => {
-            (old.is_none() || new == old)
-                && (saved.reservations.is_none() || found.reservations == saved.reservations)
+        (own, other) => {
+            let both = found.reservations.as_ref().zip(saved.reservations.as_ref());
+            copy.supersedes(found)
+                || own == other
+                    && both.is_some_and(|(own, other)| own.generation < other.generation)
         }
     }
 }

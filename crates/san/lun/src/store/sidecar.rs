@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use disk::beside::{Copies, KeyRecord, Pin, Revision, SavedCopy};
+use disk::beside::{Copies, CopyRecord, KeyRecord, Pin};
 use disk::{Beside, BesideStore, DeviceError};
 use parking_lot::Mutex;
 use san_config::Device;
 
 use super::mirror::{self, Mirror};
-use super::{Generation, LocalState, SharedState, StateStore, StoreError, join, split};
+use super::{Generation, LocalState, SharedState, StateStore, StoreError, catalogue, join, split};
 
 #[derive(Debug)]
 pub(super) struct Sidecar {
@@ -32,14 +32,18 @@ pub(super) struct Sidecar {
 struct Current {
     generation: Generation,
     shared: Option<SharedState>,
-    /// The revision of the host's copy.
-    floor: Revision,
+    /// The host's newest copy.
+    copy: Option<CopyRecord>,
     /// What the last load found out of date. The next save corrects it.
     outdated: Option<Outdated>,
+    /// Why the last load needs an administrator's confirmation.
+    unconfirmed: Option<String>,
+    /// The file was corrected from the copy.
+    restored: bool,
 }
 
-/// A file that lacks this state.
-#[derive(Debug)]
+/// Which file is outdated, and the state to write to it.
+#[derive(Clone, Debug)]
 enum Outdated {
     Sidecar(Beside),
     Copy(Beside),
@@ -80,65 +84,91 @@ impl Sidecar {
     }
 
     /// The copy that replaces a lost sidecar file: the device last served the same storage with this identity.
-    fn replacement(&self) -> Option<SavedCopy> {
-        let identifiers = self.pin.as_ref()?.identifiers();
+    fn replacement(&self) -> Option<Beside> {
+        let identifiers = Some(self.identifiers()).filter(|all| !all.is_empty())?;
         let mut copies = self.mirror.as_ref()?.copies.find(None).into_iter();
-        copies.find(|copy| copy.same_storage && identifiers.contains(&copy.state.serial))
+        let own = copies
+            .find(|copy| copy.same_storage && identifiers.contains(&copy.record.state.serial));
+        Some(own?.record.state)
     }
 
-    fn copy_of(&self, found: &Beside) -> Option<SavedCopy> {
-        let naa = self.naa.unwrap_or(found.naa);
-        let mut copies = self.mirror.as_ref()?.copies.find(Some(naa)).into_iter();
-        copies.find(|copy| copy.state.naa == naa)
+    /// The identity that the device last served. Empty for a device that is being added.
+    fn identifiers(&self) -> Vec<String> {
+        self.pin.as_ref().map(Pin::identifiers).unwrap_or_default()
     }
 
-    /// The state in the file, corrected from the host's copy. Writes nothing.
+    /// The state in the file, corrected from the host's copies. Writes nothing.
     fn read(&self, current: &mut Current) -> Result<Option<Beside>, DeviceError> {
-        let (found, revision) = (self.file.load()?, self.file.revision());
-        let copy = found
-            .as_ref()
-            .map_or_else(|| self.replacement(), |found| self.copy_of(found));
-        let Some(copy) = copy else {
-            current.outdated = found.clone().map(Outdated::Copy);
+        let found = self.file.load()?;
+        let (Some(mirror), Some(mut state)) =
+            (&self.mirror, found.clone().or_else(|| self.replacement()))
+        else {
             return Ok(found);
         };
-        let state = match &found {
-            Some(found) => mirror::reconcile(found, revision, &copy, self.location())?,
-            None => copy.state.clone(),
+        let copies = mirror.copies.of_lun(self.naa.unwrap_or(state.naa));
+        let newest = copies.first().map(|copy| &copy.record);
+        let own = copies
+            .iter()
+            .find(|copy| copy.same_storage)
+            .map(|copy| &copy.record);
+        let superseding = own.filter(|own| mirror::is_outdated(&state, own));
+        if let Some(newest) = newest.filter(|newest| mirror::is_outdated(&state, newest)) {
+            mirror::inherit(&mut state, &newest.state);
+        }
+        for saved in copies
+            .iter()
+            .filter_map(|copy| catalogue::of(&copy.record.state))
+        {
+            catalogue::merge(&mut state, saved, self.location());
+        }
+        let unconfirmed = match &found {
+            Some(found) => superseding.and_then(|own| overwrite_conflict(found, &own.state)),
+            None => replacement_risk(&state),
         };
-        current.floor = copy.revision;
-        current.outdated = if found.as_ref() == Some(&state) && revision >= copy.revision {
-            (!copy.same_storage || state != copy.state).then(|| Outdated::Copy(state.clone()))
+        current.unconfirmed = unconfirmed.filter(|_| !self.identifiers().is_empty());
+        current.outdated = if found.as_ref() == Some(&state) {
+            let is_current = own == newest && own.is_some_and(|own| own.state == state);
+            (!is_current).then(|| Outdated::Copy(state.clone()))
         } else {
             Some(Outdated::Sidecar(state.clone()))
         };
+        current.copy = newest.cloned();
         Ok(Some(state))
     }
 
     fn write(&self, current: &mut Current, state: &Beside) -> Result<(), DeviceError> {
-        // The file may have been replaced, and read, since the last save.
-        let bytes = self.file.save_after(state, current.floor)?;
-        current.floor = self.file.revision();
-        if let Some(Outdated::Sidecar(_)) = current.outdated.take() {
-            tracing::warn!(sidecar = %self.location().display(), "the sidecar file was missing or outdated, and has been restored from the host's copy");
+        // The LUN returns to an earlier state. After a crash between the two saves, the file must not look outdated.
+        if let (Some(mirror), Some(copy), None) =
+            (&self.mirror, &mut current.copy, &current.outdated)
+            && copy.supersedes(state)
+        {
+            copy.forget(state);
+            mirror.save(copy.clone());
         }
-        if let Some(mirror) = &self.mirror {
-            mirror.save(state.naa, bytes);
-        }
+        self.file.save(state)?;
+        current.restored |= matches!(current.outdated.take(), Some(Outdated::Sidecar(_)));
+        self.write_copy(current, state.clone());
         Ok(())
+    }
+
+    fn write_copy(&self, current: &mut Current, state: Beside) {
+        let Some(mirror) = &self.mirror else { return };
+        let stored = || Some(mirror.copies.of_lun(state.naa).into_iter().next()?.record);
+        let previous = current.copy.take().or_else(stored);
+        mirror.save(
+            current
+                .copy
+                .insert(CopyRecord::new(state, previous.as_ref()))
+                .clone(),
+        );
     }
 
     fn repair(&self) -> Result<(), DeviceError> {
         let mut current = self.current.lock();
-        match (&current.outdated, &self.mirror) {
-            (Some(Outdated::Sidecar(state)), _) => {
-                let state = state.clone();
-                self.write(&mut current, &state)?;
-            }
-            (Some(Outdated::Copy(state)), Some(mirror)) => {
-                mirror.save(state.naa, self.file.encode(state)?)
-            }
-            _ => {}
+        match current.outdated.clone() {
+            Some(Outdated::Sidecar(state)) => self.write(&mut current, &state)?,
+            Some(Outdated::Copy(state)) => self.write_copy(&mut current, state),
+            None => {}
         }
         current.outdated = None;
         Ok(())
@@ -154,9 +184,53 @@ impl Sidecar {
     }
 }
 
+/// Only the administrator knows whether the data was restored together with an outdated sidecar file.
+fn overwrite_conflict(found: &Beside, saved: &Beside) -> Option<String> {
+    let (found, saved) = (found.pending_overwrite(), saved.pending_overwrite());
+    let work = found
+        .as_ref()
+        .or(saved.as_ref())
+        .filter(|_| found != saved)?;
+    Some(format!(
+        "is outdated, and disagrees with the host's copy about an unfinished {work}. If you restored the data with that \
+         file, load the device. Otherwise delete the sidecar file first"
+    ))
+}
+
+/// A copy may be stale, so it must not decide alone who writes or what is overwritten.
+fn replacement_risk(state: &Beside) -> Option<String> {
+    if let Some(work) = state.pending_overwrite() {
+        return Some(format!(
+            "is missing, and the host's copy records an unfinished {work}. To resume it and overwrite the data, load the \
+             device. To keep restored data, restore its sidecar file too"
+        ));
+    }
+    (state.gate.is_some() || state.reservations.is_some()).then(|| {
+        "is missing, and the host's copy may have outdated reservations or an outdated epoch gate. Make sure that no \
+         fenced initiator is still running, then load the device to use the copy"
+            .to_owned()
+    })
+}
+
 impl StateStore for Sidecar {
     fn location(&self) -> &Path {
         self.file.path()
+    }
+
+    fn unconfirmed(&self) -> Option<String> {
+        let reason = self.current.lock().unconfirmed.clone()?;
+        Some(format!(
+            "the sidecar file {} {reason}",
+            self.location().display()
+        ))
+    }
+
+    fn was_restored(&self) -> bool {
+        self.current.lock().restored
+    }
+
+    fn retry_copy(&self) -> bool {
+        self.mirror.as_ref().is_some_and(Mirror::retry)
     }
 
     fn mark_served(&self) {

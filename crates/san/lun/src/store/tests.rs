@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use disk::beside::{Copies, CopyRecord};
+use disk::limits::SIDECAR_HISTORY_MAX;
 use disk::{Backing, CacheMode, Provisioning};
 use san_config::Device;
 use scsi::epoch::{Enrolment, Gate, Hex, Writers};
@@ -67,10 +69,8 @@ fn fenced() -> (TempDir, PathBuf, PathBuf, String) {
 }
 
 #[test]
-fn a_lost_or_outdated_sidecar_file_is_repaired() {
+fn an_outdated_sidecar_file_is_repaired() {
     let (host, image, sidecar, old) = fenced();
-    fs::remove_file(&sidecar).unwrap();
-    assert_eq!(epoch(&host, &image), Some(2));
     fs::write(&sidecar, old).unwrap();
     assert_eq!(epoch(&host, &image), Some(2));
     assert_eq!(epoch(&tempdir().unwrap(), &image), Some(2));
@@ -93,16 +93,77 @@ fn the_gate_follows_a_renamed_or_restored_image_but_not_its_path() {
 #[test]
 fn a_later_change_by_another_host_counts() {
     let (host, image, ..) = fenced();
-    set_epoch(&tempdir().unwrap(), &image, None);
+    set_epoch(&tempdir().unwrap(), &image, Some(3));
+    assert_eq!(epoch(&host, &image), Some(3));
+}
+
+#[test]
+fn an_unknown_file_cannot_lower_the_epoch() {
+    let (host, image, ..) = fenced();
+    set_epoch(&tempdir().unwrap(), &image, Some(0));
+    assert_eq!(epoch(&host, &image), Some(2));
+}
+
+#[test]
+fn a_released_gate_does_not_return_with_an_old_file() {
+    let (host, image, sidecar, old) = fenced();
+    set_epoch(&host, &image, None);
+    fs::write(sidecar, old).unwrap();
     assert_eq!(epoch(&host, &image), None);
 }
 
 #[test]
-fn a_file_of_an_earlier_release_cannot_lower_the_epoch() {
-    let (host, image, sidecar, old) = fenced();
-    let newer = set_epoch(&tempdir().unwrap(), &image, Some(3));
-    fs::write(&sidecar, old.trim_end()).unwrap();
-    assert!(open(&host, &image).unwrap_err().contains("earlier release"));
-    fs::write(&sidecar, newer.trim_end()).unwrap();
-    assert_eq!(epoch(&host, &image), Some(3));
+fn the_newest_copy_of_a_lun_counts_on_its_former_storage() {
+    let (host, image, sidecar, _) = fenced();
+    let other = host.path().join("b.img");
+    fs::copy(&image, &other).unwrap();
+    fs::copy(sidecar, disk::document_of_image(&other)).unwrap();
+    set_epoch(&host, &other, Some(5));
+    assert_eq!(epoch(&host, &image), Some(5));
+}
+
+#[test]
+fn a_copy_with_a_gate_does_not_replace_a_lost_file_unconfirmed() {
+    let (host, image, sidecar, _) = fenced();
+    fs::remove_file(&sidecar).unwrap();
+    assert!(open(&host, &image).unwrap().disk().is_none() && !sidecar.exists());
+}
+
+#[test]
+fn a_failed_copy_is_reported_and_saved_later() {
+    let (host, image, ..) = fenced();
+    let copies = host.path().join("sidecars");
+    fs::remove_dir_all(&copies).unwrap();
+    fs::write(&copies, "").unwrap();
+    let unit = open(&host, &image).unwrap();
+    let store = unit.durable.blocking_lock().store.clone().unwrap();
+    assert!(store.retry_copy());
+    fs::remove_file(&copies).unwrap();
+    assert!((0..30_000).any(|_| {
+        std::thread::park_timeout(std::time::Duration::from_millis(1));
+        !store.retry_copy()
+    }));
+    assert!(copies.is_dir());
+}
+
+#[test]
+fn the_stored_copy_is_read_and_its_history_is_limited() {
+    let host = tempdir().unwrap();
+    let directory = host.path().join("sidecars/66");
+    fs::create_dir_all(&directory).unwrap();
+    let name = format!("{}-0-0", "66".repeat(16));
+    fs::write(directory.join(name), include_str!("copy-1.json")).unwrap();
+    let copies = Copies::of(Path::new("a"), Path::new("a.sanctum"), host.path());
+    let mut record = copies.of_lun([0x66; 16]).remove(0).record;
+    let stored = record.state.clone();
+    let at = |epoch| {
+        let mut state = stored.clone();
+        state.gate.as_mut().unwrap().epoch = epoch;
+        state
+    };
+    assert!(stored == at(2) && record.supersedes(&at(1)) && !record.supersedes(&at(3)));
+    for epoch in (3..).take(SIDECAR_HISTORY_MAX) {
+        record = CopyRecord::new(at(epoch), Some(&record));
+    }
+    assert!(record.supersedes(&at(2)) && !record.supersedes(&at(1)));
 }

@@ -127,6 +127,10 @@ impl IntentFile {
         file.sync()
     }
 
+    pub(super) const fn usage(&self) -> Usage {
+        self.written.0
+    }
+
     /// Replaces the stamp, without a sync. If that fails or is lost, recovery distrusts the file.
     pub(super) fn restamp(&mut self, generation: u64, new: Usage) {
         if let (Some(file), (old @ Usage::Stamped(_), length)) = (&self.file, &mut self.written)

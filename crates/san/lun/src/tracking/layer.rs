@@ -60,7 +60,7 @@ impl Disk for Tracked {
                 let synced = this.tracker.next_sync();
                 if this.admit(&request)? {
                     let reply = this.inner.execute(&io, request).await;
-                    // A change that has waited for a sync hardly notices this, and a crash right after it keeps tracking.
+                    // On a quiet device, tracking then survives a crash right after the reply.
                     this.tracker.stamp_recorded().await;
                     return reply;
                 }

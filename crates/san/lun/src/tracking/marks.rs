@@ -46,6 +46,8 @@ pub(super) struct Marks {
     pub(super) outdated: bool,
     /// Completed changes that wait until the image's stamp is recorded. The LUN's queue depth limits them.
     pub(super) stamp_waiters: Vec<oneshot::Sender<()>>,
+    /// The intent file is being written and synced.
+    pub(super) writing: bool,
     /// The thread that writes the intent file is running.
     pub(super) syncing: bool,
     /// The thread that saves the history periodically.

@@ -26,7 +26,14 @@ impl Outside {
         }
     }
 
-    /// Whether the kernel has reported a write since the last call. No I/O.
+    /// Reads the kernel's reports. Hold no lock that a shard takes.
+    pub(super) fn poll(&self) {
+        if let Self::Watched(watch, _) = self {
+            watch.poll();
+        }
+    }
+
+    /// Whether a poll has found a write since the last call. Takes no lock.
     pub(super) fn has_written(&self) -> bool {
         matches!(self, Self::Watched(watch, _) if watch.take_outside())
     }

@@ -124,6 +124,7 @@ impl Tracker {
 
     /// The marks, including the writes by other programs up to now.
     fn current_marks(&self) -> MutexGuard<'_, Marks> {
+        self.0.outside.poll();
         let mut marks = self.0.marks.lock();
         if self.0.outside.has_written() {
             self.mark_everything(&mut marks);
@@ -226,11 +227,17 @@ impl Tracker {
         admitted
     }
 
-    /// Waits until the intent file has the image's current stamp.
+    /// Waits until the intent file has the image's current stamp. Never waits for a sync: the timer then records the stamp.
     pub(super) async fn stamp_recorded(&self) {
         let (sender, recorded) = oneshot::channel();
-        self.0.marks.lock().stamp_waiters.push(sender);
-        self.start_syncer(self.0.marks.lock());
+        {
+            let mut marks = self.0.marks.lock();
+            if marks.sync_wanted || marks.writing {
+                return;
+            }
+            marks.stamp_waiters.push(sender);
+            self.start_syncer(marks);
+        }
         recorded.await.ok();
     }
 
@@ -274,6 +281,7 @@ impl Tracker {
         // The stamp is read first, so that it covers no write that the marks lack.
         if matches!(self.0.outside, Outside::Watched(..))
             && let Some(stamp) = self.disk().and_then(|disk| stamp(disk.as_ref()))
+            && file.usage() != Usage::Stamped(Some(stamp))
             && !self.current_marks().outdated
         {
             file.restamp(self.0.generation, Usage::Stamped(Some(stamp)));
@@ -361,6 +369,7 @@ impl Tracker {
     /// Writes the intent file and wakes the waiting changes. After an error, or if the tracker was closed
     /// earlier, invalidates the file and returns `false`.
     fn write_intent(&self, mut file: MutexGuard<'_, IntentFile>, closed: Option<Usage>) -> bool {
+        self.0.marks.lock().writing = true;
         let usage = closed.or_else(|| self.disk().map(|disk| self.usage(disk.as_ref())));
         // A torn overwrite could pair the new stamp with the old regions. A missing file is created atomically.
         let outdated = std::mem::take(&mut self.current_marks().outdated);
@@ -388,6 +397,7 @@ impl Tracker {
         if closed.is_some() {
             file.close();
         }
+        self.0.marks.lock().writing = false;
         self.0.synced.notify_waiters();
         written
     }

@@ -12,7 +12,7 @@ use std::thread::{self, Thread};
 use disk::folder::{File, Folder};
 use disk::{
     CacheFigures, CacheMode, DeviceError, Disk, DiskError, Execution, Features, FileId,
-    FileMaintenance, Geometry, Reply, Request, Space, Stamp, Wanted,
+    FileMaintenance, Geometry, Reply, Request, Space, Stamp, Wanted, WriteWatch,
 };
 use fastrand::Rng;
 use lun::snapshot::{Catalogue, CatalogueStore};
@@ -51,6 +51,8 @@ pub(crate) struct Host {
     pub(crate) skipped: Option<Skipped>,
     pub(crate) reflinks: bool,
     pub(crate) block_devices: bool,
+    /// If present, the images are watched, and own writes advance their change time.
+    pub(crate) watch: Option<WriteWatch>,
     /// Counts the system calls.
     pub(crate) calls: u64,
     /// The process ends before this call.
@@ -353,7 +355,9 @@ impl Disk for Handle {
         if host.has_crashed() {
             return Box::pin(async { Err(DiskError::Gone) });
         }
+        let is_watched = host.watch.is_some();
         let image = host.image(self.device);
+        image.version += u32::from(is_watched);
         match request {
             Request::Write {
                 offset,
@@ -400,6 +404,10 @@ impl Disk for Handle {
 }
 
 impl FileMaintenance for Handle {
+    fn watch_writes(&self) -> Option<io::Result<WriteWatch>> {
+        self.host.lock().watch.clone().map(Ok)
+    }
+
     fn stamp_at_open(&self) -> Option<Stamp> {
         self.opened
     }

@@ -53,7 +53,7 @@ impl Contents {
 #[derive(Debug, Default)]
 pub(crate) struct Inode {
     pub(crate) cached: Contents,
-    /// The change time. Only other programs advance it, so the intent file alone must cover the service's writes.
+    /// The change time. Without a watch, only other programs advance it, so that the intent file alone must cover own writes.
     pub(crate) version: u32,
     stable: Contents,
     unsynced: Vec<(u64, Option<Sector>)>,

@@ -136,6 +136,54 @@ fn a_full_disk_loses_tracking_only_in_a_crash_before_the_next_save() {
 }
 
 #[test]
+fn a_crash_of_a_watched_device_hides_no_own_or_outside_write() {
+    let (reactor, mut trusted) = (host::reactor(), 0);
+    for seed in 0..400 {
+        let (host, mut rng) = (Host::new(seed), fastrand::Rng::with_seed(seed));
+        let watch = host
+            .lock()
+            .watch
+            .insert(disk::WriteWatch::default())
+            .clone();
+        let tracker = tracked(&host);
+        let disk = tracker.wrap(Handle::image(&host, 0));
+        let before = host.lock().image(0).cached.clone();
+        let calls = host.lock().calls;
+        host.lock().crash_at = Some(calls + rng.u64(1..30));
+        for _ in 0..rng.u8(1..6) {
+            let offset = rng.u64(..SIZE / BLOCK) * BLOCK;
+            match rng.u8(..5) {
+                0 => tracker.save(),
+                1 => {
+                    let mut host = host.lock();
+                    host.image(0).write(&[1; 512], offset);
+                    host.image(0).version += 1;
+                    watch.report_outside();
+                }
+                _ => drop(host::wait(
+                    disk.execute(&reactor.io(), host::write(offset, &[2; 512])),
+                )),
+            }
+        }
+        // The tracker's threads stay on the crashed host.
+        let (next, mut crashed) = (Host::new(seed), host.lock());
+        crashed.crash_at = Some(0);
+        std::mem::swap(&mut crashed.storage, &mut next.lock().storage);
+        drop(crashed);
+        if rng.bool() {
+            next.lock().cut_power();
+        }
+        let changes = open(&next).changes(id(0), None);
+        let after = next.lock().image(0).cached.clone();
+        for offset in after.differences(&before) {
+            assert!(changes.intersects(offset, 512), "seed {seed}");
+            trusted += u32::from(!changes.is_everything());
+        }
+    }
+    assert!(trusted > 0);
+}
+
+#[test]
 fn a_change_right_after_a_crash_means_everything() {
     let host = Host::new(0);
     drop(tracked(&host));

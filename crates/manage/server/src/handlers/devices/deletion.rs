@@ -122,7 +122,7 @@ pub(super) fn delete(admin: &Admin, by: By, name: String, removal: Removal) -> D
     Deleting::begin(late, removal, move |path, removed| {
         let Err(error) = removed else {
             // A record that remains only makes the service ask before it serves random data at this path.
-            provision::forget_key(path, admin.data_dir().path()).ok();
+            provision::forget_image(path, admin.data_dir().path()).ok();
             let mut deed = deed("file-deleted", &name, "deleted the file of device");
             deed.what = format!("{}: {}", deed.what, path.display());
             admin.audit(&by, &deed, None);
