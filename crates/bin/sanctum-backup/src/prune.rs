@@ -134,7 +134,7 @@ fn check_index(context: &Context, grace_hours: u32) -> Result<Deletions> {
     let index = Index::load(context)?;
     context.backend.damage.check()?;
     let stored = stored_packs(context)?;
-    if context.backend.snapshots.lock().is_empty() {
+    if context.backend.snapshots.lock().is_empty() && !Flaw::IgnoresMissing.is_planted() {
         check_unused(context, &index, &stored, grace_hours)?;
     }
     // restic's prune deletes the packs in their grace period, and rustic would still try to read their trees.

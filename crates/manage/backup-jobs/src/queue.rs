@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::backup::{
     BackupInfo, Location, NewRepository, Repository, RepositorySpace, RepositoryView,
 };
+use api::health::HealthCheck;
 use api::{Code, Problem};
 use backup_protocol::{Operation, Outcome, Secret};
 use changes::{Admin, AuditEntry, By};
@@ -83,6 +84,11 @@ impl Jobs {
     #[boxed::future]
     pub async fn exchange(&self, admin: &Admin) {
         self.results.try_exchange(admin).await;
+    }
+
+    /// The failing health checks of shared repositories that may be another disk on this gateway.
+    pub fn group_checks(&self, admin: &Admin) -> Vec<HealthCheck> {
+        self.results.group_checks(admin)
     }
 
     /// Records the space of a directory repository, or why it is unavailable.
