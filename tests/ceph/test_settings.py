@@ -104,6 +104,14 @@ def add_repository(gateway, path):
     gateway.cli.run("backup", "repository", "create", "nas", "--password-file", str(password), "--path", str(path))
 
 
+def make_due(group, claim=None):
+    """Makes the group's only schedule due."""
+    records = f"sanctum.schedules.{group.running()[0].status()['group']}"
+    key = group.ceph.run("rados", "-p", POOL, "listomapkeys", records).decode().strip()
+    due = {"created": "2001-01-01T00:00:00Z", "last_run": "2001-01-01T00:00:00Z", "claim": claim}
+    group.ceph.run("rados", "-p", POOL, "setomapval", records, key, json.dumps(due))
+
+
 def snapshots(gateway):
     return {snapshot["name"] for snapshot in gateway.cli.run("snapshot", "list")}
 
@@ -277,6 +285,8 @@ def test_conflicts_with_another_gateways_settings_are_refused(ceph, group):
 def test_long_a_restored_gateway_overwrites_nothing(group):
     first, second = group.gateways
     target, copy = group.disk(), group.directory / "copy"
+    second.cli.run("schedule", "create", "yearly", target.luns[0].device.name, "--every", "year")
+    second.cli.run("schedule", "list")
     second.cli.run("device", "create", "ram", "clash", "--size", "1M")
     shutil.copytree(second.data_dir / "settings", copy)
     second.cli.remove_device("clash", delete_file=False)
@@ -290,6 +300,8 @@ def test_long_a_restored_gateway_overwrites_nothing(group):
 
     [check] = until("the failed pull is reported", lambda: settings_checks(second))
     assert "local device clash" in check["cause"]
+    make_due(group)
+    until("the other gateway runs its schedule", lambda: snapshots(first))
     assert "newest version" in refused(second, "target", "set", target.name, "--alias", "outdated")
     second.cli.remove_device("clash", delete_file=False)
     assert initiators(second, target) == initiators(first, target) and second.cli.device("clash")["kind"] == "rbd"
@@ -450,6 +462,7 @@ def test_a_backup_schedule_survives_its_gateway_with_its_guards(group):
     first.cli.run("schedule", "run", "nightly")
     [old], state = backups(first), first.cli.run("schedule", "list")
     until("the other gateway has the schedule", lambda: second.cli.run("schedule", "list") == state)
+    until("the missing recovery key is reported", lambda: settings_checks(second, "gateway-recovery-key"))
     (first.data_dir / "expiry-suspended").touch()
     first.cli.run("schedule", "list")
     until("expiry is suspended", lambda: second.cli.run("schedule", "show", "nightly")["expiry_suspended"])
@@ -465,16 +478,13 @@ def test_a_backup_schedule_survives_its_gateway_with_its_guards(group):
     assert f"missing: {new[:8]}" in refused(group.add(), "backup", "prune", "--keep-last", "1", "--yes")
 
 
-def test_long_a_due_schedule_runs_once_and_fails_over(ceph, group):
+def test_long_a_due_schedule_runs_once_and_fails_over(group):
     first, second = group.gateways
     name = group.disk(second).luns[0].device.name
     first.cli.run("schedule", "create", "yearly", name, "--every", "year")
     first.cli.run("schedule", "list")
-    records = f"sanctum.schedules.{first.status()['group']}"
-    key = ceph.run("rados", "-p", POOL, "listomapkeys", records).decode().strip()
-    due = {"created": "2001-01-01T00:00:00Z", "last_run": "2001-01-01T00:00:00Z"}
     for count, claim in enumerate((None, "gw1"), 1):
-        ceph.run("rados", "-p", POOL, "setomapval", records, key, json.dumps({**due, "claim": claim}))
+        make_due(group, claim)
         until("it has run", lambda: second.cli.run("schedule", "show", "yearly")["last_success"])
         assert len(snapshots(second)) == count
         first.kill()
@@ -482,7 +492,8 @@ def test_long_a_due_schedule_runs_once_and_fails_over(ceph, group):
 
 def test_schedules_of_one_name_expire_only_their_own_backups(group):
     first, second = group.gateways
-    name, nas = group.disk(size=MIB).luns[0].device.name, group.directory / "nas"
+    target, nas = group.disk(size=MIB), group.directory / "nas"
+    name = target.luns[0].device.name
     add_repository(first, nas)
     # Another name for the same location keeps the schedule of gw2 local.
     password = ("--password-file", str(nas.with_suffix(".txt")))
@@ -495,6 +506,48 @@ def test_schedules_of_one_name_expire_only_their_own_backups(group):
     for _ in range(2):
         first.cli.run("schedule", "run", "same")
     assert len(left := backups(first)) == 2 and foreign in left
+    [check] = until("the kept backup is reported", lambda: settings_checks(first, "gateway-retention"))
+    assert "does not expire 1 of" in check["message"]
+    records = json.loads((first.data_dir / "schedules.json").read_text())["schedules"]
+    assert set(records["same"]["made"]) == left - {foreign}
+
+    for schedule in ("same", "other"):
+        first.cli.run("schedule", "delete", schedule)
+    images = group.ceph.rbd("ls")
+    assert "a schedule on gateway gw2" in refused(first, "backup", "restore", name, "--in-place", "--yes")
+    first.cli.remove_lun(target.name, 1)
+    assert "a schedule on gateway gw2" in refused(first, "device", "delete", name, "--delete-file", "--yes")
+    assert group.ceph.rbd("ls") == images
+
+
+def test_long_separate_disks_at_one_path_are_reported(group):
+    first, second = group.gateways
+    name, nas = group.disk(size=MIB).luns[0].device.name, group.directory / "nas"
+    add_repository(second, nas)
+    second.cli.run("backup", "run", name)
+    shutil.rmtree(nas)
+    nas.mkdir()
+    password = ("--password-file", str(nas.with_suffix(".txt")))
+    first.cli.run("backup", "repository", "create", "nas", *password, "--path", str(nas))
+    assert second.stop() == 0
+    first.cli.run("schedule", "create", "nightly", name, "--repository", "nas", "--every", "year")
+    first.cli.run("schedule", "run", "nightly")
+    second.start()
+    until("the other disk is reported", lambda: settings_checks(second, "gateway-repository"))
+
+
+def _check_removed_host(group, target):
+    """A removed host of the older release takes the LUN while the group is down, and loses it again."""
+    first, second, removed = group.gateways
+    assert first.stop() == second.stop() == 0
+    removed.start()
+    assert group.owner(target) is removed
+    first.start()
+    assert group.owner(target, other_than=removed) is first
+    [check] = until("the host is reported", lambda: settings_checks(first, "gateway-unauthorized"))
+    assert check["subject"] == "gw3" and "gw3" not in numbers(first)
+    assert set(first.owners().values()) == {"gw1"}
+    assert removed.stop() == 0
 
 
 def test_long_an_upgrade_keeps_links_schedules_and_keys(ceph, context):
@@ -524,6 +577,11 @@ def test_long_an_upgrade_keeps_links_schedules_and_keys(ceph, context):
         gateway.programs = programs.directory()
         gateway.start()
         group.settle()
+        if gateway is first:
+            first.cli.program = first.programs / "sanctum"
+            add_repository(first, group.directory / "nas")
+            first.cli.run("backup", "run", name)
+            assert "older release" in refused(first, "backup", "restore", name, "--in-place", "--yes")
         for owner, other in ((second, first), (first, second)):
             group.move(target, owner)
             write(group.log_in(other, target), 0, data := pattern(4096)).good()
@@ -531,12 +589,16 @@ def test_long_an_upgrade_keeps_links_schedules_and_keys(ceph, context):
         first.cli.run("schedule", "run", "same")
         assert len(left := snapshots(first)) == 2 and foreign in left
         if gateway is first:
+            wipe(third)
+            group.join(third)
+            assert third.stop() == 0
             remove(group, third)
             until("the delayed rotation is reported", lambda: settings_checks(first, "gateway-secret"))
             second.cli.run("target", "set", target.name, "--alias", "mixed")
     assert old != group_secret(first) == group_secret(second)
     first.cli.run("schedule", "run", "own")
     until("the conflict is reported", lambda: settings_checks(second, "gateway-schedule"))
+    _check_removed_host(group, target)
     wipe(third)
     third.programs = programs.directory()
     third.start()

@@ -19,7 +19,7 @@ from harness.model import MIB, Target
 from initiator import reservations, scsi
 from snapshots.test_export import BLOCK, DIRTY, extents, tool
 from unattended import health_client
-from vms.pool_client import PoolClient, volume
+from vms.pool_client import PoolClient, Refused, volume
 from wire.clusters import key
 from wire.support import pattern, read, write
 
@@ -194,6 +194,8 @@ def test_a_pool_is_charged_for_the_data_that_snapshots_keep(group, context):
         return space["used"], space.get("snapshot_bytes"), run("pool", "show", "main")["snapshots"]
 
     wait.until("the disk is measured", lambda: measured() == (2 * OBJECT, MIB + BLOCK, MIB + BLOCK), SECONDS, 0.5)
+    with pytest.raises(Refused, match="exceed its quota"):
+        cluster.create(volume(MIB))
     run("snapshot", "delete", device, "mon")
     assert run("pool", "show", "main")["snapshots"] == BLOCK
     cluster.create(volume(MIB))
@@ -231,7 +233,9 @@ def test_a_restore_in_place_retires_the_previous_image_on_all_gateways(group):
     previous = disk.read()
     with disk.session(disk.owner), pytest.raises(CommandFailed, match="logged in on another gateway"):
         disk.restore(backup)
+    revision = str(disk.other.cli.settings()["generation"])
     disk.restore(backup)
+    assert "delete the device and create it again" in refused(disk.other, "settings", "rollback", revision)
     assert (disk.read(), disk.identities()) == (model, identity)
     disk.run("schedule", "run", disk.name)
     assert "retired" in disk.rados("listomapkeys", f"sanctum.lun.{disk.image_id()}")
@@ -239,6 +243,30 @@ def test_a_restore_in_place_retires_the_previous_image_on_all_gateways(group):
     kept = Disk(group, name="previous")
     assert kept.read() == previous
     assert not kept.identities() & identity
+    disk.run("schedule", "delete", disk.name)
+    for each in (kept, disk):
+        disk.other.cli.remove_lun(each.target.name, 1)
+        disk.other.cli.remove_device(each.name, delete_file=False)
+    disk.run("device", "create", "rbd", disk.name, "--pool", POOL)
+    assert Disk(group, name=disk.name).read() == previous
+
+
+def test_long_a_restore_in_place_that_is_refused_late_keeps_its_copy(group):
+    disk = Disk(group, "--encrypt")
+    backup = repository(disk.other)
+    disk.write(0, MIB)
+    model, identity = disk.read(), disk.identities()
+    backup("run", disk.name)
+    with stopped(group):
+        group.ceph.rbd("lock", "add", disk.name, "foreign")
+    disk.wait_for_error("lock")
+    with pytest.raises(CommandFailed, match="kept as the new device"):
+        disk.restore(backup)
+    [name] = (name for name in disk.other.owners() if name.startswith(f"{disk.name}-"))
+    disk.other.cli.remove_lun(disk.target.name, 1)
+    disk.other.cli.remove_device(disk.name, delete_file=False)
+    kept = Disk(group, name=name)
+    assert kept.read() == model and not kept.identities() & identity
 
 
 def test_long_changes_to_a_served_image_are_repaired_or_reported(group):

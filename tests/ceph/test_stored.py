@@ -1,7 +1,8 @@
 """A new host serves a group that an earlier release left in Ceph.
 
 `format-1.json.xz` has a join token and `rados export` of a pool with an encrypted LUN, a reservation and a snapshot.
-`format-2.json.xz` has a recovery key instead, a rotated secret, and a shared schedule and repository.
+`format-2.json.xz` has a recovery key instead, a rotated secret, a shared schedule and repository, and the image
+`restored`, which was served and then retired by a restore.
 `SANCTUM_RECORD=FILE` records such a file first. Never replace the file of a released format.
 """
 
@@ -47,6 +48,9 @@ def _record(context, path):
             add_repository(owner, Path(directory) / "nas")
             owner.cli.run("schedule", "create", "yearly", device, "--repository", "nas", "--every", "year")
             owner.cli.run("schedule", "run", "yearly")
+            owner.cli.run("device", "create", "rbd", "restored", "--pool", POOL, "--size", "1M")
+            owner.cli.run("backup", "run", "restored")
+            owner.cli.run("backup", "restore", "restored", "--in-place", "--yes")
         stored = {"token": owner.cli.run("gateway", "recovery-key")["token"], "target": target.name, "device": device}
         owner.kill()
         other.kill()
@@ -62,13 +66,28 @@ def test_long_format_2_is_served(bridge, context):
     path = Path(os.environ.get("SANCTUM_RECORD", Path(__file__).with_name("format-2.json.xz")))
     if "SANCTUM_RECORD" in os.environ:
         _record(context, path)
-    run = _serve(context, path).cli.run
+    group = _serve(context, path)
+    run = group.gateways[0].cli.run
     assert run("schedule", "show", "yearly")["last_success"]
 
     def has_results():
         return any(device.get("last_success") for device in run("backup", "repository", "list")[0]["devices"])
 
     wait.until("the repository has its results", has_results, 60, 0.1)
+    _check_image_marks(group)
+
+
+def _check_image_marks(group):
+    """The stored keys `retired` and `sanctum.served` keep an image closed."""
+    ceph, [gateway] = group.ceph, group.gateways
+    old, new = json.loads(ceph.rbd("info", "--format", "json", "restored"))["id"], gateway.cli.device("restored")
+    settings = group.directory / "retired.toml"
+    settings.write_text(gateway.cli.settings()["text"].replace(new["image"], "restored").replace(new["id"], old))
+    gateway.cli.remove_device("restored", delete_file=False)
+    gateway.cli.run("settings", "apply", str(settings))
+    wait.until("the image is retired", lambda: "out of service" in str(gateway.status()), 60, 0.1)
+    ceph.run("rados", "-p", POOL, "rm", f"sanctum.lun.{old}")
+    wait.until("the state is missed", lambda: "sanctum.served" in str(gateway.status()), 60, 0.1)
 
 
 def _serve(context, path):
@@ -88,4 +107,4 @@ def _serve(context, path):
     assert pr.read_reservation(session) == pr.Holder(2, pr.WRITE_EXCLUSIVE, 0)
     write(session, 0, DATA).conflict()
     assert "kept" in json.dumps(gateway.cli.run("snapshot", "list", stored["device"]))
-    return gateway
+    return group

@@ -108,6 +108,9 @@ def test_long_rbd_devices_and_gateways(context: Context) -> None:
         second = _second_gateway(there, ceph)
         _add_existing_image(window, ceph)
         _move_and_drain(window, there)
+        window.press("Create recovery key")
+        window.confirm("Create")
+        window.sees("New recovery key")
         assert "sanctum:vms" in there.san.run(["iscsi-ls", f"iscsi://{SECOND}"]).stdout
         assert faults_of(people, {"/gateways": "Owners and paths", "/devices/vms": "rbd/vms"}, {}) == []
         assert second.service

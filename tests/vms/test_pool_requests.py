@@ -72,22 +72,26 @@ def _race(*calls: partial) -> int:
     return errors.count(None)
 
 
-def _snapshot(cluster: PoolClient, disk: dict) -> None:
-    task = cluster.call("snapshot", route="vm-backup", volume=disk["id"], name="one")
+def _snapshot(cluster: PoolClient, disk: dict, name: str = "one") -> None:
+    task = cluster.call("snapshot", route="vm-backup", volume=disk["id"], name=name)
     while task["state"] == "running":
         task = cluster.call("follow", route="vm-backup", task=[task["id"], task["what"]], cancel=False)
     assert task["state"] == "done", task["problem"]["what"]
 
 
 def _race_snapshots(both: list[PoolClient]) -> None:
-    """New snapshots use no space, so two gateways can each take one that is as large as the rest of the quota."""
-    disks = [volume(20 * MIB) for _ in both]
-    for cluster in both:
-        for disk in disks:
-            cluster.create(disk)
+    """New snapshots use no space. The quota refuses them once the existing ones keep too much data."""
+    disks = [_filled(cluster, 32 * MIB) for cluster in both]
+    wait.until("the disks are shared", lambda: all(len(cluster.ids()) == 2 for cluster in both))
     assert _race(*(partial(_snapshot, *pair) for pair in zip(both, disks, strict=True))) == 2
+    with both[0].log_in(disks[0]) as session:
+        pr.register_and_ignore(session, key(5)).good()
+        write(session, 32 * MIB // 512 - 8, DATA[::-1]).good()
+    shows = [partial(one.san.cli.run, "pool", "show", "main") for one in both]
+    wait.until("the snapshot is measured", lambda: all(show()["snapshots"] for show in shows), 60, 0.5)
+    assert _race(*(partial(_snapshot, *pair, "two") for pair in zip(both, disks, strict=True))) == 0
     for cluster, disk in zip(both, disks, strict=True):
-        cluster.call("delete", id=disk["id"], epoch=0)
+        cluster.call("delete", id=disk["id"], epoch=5)
     wait.until("the disks are gone", lambda: all(not one.san.cli.run("pool", "show", "main")["disks"] for one in both))
 
 
@@ -216,7 +220,9 @@ def test_the_quota_holds_under_concurrent_requests(context: Context) -> None:
         pr.register_and_ignore(session, key(5), aptpl=True).good()
         write(session, 4 * MIB // 512 - 8, DATA).good()
     subprocess.run(["sync", "--file-system", site.images], check=True, timeout=60)
-    wait.until("the overwritten block counts", lambda: cluster.call("status")["provisioned"] == 39 * MIB + len(DATA), 60)
+    wait.until(
+        "the overwritten block counts", lambda: cluster.call("status")["provisioned"] == 39 * MIB + len(DATA), 60
+    )
     assert _race(partial(cluster.create, volume(MIB))) == 0
     site.run("pool", "create", "large", "--path", site.images / "large", "--quota", "1T")
     wait.until("both warnings", lambda: {"pool-quota", "pool-overcommitted"} <= _checks(site), 30, 0.5)

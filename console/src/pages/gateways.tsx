@@ -1,6 +1,6 @@
 /** The Ceph gateway group: its gateways, and the owner and paths of each RBD device. */
 
-import { Alert, Label, Stack } from "@patternfly/react-core";
+import { Alert, Button, Label, Stack } from "@patternfly/react-core";
 import type { IAction } from "@patternfly/react-table";
 import { useState } from "react";
 import { Link } from "wouter";
@@ -13,6 +13,7 @@ import { SelectField } from "../parts/fields";
 import { useGateways } from "../parts/gateways";
 import { labelOf } from "../parts/labels";
 import { Listing } from "../parts/listing";
+import { ShownOnce } from "../parts/secret";
 import { Section } from "../parts/section";
 import { useMay } from "../parts/session";
 import { Answered, Nothing, Trouble } from "../parts/trouble";
@@ -72,8 +73,35 @@ const Status = ({ group }: { group: Group }) => (
     <Section title="Owners and paths">
       <Owners group={group} />
     </Section>
+    {group.gateways.some(({ addresses }) => addresses.length > 0) && <RecoveryKey />}
   </Stack>
 );
+
+function RecoveryKey() {
+  const administrator = useMay("administrator");
+  const [asking, setAsking] = useState(false);
+  const [key, setKey] = useState<string>();
+  if (!administrator) return null;
+  const question = {
+    title: "Create a recovery key?",
+    lost: "The previous recovery key and all join tokens stop working.",
+    act: "Create",
+    done: "Recovery key created",
+    work: async () => setKey((await answerOf(client.POST("/api/v1/gateway-group/recovery-key"))).token),
+  };
+  const create = (
+    <Button variant="secondary" onClick={() => setAsking(true)}>
+      Create recovery key
+    </Button>
+  );
+  return (
+    <Section title="Recovery key" actions={create}>
+      <p>The key rebuilds the group after all gateways are lost. Keep it like a password, and not on a gateway.</p>
+      {key && <ShownOnce title="New recovery key" secret={key} onClose={() => setKey(undefined)} />}
+      {asking && <Ask question={question} onClose={() => setAsking(false)} />}
+    </Section>
+  );
+}
 
 function State({ group, gateway: { up, linked, drained } }: { group: Group; gateway: Gateway }) {
   if (group.ceph_error) return <Label>Unknown</Label>;

@@ -52,7 +52,7 @@ pub enum Request {
     },
     /// To end everything that it has begun: [`Answer::Ended`].
     End,
-    /// To end one run's test of one disk, and leave other tests running: [`Answer::Ended`].
+    /// Ends one run's test of one disk, and leaves other tests running: [`Answer::Ended`].
     EndDisk {
         /// The run.
         run: u16,

@@ -21,7 +21,7 @@ pub use settings::Shared;
 pub use view::View;
 
 /// The name of the secret that holds this gateway's private key.
-pub(crate) fn private_key_name(ceph: &san_config::Ceph) -> String {
+pub fn private_key_name(ceph: &san_config::Ceph) -> String {
     format!("{}.private-key", ceph.secret)
 }
 

@@ -17,7 +17,8 @@ use self::pools::Pool;
 use crate::tracker::{Findings, Group};
 use crate::{limits, probe};
 
-const CHECKS: [&str; 4] = [
+const CHECKS: [&str; 5] = [
+    "gateway-unauthorized",
     "ceph-pool-space",
     "ceph-pool-unknown",
     "rbd-image",
@@ -180,6 +181,7 @@ impl Facts {
             findings.unknown.extend(CHECKS.map(Group::name));
             return;
         }
+        findings.checks.extend(removed_hosts(san));
         for name in names {
             if let Some(pool) = self.pools().iter().find(|pool| pool.name == *name) {
                 findings.checks.extend(pool.check());
@@ -198,6 +200,16 @@ impl Facts {
             }
         }
     }
+}
+
+fn removed_hosts(san: &Service) -> impl Iterator<Item = HealthCheck> {
+    let hosts = san.gateway_group().map(|group| group.removed_hosts());
+    HashMap::<_, _>::from_iter(hosts.unwrap_or_default()).into_iter().map(|(name, address)| {
+        let message = format!("removed gateway {name} is still running");
+        HealthCheck::new(Critical, "gateway-unauthorized", &name, message)
+            .cause(format!("Ceph client {address} runs an older release, and would serve devices with outdated settings if the gateways stop"))
+            .remedy("run `sanctum gateway leave --force` on that host, and replace the Ceph key")
+    })
 }
 
 fn image_check(device: &str, image: &str, fault: &RbdFault) -> HealthCheck {

@@ -125,7 +125,7 @@ pub(crate) fn delays(check: &str) -> (Duration, Duration) {
         "role-failed" => (5, 9),
         "ceph-slow" | "ceph-pool-unknown" | "rbd-image-unknown" | "lun-unavailable" => (11, 3),
         "certificate-unreadable" | "gateway-unlinked" | "gateway-settings" => (7, 3),
-        "ceph-unreachable" | "gateway-down" => (3, 3),
+        "ceph-unreachable" | "gateway-down" | "gateway-unauthorized" => (3, 3),
         "node-down" | "witness-lost" | "device-failed" | "portal-down" | "address-unusable"
         | "branch-cache" => (1, 3),
         "file-system-space" | "ceph-pool-space" | "snapshot-space" | "link-down" => (0, 3),

@@ -118,8 +118,8 @@ pub(crate) const SCHEDULE_TICK: Duration = Duration::from_secs(60);
 /// How often a gateway exchanges the state of shared schedules and repositories with its group.
 pub(crate) const SHARED_SCHEDULE_TICK: Duration = Duration::from_secs(5);
 
-/// Snapshots and backups that a schedule with an ambiguous name remembers as its own. Older ones never expire.
-pub(crate) const SCHEDULE_MADE_MAX: usize = 1024;
+/// Existing snapshots and backups that a schedule with an ambiguous name remembers as its own. Older ones never expire.
+pub(crate) const SCHEDULE_MADE_MAX: usize = 16_384;
 
 /// Pauses before the retries of a scheduled backup or verification that failed, in minutes.
 pub(crate) const SCHEDULE_RETRY_MINUTES: [i64; 4] = [2, 15, 60, 240];

@@ -47,6 +47,9 @@ pub(crate) struct Record {
     /// The snapshots and backups that the schedule made while its name was ambiguous, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) made: Vec<String>,
+    /// How many snapshots or backups the last run kept because another schedule may have made them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unowned: Option<usize>,
     /// The task of the run in progress.
     #[serde(skip)]
     pub(crate) task: Option<u64>,
@@ -67,6 +70,7 @@ impl Record {
             shared: None,
             claim: None,
             made: Vec::new(),
+            unowned: None,
             task: None,
             retry: None,
         }

@@ -41,6 +41,7 @@ pub async fn follow_schedules(app: App) {
                 start_due(&app).await;
                 app.schedules().save(&app).await;
             }
+            shared_schedules::report_health(&app);
         }
     };
     let free_space = async {
@@ -174,6 +175,9 @@ fn start_claimed(app: &App, by: By, schedule: Schedule) -> Result<Task, Problem>
         let result = job
             .await
             .unwrap_or_else(|error| Err(tasks::internal(&error)));
+        if result.is_ok() {
+            Box::pin(shared_schedules::review_made(&app, &schedule)).await;
+        }
         record_result(&app, &schedule, started, result.as_ref().err());
         app.schedules().save(&app).await;
         shared_schedules::try_exchange(&app).await;

@@ -4,6 +4,9 @@
 //! compare-and-set, and only the holder of the claim writes the result. A claim ends when its gateway is down. The
 //! schedule is then still due, so another gateway repeats the run.
 
+use std::collections::BTreeSet;
+
+use api::health::{HealthCheck, HealthStatus};
 use api::schedule::Schedule;
 use api::{Code, Problem};
 use changes::limits::CLOCK_JUMP_SECONDS;
@@ -36,10 +39,7 @@ pub(crate) fn runs_here(app: &App, schedule: &Schedule) -> bool {
     match app.group_view() {
         None => !needs_group(app, schedule),
         Some(view) if view.schedule(&schedule.name).is_none() => true,
-        Some(view) => view.runs(
-            &schedule.name,
-            &app.san().gateways().unwrap_or_default().gateways,
-        ),
+        Some(view) => view.runs(&schedule.name, &app.usable_gateways()),
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn ownership(
     let records = app.schedules().records.lock();
     let made = records
         .get(&schedule.name)
-        .map(|it| it.made.clone())
+        .map(|it| BTreeSet::from_iter(it.made.clone()))
         .unwrap_or_default();
     move |name, created| Some(created) > until || made.contains(name)
 }
@@ -72,6 +72,57 @@ pub(crate) fn record_made(app: &App, schedule: &Schedule, names: Vec<String>) {
         made.extend(names);
         made.drain(..made.len().saturating_sub(limits::SCHEDULE_MADE_MAX));
     }
+}
+
+/// Forgets deleted snapshots or backups, and counts those that retention skips. Call it at the end of a successful run.
+pub(crate) async fn review_made(app: &App, schedule: &Schedule) {
+    let mut ambiguous = BTreeSet::new();
+    if let Some(until) = contested_until(app, schedule) {
+        let counts =
+            |label: Option<&String>, created| label == Some(&schedule.name) && created <= until;
+        let mut devices = app.san().devices();
+        devices.retain(|device| schedule.devices.contains(&device.name));
+        // A device that is not ready may list nothing.
+        if devices.iter().any(|device| device.naa.is_empty()) {
+            return;
+        }
+        if let Some(repository) = &schedule.repository {
+            let Ok(mut all) = app.backups().list(app, repository).await else {
+                return;
+            };
+            all.retain(|it| {
+                counts(it.schedule.as_ref(), it.created)
+                    && devices.iter().any(|device| device.naa == it.naa)
+            });
+            ambiguous.extend(all.into_iter().map(|it| it.id));
+        } else {
+            let mut all = app.snapshots();
+            all.retain(|it| {
+                counts(it.labels.schedule.as_ref(), it.created)
+                    && schedule.devices.contains(&it.device)
+            });
+            ambiguous.extend(all.into_iter().map(|it| it.name));
+        }
+    }
+    if let Some(record) = app.schedules().records.lock().get_mut(&schedule.name) {
+        record.made.retain(|name| ambiguous.remove(name));
+        record.unowned =
+            (!ambiguous.is_empty() && !schedule.keep.keeps_all()).then_some(ambiguous.len());
+    }
+}
+
+/// Reports incomplete retention, and shared repositories that are another disk on this gateway.
+pub(crate) fn report_health(app: &App) {
+    let mut checks = app.backups().group_checks(app);
+    for (name, record) in app.schedules().records.lock().iter() {
+        checks.extend(record.unowned.map(|count| {
+            let message = format!("schedule {name} does not expire {count} of the snapshots or backups with its name");
+            HealthCheck::new(HealthStatus::Warning, "gateway-retention", name, message)
+                .cause("a schedule with the same name on another gateway may have made them")
+                .remedy("upgrade all gateways, and delete the old snapshots or backups yourself; the next run checks again")
+        }));
+    }
+    app.health().report("shared-schedules", checks);
 }
 
 /// Claims the run of a shared schedule. The caller starts the run before it drops the guard.
@@ -172,6 +223,7 @@ async fn exchange(app: &App, view: &View, claim: Option<(&str, bool)>) -> Result
         app.san().gateways().unwrap_or_default().gateways,
         Vec::new(),
     );
+    let usable = app.usable_gateways();
     for (name, own) in app.schedules().records.lock().iter_mut() {
         match view.schedule(name) {
             None => (own.shared, own.claim) = (None, None),
@@ -179,7 +231,7 @@ async fn exchange(app: &App, view: &View, claim: Option<(&str, bool)>) -> Result
                 id: shared.id.clone(),
                 schedule: shared.settings.clone(),
                 own: own.clone(),
-                is_runner: view.runs(name, &gateways),
+                is_runner: view.runs(name, &usable),
                 claim: claim.and_then(|(wanted, if_due)| (wanted == name).then_some(if_due)),
             }),
         }

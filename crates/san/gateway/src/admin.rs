@@ -101,6 +101,25 @@ impl Group {
         portals
     }
 
+    /// Reports in the heartbeats whether this gateway fails to apply the shared settings.
+    pub fn set_lagging(&self, lagging: bool) {
+        self.state.lock().lagging = lagging;
+    }
+
+    /// The gateways that are up and apply the shared settings, by number.
+    pub fn synchronized(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let mut members = Vec::from_iter(
+            state
+                .table
+                .members
+                .values()
+                .filter(|it| it.active && !it.lagging),
+        );
+        members.sort_by_key(|it| it.number);
+        members.iter().map(|it| it.name.clone()).collect()
+    }
+
     /// The unit of the LUN with this [ID](lun::route::Shared::id).
     pub fn unit(&self, id: &str) -> Option<Arc<LogicalUnit>> {
         self.state

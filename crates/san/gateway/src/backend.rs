@@ -173,7 +173,10 @@ impl Instance {
             let disk = RbdDisk::new(image.clone(), block_size, device.backing.read_only())?;
             let disk: Arc<dyn Disk> = Arc::new(disk);
             let loaded = store.loaded(device, Some((disk, key)))?;
-            image_checks::mark_served(&image).map(|()| loaded)
+            if let Err(error) = image_checks::mark_served(&image) {
+                tracing::warn!(%image, error = lun::chain(&error), "cannot mark the RBD image as served");
+            }
+            Ok::<_, Error>(loaded)
         };
         let loaded = load().inspect_err(|_| self.unlock(&image))?;
         Ok((Opened { image, store }, loaded))

@@ -1,6 +1,6 @@
 //! The state that the tasks of one gateway share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -105,6 +105,12 @@ pub(crate) struct State {
     pub(crate) secret: Zeroizing<Vec<u8>>,
     /// The connection of a gateway whose secret is outdated. The control plane fetches the new secret through it.
     pub(crate) standby: Option<ceph::Client>,
+    /// See [`Group::allow_outdated`].
+    pub(crate) outdated: Option<BTreeSet<String>>,
+    /// No LUN is opened before this time, because a removed host may still have a lease.
+    pub(crate) open_after: Option<Instant>,
+    /// This gateway cannot apply the shared settings.
+    pub(crate) lagging: bool,
     /// The configured LUNs, by ID.
     pub(crate) luns: BTreeMap<String, Lun>,
     /// The checksum of their IDs.

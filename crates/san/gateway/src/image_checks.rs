@@ -20,7 +20,7 @@ pub(crate) fn check(image: &ceph::Image, device: &Device, records: &Records) -> 
         .is_some_and(|retired| retired == name.as_bytes())
     {
         return Err(Error::Refused(format!(
-            "a restore has taken RBD image {image} out of service. If it was interrupted, repeat {restore}. To use this image, create a device with another name"
+            "a restore has taken RBD image {image} out of service. If it was interrupted, repeat {restore}. To use this image, delete the device, and create it with `sanctum device create rbd` and --image"
         )));
     }
     let mark = image.metadata(SERVED)?;

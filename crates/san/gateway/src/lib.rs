@@ -20,6 +20,7 @@ mod lifecycle;
 mod membership;
 mod owner;
 mod peers;
+mod removed;
 mod routes;
 
 pub use backend::{init_state, read_table, secret_check};

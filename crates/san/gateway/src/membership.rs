@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::group::{Group, State, now};
 use crate::limits::{AVOID, HEARTBEAT, LEASE, RETRY, SETTLE, SILENCE_WITH_LINK};
 use crate::protocol::{Action, Membership};
-use crate::table::{Gateway, Member, Transaction};
+use crate::table::{Gateway, Member, Table, Transaction};
 
 /// Abandons an instance however its task ends.
 struct Running(Arc<Instance>);
@@ -112,12 +112,7 @@ impl Group {
         let (mut linked, mut joined) = (now(), None);
         loop {
             let Some(member) = self.member(joined, &mut linked) else {
-                let mut leave = membership.leave();
-                if joined.is_some() && self.state.lock().leaving {
-                    leave
-                        .remove
-                        .push(format!("gateway.{}", self.identity.settings.name));
-                }
+                let leave = self.leave(membership, joined.is_some());
                 return instance.run(move |it| it.update(&leave).map(drop)).await;
             };
             let began = now();
@@ -126,7 +121,7 @@ impl Group {
                 true => it.read(),
                 false => Err(Error::Evicted),
             };
-            let table = Arc::new(instance.run(beat).await?);
+            let table = self.without_removed(instance.run(beat).await?);
             let own = &self.identity.settings;
             let mut others = table
                 .members
@@ -146,6 +141,7 @@ impl Group {
                         .values_mut()
                         .for_each(|slot| slot.open_failed = None);
                 }
+                state.open_after = state.open_after.max(state.removed_lease());
                 state.revision += u64::from(table.gateways != state.table.gateways);
                 (state.instance, state.lease) = (Some(Arc::clone(instance)), Some(lease));
                 (state.table, state.latency) = (Arc::clone(&table), now() - began);
@@ -153,8 +149,9 @@ impl Group {
                 state.joined |= joined.is_some();
                 state.error = joined.is_none().then(|| WAITING.to_owned());
                 actions = membership.observe(&table, now(), |name| state.is_linked(name));
+                upkeep = state.evict_removed(joined.is_none().then_some(own));
                 if joined.is_some() {
-                    upkeep = self.upkeep(state, &instance.name);
+                    upkeep.extend(self.upkeep(state, &instance.name));
                 }
             });
             fencing.retain(|_, task| !task.is_finished());
@@ -175,6 +172,23 @@ impl Group {
             }
             let _ = timeout(HEARTBEAT, self.refresh.notified()).await;
         }
+    }
+
+    fn leave(&self, membership: Membership, has_joined: bool) -> Transaction {
+        let mut leave = membership.leave();
+        if has_joined && self.state.lock().leaving {
+            leave
+                .remove
+                .push(format!("gateway.{}", self.identity.settings.name));
+        }
+        leave
+    }
+
+    fn without_removed(&self, mut table: Table) -> Arc<Table> {
+        if let Some(allowed) = &self.state.lock().outdated {
+            table.exclude_removed(allowed);
+        }
+        Arc::new(table)
     }
 
     /// The record for the next heartbeat; `None` when it is time to leave.
@@ -202,6 +216,8 @@ impl Group {
             sessions,
             luns: state.checksum,
             failed: failed.map(|(id, _)| id.clone()).collect(),
+            checks_secret: true,
+            lagging: state.lagging,
             ..Member::default()
         })
     }

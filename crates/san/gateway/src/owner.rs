@@ -183,7 +183,13 @@ impl Task {
         let _turn = group.moves.acquire().await;
         match step {
             Step::Update(change) => return instance.run(move |it| it.update(&change)).await,
-            Step::Sync => instance.run(Instance::sync).await?,
+            Step::Sync => {
+                let after = group.state.lock().open_after;
+                if let Some(after) = after {
+                    tokio::time::sleep_until(after.into()).await;
+                }
+                instance.run(Instance::sync).await?;
+            }
             Step::Open(epoch) => {
                 let opened = self.open(instance, epoch).await;
                 if let Some(slot) = group.state.lock().slots.get_mut(&self.id) {

@@ -47,6 +47,12 @@ pub struct Member {
     pub luns: u64,
     /// The LUNs that it could not open recently.
     pub failed: BTreeSet<String>,
+    /// It sends heartbeats only with the current group secret. Release 30bc503b does not check that.
+    #[serde(default)]
+    pub checks_secret: bool,
+    /// It cannot apply the shared settings.
+    #[serde(default)]
+    pub lagging: bool,
 }
 
 /// The owner of a LUN. The LUN is free if the instance is not a member.
@@ -95,6 +101,8 @@ pub struct Table {
     pub gateways: BTreeMap<String, Gateway>,
     /// Placement decisions.
     pub policy: Policy,
+    /// The instances of removed hosts. Not stored.
+    pub(crate) removed: BTreeSet<String>,
     records: Records,
 }
 
@@ -132,6 +140,7 @@ impl Table {
             owners: section(&records, "owner.")?,
             gateways: section(&records, "gateway.")?,
             policy: policy.transpose()?.unwrap_or_default(),
+            removed: BTreeSet::new(),
             records,
         })
     }

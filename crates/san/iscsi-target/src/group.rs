@@ -151,6 +151,12 @@ impl Service {
         }
     }
 
+    /// This host's part in its gateway group.
+    #[must_use]
+    pub fn gateway_group(&self) -> Option<Arc<Group>> {
+        self.group().ok()
+    }
+
     fn group(&self) -> Result<Arc<Group>, ServiceError> {
         self.shared()
             .group

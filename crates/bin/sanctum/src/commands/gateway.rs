@@ -159,7 +159,7 @@ impl Command {
             Self::Status => status::show(context).await,
             Self::Create { pool, member } => create(context, pool, member).await,
             Self::Token => {
-                let note = "The token expires in one hour. To rebuild the whole group later, save the output of `sanctum gateway recovery-key`.";
+                let note = "The token expires in one hour. A host with an older release must be upgraded first, unless a gateway still runs that release; the token then lasts until that gateway is upgraded. To rebuild the whole group later, save the output of `sanctum gateway recovery-key`.";
                 show_token(context, &client.gateway_token().await?, note)
             }
             Self::RecoveryKey => {

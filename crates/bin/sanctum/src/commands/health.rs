@@ -92,7 +92,7 @@ impl Verb {
                         .any(|check| mute.covers(check))
                 });
                 let unless = match mute.severity {
-                    _ if is_unused => "; no such check is failing now, so check the spelling",
+                    _ if is_unused => "; no failing check matches this mute",
                     HealthStatus::Critical => "",
                     _ => ", unless it becomes critical",
                 };

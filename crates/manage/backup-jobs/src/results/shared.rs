@@ -2,48 +2,111 @@
 //!
 //! Each gateway remembers the group's record from its last exchange, and merges only its own changes since then.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::Problem;
+use api::health::{HealthCheck, HealthStatus};
+use api::{Code, Problem};
 use changes::Admin;
 use changes::shared::membership;
 use san_config::Config;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{Record, Results, record_of, warn_unsaved};
+
+/// Why a gateway's record cannot be merged with the group's.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Skipped {
+    /// The gateway has not applied a new location yet.
+    Behind,
+    /// The gateway's results come from a release that stored no repository ID.
+    Unidentified,
+    /// The location holds another repository on this gateway.
+    OtherRepository,
+}
 
 /// One gateway's side of an exchange.
 struct Offer {
     key: String,
     base: Option<Value>,
-    own: Value,
+    own: Record,
     /// The host has results from a release that stored no repository ID.
     is_unidentified: bool,
 }
 
 impl Offer {
-    /// The group's new record. `None` if the same path may be another disk on this gateway.
-    fn merged(&self, stored: Option<Value>) -> Option<Value> {
-        let own = &self.own;
-        let Some(stored) = stored.filter(|stored| stored["location"] == own["location"]) else {
-            return Some(own.clone());
+    /// The group's new record. An unreadable record is replaced by this gateway's copy.
+    fn merged(&self, stored: Value) -> Result<Value, Skipped> {
+        let (own, ours) = (json!(self.own), &self.own.integrity);
+        let Ok(Record {
+            location,
+            integrity: theirs,
+            ..
+        }) = Record::deserialize(&stored)
+        else {
+            return Ok(own);
         };
-        if let Some(base) = &self.base {
-            return Some(merge(base, own, &stored));
+        match (&self.base, location == self.own.location) {
+            (Some(base), true) => Ok(merge(base, &own, &stored)),
+            (Some(_), false) => Err(Skipped::Behind),
+            (None, false) => Ok(own),
+            _ if ours.moved => Ok(stored),
+            _ if self.is_unidentified => Err(Skipped::Unidentified),
+            _ if !ours.is_new() && !theirs.is_new() && ours.id != theirs.id => {
+                Err(Skipped::OtherRepository)
+            }
+            _ => {
+                let mut base = Record::default();
+                if !theirs.is_new() {
+                    // The group may have pruned backups that this gateway knows.
+                    base.integrity.known.backups.clone_from(&ours.known.backups);
+                }
+                Ok(merge(&json!(base), &own, &stored))
+            }
         }
-        if own["integrity"]["moved"] == true {
-            return Some(stored);
-        }
-        let (ours, theirs) = (&own["integrity"]["id"], &stored["integrity"]["id"]);
-        let is_same =
-            !self.is_unidentified && (ours.is_null() || theirs.is_null() || ours == theirs);
-        let mut base = serde_json::to_value(Record::default()).ok()?;
-        if !theirs.is_null() {
-            // The group may have pruned backups that this gateway knows.
-            base["integrity"]["known"]["backups"] = own["integrity"]["known"]["backups"].clone();
-        }
-        is_same.then(|| merge(&base, own, &stored))
+    }
+}
+
+impl Results {
+    /// The failing health checks of shared repositories that may be another disk on this gateway.
+    pub(crate) fn group_checks(&self, admin: &Admin) -> Vec<HealthCheck> {
+        let view = admin.group_view();
+        let check = |Record {
+                         name,
+                         location,
+                         skipped,
+                         ..
+                     }: &Record| {
+            let gateway = &view
+                .as_ref()
+                .filter(|view| view.repository_id(name).is_some())?
+                .gateway;
+            let (verb, remedy) = match (*skipped)? {
+                Skipped::Behind => return None,
+                Skipped::Unidentified => (
+                    "may differ",
+                    format!(
+                        "to compare them, run `sanctum backup list --repository {name}` on {gateway}"
+                    ),
+                ),
+                Skipped::OtherRepository => (
+                    "differs",
+                    format!(
+                        "on {gateway}, give this disk another path, repository and schedule. Then mount the group's repository at {location}, and run `sanctum backup repair --accept-loss --repository {name}`"
+                    ),
+                ),
+            };
+            let message = format!("repository {name} on gateway {gateway} {verb} from the group's");
+            let check = HealthCheck::new(
+                HealthStatus::Warning,
+                "gateway-repository",
+                &format!("{gateway}/{name}"),
+                message,
+            );
+            Some(check.cause("a shared schedule runs on one gateway, so only that gateway's disk gets backups").remedy(remedy))
+        };
+        self.records.lock().iter().filter_map(check).collect()
     }
 }
 
@@ -64,17 +127,14 @@ fn merge(base: &Value, own: &Value, other: &Value) -> Value {
                 .collect()
         }
         (Value::Array(_), Value::Array(_)) => {
-            let [base, own, other] = [base, own, other].map(|set| {
-                BTreeSet::from_iter(
-                    set.as_array()
-                        .into_iter()
-                        .flatten()
-                        .filter_map(Value::as_str),
-                )
+            let [base, mut own, mut other] = [base, own, other].map(|set| {
+                let items = set.as_array().into_iter().flatten();
+                BTreeMap::from_iter(items.map(|item| (item.to_string(), item)))
             });
-            (&(&other - &(&base - &own)) | &(&own - &base))
-                .into_iter()
-                .collect()
+            other.retain(|key, _| own.contains_key(key) || !base.contains_key(key));
+            own.retain(|key, _| !base.contains_key(key));
+            other.extend(own);
+            other.into_values().cloned().collect()
         }
         (Value::Null, _) => other.clone(),
         _ => own.clone(),
@@ -87,24 +147,26 @@ fn is_rbd(config: &Config, device: &str) -> bool {
 
 impl Record {
     /// The part that the group shares. The results of devices that this gateway does not have yet stay as they were.
-    fn to_shared(&self, config: &Config) -> Value {
+    fn to_shared(&self, config: &Config) -> Self {
         let mut record = self.clone();
         record.running.clear();
         record.devices.retain(|name, _| is_rbd(config, name));
         let base = record.shared.take().unwrap_or_default().1;
-        let mut value = serde_json::to_value(record).unwrap_or_default();
-        for (name, device) in base["devices"].as_object().into_iter().flatten() {
-            if value["devices"].get(name).is_none() && !self.integrity.is_new() {
-                value["devices"][name] = device.clone();
+        if !self.integrity.is_new() {
+            for (name, device) in Self::deserialize(base).unwrap_or_default().devices {
+                record.devices.entry(name).or_insert(device);
             }
         }
-        value
+        record
     }
 
     /// Takes the group's record, and keeps what a job has changed since the offer.
     fn accept(&mut self, offer: &Offer, stored: Value, config: &Config) -> serde_json::Result<()> {
-        let merged: Self =
-            serde_json::from_value(merge(&offer.own, &self.to_shared(config), &stored))?;
+        let merged: Self = serde_json::from_value(merge(
+            &json!(offer.own),
+            &json!(self.to_shared(config)),
+            &stored,
+        ))?;
         (self.verification, self.integrity) = (merged.verification, merged.integrity);
         self.integrity.drop_deleted();
         self.devices.retain(|name, _| !is_rbd(config, name));
@@ -168,7 +230,22 @@ impl Results {
             admin
                 .alone_at_last(|admin| async move { admin.pull_shared().await })
                 .await?;
-            self.exchange(admin).await
+            self.exchange(admin).await?;
+            match self
+                .records
+                .lock()
+                .iter()
+                .find(|it| it.name == name)
+                .and_then(|it| it.skipped)
+            {
+                // Findings in another repository say nothing about this one.
+                None | Some(Skipped::OtherRepository) => Ok(()),
+                Some(_) => Err(Problem::new(
+                    Code::Refused,
+                    "the group's record may be of another location",
+                )
+                .next("check `sanctum health`, then try again")),
+            }
         };
         exchanged.await.map_err(|mut problem| {
             problem.what = format!(
@@ -207,16 +284,10 @@ impl Results {
             object.edit_records("repositories", &mut |records| {
                 results.clear();
                 for offer in &offers {
-                    // An unreadable record is replaced by this gateway's copy.
-                    let stored: Option<Value> = records
+                    let stored = records
                         .get(&offer.key)
                         .and_then(|json| serde_json::from_slice(json).ok());
-                    // This gateway has not applied a new location yet.
-                    let is_behind = offer.base.is_some()
-                        && stored
-                            .as_ref()
-                            .is_some_and(|it| it["location"] != offer.own["location"]);
-                    let merged = offer.merged(stored).filter(|_| !is_behind);
+                    let merged = offer.merged(stored.unwrap_or_default());
                     records.extend(
                         merged
                             .as_ref()
@@ -233,8 +304,10 @@ impl Results {
             let mut records = self.records.lock();
             let record = records
                 .iter_mut()
-                .find(|it| offer.own["name"] == it.name && offer.own["location"] == it.location);
-            if let Some((record, stored)) = record.zip(stored) {
+                .find(|it| offer.own.name == it.name && offer.own.location == it.location);
+            let Some(record) = record else { continue };
+            record.skipped = stored.as_ref().err().copied();
+            if let Ok(stored) = stored {
                 is_changed |= offer.base.as_ref() != Some(&stored);
                 record
                     .accept(&offer, stored, &current.document.iscsi)
@@ -251,8 +324,6 @@ impl Results {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -264,18 +335,29 @@ mod tests {
         assert_eq!(merge(&base, &pruned, &added), both);
         assert_eq!(merge(&base, &added, &pruned), both);
         assert_eq!(merge(&base, &base, &pruned), pruned);
+        assert_eq!(
+            merge(&json!([1]), &json!([2]), &json!([1, 3])),
+            json!([2, 3])
+        );
     }
 
     #[test]
     fn another_disk_at_the_same_path_keeps_its_own_record() {
-        let record = |id| json!({"location": "/backup", "integrity": {"id": id}});
+        let record = |id: &str| {
+            let mut record = Record::default();
+            record.integrity.id = Some(id.to_owned());
+            record
+        };
         let offer = Offer {
             key: String::new(),
             base: None,
             own: record("a"),
             is_unidentified: false,
         };
-        assert_eq!(offer.merged(Some(record("b"))), None);
-        assert_eq!(offer.merged(Some(record("a"))), Some(record("a")));
+        assert_eq!(
+            offer.merged(json!(record("b"))),
+            Err(Skipped::OtherRepository)
+        );
+        assert_eq!(offer.merged(json!(record("a"))), Ok(json!(record("a"))));
     }
 }

@@ -64,8 +64,12 @@ impl Admin {
 
     /// Creates the private key of a join token, or replaces the recovery key and with it the group secret.
     /// Call it within [`Admin::alone`].
+    ///
+    /// Release 30bc503b joins only with the group secret. A token includes it while a member runs that release, and so
+    /// issues such tokens anyway. The secret then rotates after the last upgrade.
     #[boxed::future]
-    pub async fn new_group_key(&self, is_recovery: bool) -> Result<Secret, Problem> {
+    pub async fn new_group_key(&self, is_recovery: bool) -> Result<shared::Credentials, Problem> {
+        let mut secret = None;
         let private = shared::random_secret()?;
         let public = shared::public_key(&private)?;
         self.update_shared(&mut |state| {
@@ -73,6 +77,8 @@ impl Admin {
                 state.keyring.recovery = Some(public.clone());
                 state.keyring.revoke();
             } else {
+                secret = state.outdated().next().map(|_| state.secret.clone());
+                state.keyring.rotation_due |= secret.is_some();
                 state
                     .keyring
                     .add_token(public.clone(), jiff::Timestamp::now().as_second());
@@ -82,7 +88,10 @@ impl Admin {
         .await?;
         // The previous recovery key is gone, so the caller must get the new one. A failed pull is repeated.
         let _ = self.pull_shared().await;
-        Ok(private)
+        Ok(shared::Credentials {
+            secret,
+            private_key: Some(private),
+        })
     }
 
     /// Copies the key of a kept image from the group to the secrets store, and returns its name. Blocks.

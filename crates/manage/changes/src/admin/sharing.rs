@@ -5,8 +5,9 @@ use std::sync::Arc;
 use api::people::UserRole;
 use api::{Code, Problem};
 use auth::{Caller, Credential};
+use iscsi_target::Service;
 use jiff::Timestamp;
-use san_config::Ceph;
+use san_config::{Ceph, Device};
 use secrecy::ExposeSecret;
 use settings::{Document, Plan};
 
@@ -136,6 +137,38 @@ impl Admin {
         .map(drop)
     }
 
+    /// The gateways that are up and apply the shared settings, by number.
+    pub fn usable_gateways(&self) -> Vec<String> {
+        let group = self.san().running().and_then(Service::gateway_group);
+        group.map(|group| group.synchronized()).unwrap_or_default()
+    }
+
+    /// Checks that all gateways can switch an RBD device to the image of `new`.
+    #[boxed::future]
+    pub async fn check_shared_replacement(&self, new: &Device) -> Result<(), Problem> {
+        let document = &self.current()?.document;
+        let Some(ceph) = membership(document) else {
+            return Ok(());
+        };
+        let mut state = self.call_shared(Object::read).await?.state;
+        state.observe(Timestamp::now());
+        if let Some(gateway) = state.outdated().next() {
+            let what = format!(
+                "cannot restore device {} in place: gateway {gateway} runs an older release, which could still serve the previous image",
+                new.name
+            );
+            return Err(Problem::new(Code::Refused, what).next(format!(
+                "upgrade or remove {gateway}, or restore the backup as a new device"
+            )));
+        }
+        let mut after = document.iscsi.clone();
+        after.devices.retain(|device| device.name != new.name);
+        after.devices.push(new.clone());
+        let [old, new] = [&document.iscsi, &after]
+            .map(|config| Shared::of(config, &|name| self.secret_of(name)));
+        state.check(&ceph.name, &old, &new)
+    }
+
     /// Updates this gateway's entry, shares its schedules, and rotates the secret if that is due.
     #[boxed::future]
     async fn register(
@@ -159,7 +192,7 @@ impl Admin {
                     Some(stored) if stored.name != member.name => {
                         return Err(replaced(&stored.name));
                     }
-                    Some(stored) if stored.public_key == member.public_key => {}
+                    Some(stored) if stored.public_key == member.public_key && !stored.joining => {}
                     _ => state.jobs.reset(&ceph.name),
                 }
                 state.settings.get_or_insert_with(|| local.clone());
@@ -171,6 +204,9 @@ impl Admin {
             .await?;
         if is_rotated {
             self.announce_rotation(ceph, &state);
+        }
+        if let Some(group) = self.san().running().and_then(Service::gateway_group) {
+            group.allow_outdated(state.outdated_holders());
         }
         let view = Arc::new(View {
             gateway: ceph.name.clone(),
@@ -312,12 +348,17 @@ impl Admin {
                 continue;
             }
             let pulled = self.alone_at_last(|admin| async move { admin.pull_shared().await });
-            match pulled.await {
+            let pulled = pulled.await;
+            if let Some(group) = self.san().running().and_then(Service::gateway_group) {
+                group.set_lagging(pulled.is_err());
+            }
+            match pulled {
                 Ok(()) => {
                     applied = state;
                     report(None);
                 }
                 Err(problem) => {
+                    applied = None;
                     if self.ceph_client().await.is_ok() {
                         report(Some(problem));
                     }

@@ -1,20 +1,24 @@
 //! Encrypts the values of the shared object.
 //!
 //! A sealed value is a format byte, a random nonce, and data encrypted with AES-256-GCM under a key from HKDF-SHA256.
-//! A wrapped secret is a one-time X25519 public key, and the secret sealed with the result of the key agreement.
+//! A wrapped secret is the encapsulated key and the ciphertext of HPKE (RFC 9180) in base mode.
 
 use api::{Code, Problem, Secret};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
-use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
+use aws_lc_rs::agreement::{PrivateKey, X25519};
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::{hkdf, rand};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rustls::crypto::aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_AES_256 as HPKE;
+use rustls::crypto::hpke::{EncapsulatedSecret, Hpke, HpkePrivateKey, HpkePublicKey};
 use san_config::info::hex;
 use secrecy::zeroize::Zeroizing;
 
 /// Increase it for values that an older release would read incompletely.
 pub(super) const FORMAT: u8 = 1;
+
+const HPKE_INFO: &[u8] = b"sanctum group secret";
 
 #[derive(Debug)]
 pub(super) struct Cipher(LessSafeKey);
@@ -59,44 +63,35 @@ pub(crate) fn random_secret() -> Result<Secret, Problem> {
     Ok(Secret::new(hex(&*bytes)))
 }
 
-fn parse(private: &Secret) -> Result<PrivateKey, Problem> {
-    let seed = digest(&SHA256, private.expose().as_bytes());
-    PrivateKey::from_private_key(&X25519, seed.as_ref()).map_err(failed)
+fn parse(private: &Secret) -> HpkePrivateKey {
+    digest(&SHA256, private.expose().as_bytes())
+        .as_ref()
+        .to_vec()
+        .into()
 }
 
 pub(crate) fn public_key(private: &Secret) -> Result<String, Problem> {
-    Ok(URL_SAFE_NO_PAD.encode(parse(private)?.compute_public_key().map_err(failed)?))
-}
-
-fn agreed(own: &PrivateKey, other: &[u8], salt: &[u8]) -> Result<Cipher, Problem> {
-    agree(
-        own,
-        UnparsedPublicKey::new(&X25519, other),
-        failed(()),
-        |shared| Cipher::new(salt, shared),
-    )
+    let key =
+        PrivateKey::from_private_key(&X25519, parse(private).secret_bytes()).map_err(failed)?;
+    Ok(URL_SAFE_NO_PAD.encode(key.compute_public_key().map_err(failed)?))
 }
 
 /// Encrypts a secret for the holder of a private key.
 pub(super) fn wrap(secret: &Secret, public: &str) -> Result<Vec<u8>, Problem> {
-    let own = PrivateKey::generate(&X25519).map_err(failed)?;
-    let sender = own.compute_public_key().map_err(failed)?;
-    let cipher = agreed(
-        &own,
-        &URL_SAFE_NO_PAD.decode(public).map_err(failed)?,
-        sender.as_ref(),
-    )?;
-    Ok([
-        sender.as_ref(),
-        &cipher.seal(public, secret.expose().as_bytes())?,
-    ]
-    .concat())
+    let public = HpkePublicKey(URL_SAFE_NO_PAD.decode(public).map_err(failed)?);
+    let (key, sealed) = HPKE
+        .seal(HPKE_INFO, &[], secret.expose().as_bytes(), &public)
+        .map_err(failed)?;
+    Ok([key.0, sealed].concat())
 }
 
 pub(super) fn unwrap(wrapped: &[u8], private: &Secret) -> Option<Secret> {
-    let (sender, sealed) = wrapped.split_first_chunk::<32>()?;
-    let cipher = agreed(&parse(private).ok()?, sender, sender).ok()?;
-    let plain = cipher.open(&public_key(private).ok()?, sealed)?;
+    let (key, sealed) = wrapped.split_first_chunk::<32>()?;
+    let key = EncapsulatedSecret(key.to_vec());
+    let plain = Zeroizing::new(
+        HPKE.open(&key, HPKE_INFO, &[], sealed, &parse(private))
+            .ok()?,
+    );
     Some(Secret::new(str::from_utf8(&plain).ok()?.to_owned()))
 }
 

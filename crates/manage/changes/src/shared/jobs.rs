@@ -396,6 +396,25 @@ impl Jobs {
             .collect()
     }
 
+    /// The gateways that can run a shared schedule.
+    pub(super) fn holders(&self, schedule: &str) -> Vec<&String> {
+        self.gateways
+            .keys()
+            .filter(|gateway| self.held(gateway, schedule).is_some())
+            .collect()
+    }
+
+    /// The devices of the schedules, shared or not, that stop without this gateway.
+    pub(super) fn dependent_devices(&self, gateway: &str) -> Names {
+        let sole = self
+            .schedules
+            .iter()
+            .filter(|(name, _)| self.holders(name) == [gateway]);
+        sole.flat_map(|(_, it)| it.settings.devices.clone())
+            .chain(self.unshared_devices(gateway))
+            .collect()
+    }
+
     /// Follows the list of gateways, and records which schedule names are ambiguous.
     pub(super) fn observe(&mut self, members: &BTreeMap<u16, Member>, now: Timestamp) {
         let member = |name: &String| members.values().find(|member| member.name == *name);

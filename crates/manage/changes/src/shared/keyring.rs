@@ -12,13 +12,13 @@ use crate::limits;
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Keyring {
     /// The public key of each gateway that has the secret. Release 30bc503b has no key.
-    gateways: BTreeMap<String, Option<String>>,
+    pub(super) gateways: BTreeMap<String, Option<String>>,
     /// The public key and expiry time of each join token, oldest first.
     tokens: Vec<(String, i64)>,
     /// The public half of the recovery key.
     pub(crate) recovery: Option<String>,
     /// A former holder still has the current secret.
-    pub(super) rotation_due: bool,
+    pub(crate) rotation_due: bool,
     /// The previous secrets, oldest first. They prove to a gateway that the new secret comes from its group.
     pub(super) earlier: Vec<Secret>,
     /// The keys of all encrypted images, including images whose device was deleted.
@@ -36,7 +36,7 @@ impl Keyring {
     /// Notices removed and replaced gateways, also if an older release removed them, and drops expired tokens.
     pub(super) fn observe(&mut self, members: &BTreeMap<u16, Member>, now: i64) {
         let mut before = std::mem::take(&mut self.gateways);
-        for member in members.values().filter(|member| !member.joining) {
+        for member in members.values() {
             let old = before.remove(&member.name).flatten();
             let new = member.public_key.clone().or_else(|| old.clone());
             self.rotation_due |= old.is_some() && old != new;
@@ -45,7 +45,10 @@ impl Keyring {
         if !before.is_empty() {
             self.revoke();
         }
-        self.tokens.retain(|(_, expires)| is_valid(*expires, now));
+        // The key of a rebuilt gateway is a token only until the gateway has written its entry.
+        self.tokens.retain(|(key, expires)| {
+            is_valid(*expires, now) && self.gateways.values().flatten().all(|other| other != key)
+        });
     }
 
     /// Invalidates all join tokens, and requests a new secret.

@@ -16,7 +16,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{Code, Problem, Secret};
 use iscsi_target::secret_check;
@@ -95,6 +95,33 @@ impl State {
             ));
         }
         Ok(is_due)
+    }
+
+    /// The gateways that run release 30bc503b.
+    pub(crate) fn outdated(&self) -> impl Iterator<Item = &String> {
+        self.jobs.outdated.keys()
+    }
+
+    /// The only hosts of release 30bc503b that have the secret. `None` before the first rotation.
+    pub(crate) fn outdated_holders(&self) -> Option<BTreeSet<String>> {
+        (!self.keyring.earlier.is_empty()).then(|| self.outdated().cloned().collect())
+    }
+
+    /// Lets a joining host receive new secrets, and returns its private key. A new gateway also reserves its number.
+    /// A rebuilt gateway replaces its entry only after the join has succeeded.
+    pub fn admit(&mut self, new: Option<(u16, Member)>, now: Timestamp) -> Result<Secret, Problem> {
+        let private = cipher::random_secret()?;
+        let public = cipher::public_key(&private)?;
+        self.observe(now);
+        match new {
+            Some((number, mut member)) => {
+                member.public_key = Some(public);
+                self.members.insert(number, member);
+            }
+            None => self.keyring.add_token(public, now.as_second()),
+        }
+        self.observe(now);
+        Ok(private)
     }
 
     /// Refuses a change of the shared settings that another gateway could not apply.
@@ -281,11 +308,23 @@ impl Object {
     /// Removes a gateway's entry, and revokes the join tokens. The next pull of a remaining gateway rotates the secret.
     /// Returns the devices of the schedules that only this gateway had, or `None` if it had no entry.
     pub fn remove_member(&self, name: &str) -> Result<Option<Vec<String>>, Problem> {
+        self.remove(name, true)
+    }
+
+    /// Removes the entry of a host that failed to join and has stored no secret. Its token stays valid.
+    pub fn cancel_join(&self, name: &str) -> Result<(), Problem> {
+        self.remove(name, false).map(drop)
+    }
+
+    fn remove(&self, name: &str, has_secret: bool) -> Result<Option<Vec<String>>, Problem> {
         for _ in 0..limits::SHARED_ATTEMPTS_MAX {
             let seen = self.read()?;
             let mut state = seen.state.clone();
             state.observe(Timestamp::now());
-            let devices = Vec::from_iter(state.jobs.unshared_devices(name));
+            let devices = Vec::from_iter(state.jobs.dependent_devices(name));
+            if !has_secret {
+                state.keyring.gateways.remove(name);
+            }
             state.members.retain(|_, member| member.name != name);
             state.observe(Timestamp::now());
             if self.write(&seen, &state)? {
@@ -399,9 +438,18 @@ fn unseal<T: DeserializeOwned>(
     };
     let damaged = || {
         let what = format!(
-            "cannot decrypt the shared settings in RADOS object {name}: the group secret is wrong or the object is damaged"
+            "cannot decrypt key {key} of the shared settings in RADOS object {name}: the group secret is wrong or the value is damaged"
         );
-        let next = "check the join token. If all gateways report this, delete the object; a gateway writes it again from its own settings. Then create a new recovery key";
+        let effect = match key {
+            KEYRING => {
+                "That discards the recovery key, and the keys of deleted devices that no gateway has stored"
+            }
+            SETTINGS | JOBS => "A gateway writes it again from its own settings",
+            _ => "The gateway with that number may have to join again",
+        };
+        let next = format!(
+            "check the join token. If all gateways report this, save the output of `rados -p POOL listomapvals {name}`, then run `rados -p POOL rmomapkey {name} {key}`. {effect}. Do not delete the object: it holds encryption keys"
+        );
         Problem::new(Code::Refused, what).next(next)
     };
     let plain = match value(records, key) {

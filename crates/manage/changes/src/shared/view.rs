@@ -2,7 +2,6 @@
 
 use api::health::{HealthCheck, HealthStatus};
 use jiff::Timestamp;
-use san_config::GatewayInfo;
 use san_config::schedule::Schedule;
 use settings::Document;
 
@@ -36,15 +35,14 @@ impl View {
         Some(self.schedule(schedule)?.host.clone())
     }
 
-    /// Whether this gateway starts the runs of a shared schedule.
-    pub fn runs(&self, schedule: &str, gateways: &[GatewayInfo]) -> bool {
-        let candidates = gateways.iter().filter(|it| it.up).filter_map(|it| {
-            let shared = self.state.jobs.held(&it.name, schedule)?;
-            Some((shared.home != it.name, it.number, &it.name))
-        });
+    /// Whether this gateway starts the runs of a shared schedule. `gateways` are the usable ones, by number.
+    pub fn runs(&self, schedule: &str, gateways: &[String]) -> bool {
+        let candidates = gateways
+            .iter()
+            .filter_map(|name| Some((name, self.state.jobs.held(name, schedule)?)));
         candidates
-            .min()
-            .is_some_and(|(.., name)| *name == self.gateway)
+            .min_by_key(|(name, shared)| shared.home != **name)
+            .is_some_and(|(name, _)| *name == self.gateway)
     }
 
     /// Until when another schedule may have made snapshots or backups with this schedule's name and devices.
@@ -89,11 +87,21 @@ impl View {
     }
 
     /// Removes the group's schedules and repositories from the settings of a gateway that leaves.
-    pub fn remove_copies(&self, document: &mut Document) {
-        let none = Jobs {
-            gateways: self.state.jobs.gateways.clone(),
+    /// A repository and its password stay unless another of the usable `gateways` has a copy.
+    pub fn remove_copies(&self, document: &mut Document, gateways: &[String]) {
+        let all = &self.state.jobs.gateways;
+        let others = gateways
+            .iter()
+            .filter(|name| **name != self.gateway)
+            .filter_map(|name| all.get(name));
+        let mut none = Jobs {
+            gateways: all.clone(),
             ..Jobs::default()
         };
+        if let Some(own) = none.gateways.get_mut(&self.gateway) {
+            own.repositories
+                .retain(|name| others.clone().any(|it| it.repositories.contains(name)));
+        }
         none.merge_into(&self.gateway, &LocalJobs::of(document, &|_| None), document);
     }
 
@@ -105,7 +113,8 @@ impl View {
             .keys()
             .filter(|_| self.state.keyring.rotation_due)
         {
-            let message = "a removed gateway or a replaced key still has the group secret";
+            let message =
+                "a removed gateway, a replaced key or a join token still has the group secret";
             let check = HealthCheck::new(
                 HealthStatus::Warning,
                 "gateway-secret",
@@ -121,22 +130,49 @@ impl View {
             );
         }
         let keyring = &self.state.keyring;
-        if keyring.recovery.is_none() && !keyring.earlier.is_empty() && !keyring.images.is_empty() {
-            let message = "the gateway group has encrypted images and no recovery key".to_owned();
+        if keyring.recovery.is_none()
+            && !(keyring.images.is_empty() && jobs.repositories.is_empty())
+        {
+            let message = "the gateway group has no recovery key".to_owned();
             let check = HealthCheck::new(
                 HealthStatus::Warning,
                 "gateway-recovery-key",
                 &self.group,
                 message,
             );
-            let cause =
-                "the group secret has changed, so a saved join token cannot rebuild the group";
+            let cause = "join tokens expire, so losing all gateways would lose the encryption keys and repository passwords";
             checks.push(
                 check
                     .cause(cause)
                     .remedy("save the output of `sanctum gateway recovery-key`"),
             );
         }
+        checks.extend(
+            jobs.schedules
+                .keys()
+                .filter_map(|name| self.holder_check(name)),
+        );
+        checks.extend(self.conflict_checks());
+        checks
+    }
+
+    fn holder_check(&self, schedule: &str) -> Option<HealthCheck> {
+        let jobs = &self.state.jobs;
+        let message = match jobs.holders(schedule)[..] {
+            [] => format!("no gateway can run schedule {schedule}"),
+            [only] if !jobs.outdated.is_empty() => {
+                format!("only gateway {only} can run schedule {schedule}")
+            }
+            _ => return None,
+        };
+        let check = HealthCheck::new(HealthStatus::Warning, "gateway-schedule", schedule, message)
+            .cause("the remaining gateways run an older release, or have a conflicting schedule or repository")
+            .remedy("upgrade those gateways, or delete the conflicting settings");
+        Some(check)
+    }
+
+    fn conflict_checks(&self) -> Vec<HealthCheck> {
+        let (jobs, mut checks) = (&self.state.jobs, Vec::new());
         for (gateway, copies) in &jobs.gateways {
             let lacks = |name: &&String| {
                 copies.conflicts.contains(*name) && !copies.unshared.contains_key(*name)

@@ -16,6 +16,8 @@ pub(super) struct Pool {
     /// Limited by the quota.
     pub(super) space: Option<SnapshotSpace>,
     has_quota: bool,
+    /// Ceph refuses writes.
+    is_full: bool,
     status: HealthStatus,
     cause: String,
 }
@@ -140,6 +142,7 @@ impl Pool {
                 "nearfull" | "backfillfull" => HealthStatus::Warning,
                 _ => continue,
             };
+            self.is_full |= status == HealthStatus::Critical;
             self.raise(status, format!("Ceph has flagged the pool as {flag}"));
         }
     }
@@ -161,11 +164,7 @@ impl Pool {
                 )
             });
         }
-        let state = if self.status == HealthStatus::Critical {
-            "full"
-        } else {
-            "nearly full"
-        };
+        let state = if self.is_full { "full" } else { "nearly full" };
         let check = HealthCheck::new(self.status, "ceph-pool-space", name, format!("Ceph pool {name} is {state}"))
             .cause(format!("{}. On a full pool, writes, snapshots and backups fail", self.cause))
             .remedy("delete snapshots or images, add OSDs or raise the pool's quota; `ceph df detail` shows the usage");

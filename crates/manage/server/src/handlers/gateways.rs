@@ -75,7 +75,7 @@ async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) 
         let gateway = name.clone();
         let found = admin.call_shared(move |object| object.remove_member(&gateway));
         if let Some(devices) = found.await? {
-            report_lost_schedules(&admin, &name, devices);
+            report_lost_schedules(&admin, &name, &admin.san().config(), devices);
             let rotated = admin.alone_at_last(|admin| async move { admin.pull_shared().await });
             let pending =
                 "the gateway was removed; the others keep trying to replace the group secret";
@@ -87,19 +87,24 @@ async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) 
     removed
 }
 
-fn report_lost_schedules(admin: &Admin, gateway: &str, mut devices: Vec<String>) {
-    let config = admin.san().config();
+fn report_lost_schedules(
+    admin: &Admin,
+    gateway: &str,
+    config: &san_config::Config,
+    mut devices: Vec<String>,
+) -> Option<String> {
     devices.retain(|name| config.device(name).is_some_and(|it| it.backing.is_rbd()));
-    if !devices.is_empty() {
+    (!devices.is_empty()).then(|| {
         let what = format!(
-            "Gateway {gateway} had schedules for {} that the group does not have",
+            "Gateway {gateway} had schedules for {} that no other gateway can run",
             devices.join(", ")
         );
         let draft = events::Draft::warning("schedules-lost", gateway, &what);
         admin
             .events()
             .record(draft.next_step("create them again with `sanctum schedule create`"));
-    }
+        what
+    })
 }
 
 async fn set_owner(

@@ -208,3 +208,61 @@ fn a_different_schedule_of_the_same_name_stays_local_and_contests_the_name() {
         assert_eq!(view.contested_until(&a.schedules[0]), Some(NOW));
     }
 }
+
+#[test]
+fn a_new_group_with_a_repository_password_needs_a_recovery_key() {
+    let mut group = Group::new();
+    assert!(
+        group
+            .edit(|state| state.keyring.recovery = None)
+            .checks()
+            .is_empty()
+    );
+    let view = group.pull("a", &mut document("/nas", 1));
+    assert_eq!(view.checks()[0].name, "gateway-recovery-key");
+}
+
+#[test]
+fn a_gateway_that_leaves_keeps_a_repository_that_no_other_gateway_has() {
+    for (location, kept) in [("/nas", 0), ("/usb", 1)] {
+        let (mut group, mut a) = (Group::new(), document("/nas", 1));
+        group.pull("a", &mut a);
+        let view = group.pull("b", &mut document(location, 1));
+        view.remove_copies(&mut a, &["a", "b", "c"].map(str::to_owned));
+        assert_eq!(a.repositories.len(), kept);
+        assert_eq!(view.state.jobs.dependent_devices("a").len(), kept);
+        let view = group.edit(|state| state.members.get_mut(&3).unwrap().public_key = None);
+        assert_eq!(
+            view.checks()
+                .iter()
+                .filter(|it| it.subject == "daily")
+                .count(),
+            kept
+        );
+    }
+}
+
+#[test]
+fn a_joining_host_follows_a_rotation_until_it_is_removed() {
+    let joining = Member::of("d", &document("/nas", 1), &|_| None);
+    for new in [Some((4, joining)), None] {
+        let (mut group, mut key) = (Group::new(), String::new());
+        let number = if new.is_some() { 4 } else { 3 };
+        group.edit(|state| key.push_str(state.admit(new, NOW).unwrap().expose()));
+        group.edit(|state| state.keyring.rotation_due = true);
+        assert!(group.read(Some("first"), Some(&key)).is_ok());
+        group.edit(|state| drop(state.members.remove(&number)));
+        assert!(group.read(Some("first"), Some(&key)).is_err());
+    }
+}
+
+#[test]
+fn a_damaged_value_is_named_and_can_be_removed_alone() {
+    let mut group = Group::new();
+    group.0.get_mut("gateway.2").unwrap().push(0);
+    let problem = group.read(Some("first"), Some("a")).unwrap_err();
+    assert!(problem.next_step.contains("rmomapkey object gateway.2"));
+    group.0.remove("gateway.2");
+    group.edit(|_| {});
+    assert!(group.read(None, Some("recovery")).is_ok());
+}

@@ -18,7 +18,7 @@ use crate::{limits, snapshots};
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct ImageName {
     pool: String,
-    image: String,
+    pub(super) image: String,
     id: Option<String>,
 }
 
@@ -315,7 +315,7 @@ impl Creation {
             }
         }
         let (problem, is_added) = match self.add_device().await {
-            Ok(generation) => match wait_until_ready(&self.admin, &self.device.name).await {
+            Ok(generation) => match self.serve().await {
                 Ok(()) => return Ok(generation),
                 Err(problem) => (problem, true),
             },
@@ -325,6 +325,27 @@ impl Creation {
             Ok(()) => problem,
             Err(left) => problem.detail(format!("the device or its image may remain; check `sanctum device list` and `rbd ls {}`: {left}", self.name.pool)),
         })
+    }
+
+    async fn serve(&self) -> Result<(), Problem> {
+        if let (
+            None,
+            ImageName {
+                pool, id: Some(id), ..
+            },
+        ) = (self.size, self.name.clone())
+        {
+            let (client, device) = (self.client.clone(), self.device.name.clone());
+            let adopt = move || {
+                let pool = client.pool(&pool).map_err(errors::ceph)?;
+                iscsi_target::Service::adopt_retired(&pool, &id, &device)
+                    .map_err(|error| errors::snapshot(&error))
+            };
+            self.admin
+                .call_ceph(limits::CEPH_CALL_TIME_MAX, adopt)
+                .await?;
+        }
+        wait_until_ready(&self.admin, &self.device.name).await
     }
 
     async fn create_image(&self, size: u64) -> Result<(), Problem> {

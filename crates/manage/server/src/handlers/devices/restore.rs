@@ -1,9 +1,9 @@
 //! Restores a backup as a new device or into an existing device.
 
-use api::Problem;
 use api::backup::RestoreBackup;
 use api::people::UserRole;
 use api::view::Task;
+use api::{Code, Problem};
 use axum::Json;
 use axum::extract::State;
 use backup_jobs::{Job, Restore};
@@ -15,7 +15,7 @@ use secrecy::SecretString;
 use super::clone::register;
 use super::deletion::remove_unused;
 use super::rbd::{ImageName, wait_until_ready};
-use super::{foresee, free_name, needs};
+use super::{foresee, free_name, insert, needs};
 use crate::app::App;
 use crate::extract::{Body, Names};
 use crate::response::Answer;
@@ -64,8 +64,7 @@ async fn run(admin: Admin, by: By, job: Job, request: RestoreBackup) -> Result<(
     let restore = job.plan_restore(request).await?;
     if let Some(old) = restore.replaces.clone() {
         Box::pin(replace(&admin, by, &job, &restore, old)).await?;
-        job.report_restore(restore);
-        return Ok(());
+        return job.report_in_place(restore);
     }
     let device = restore.device.clone();
     let device = admin
@@ -151,6 +150,7 @@ type Keys = Vec<(String, SecretString)>;
 async fn check(admin: &Admin, old: &Device, new: &Device, keys: &Keys) -> Result<(), Problem> {
     admin.check_replacement(old, new, keys).await?;
     if old.backing.is_rbd() {
+        admin.check_shared_replacement(new).await?;
         let name = old.name.clone();
         snapshots::call(
             admin,
@@ -178,10 +178,10 @@ async fn replace_rbd(
         let device = old.clone();
         snapshots::call(admin, |san| async move { san.retire_rbd(&device).await }).await?;
         admin
-            .replace_device_alone(by, what, old.clone(), new, keys)
+            .replace_device_alone(by, what, old.clone(), new.clone(), keys.clone())
             .await
     };
-    let replaced = replaced.await;
+    let mut replaced = replaced.await;
     let ended = async {
         if replaced.is_err() {
             // The change may have reached Ceph, or another gateway may have restored the device.
@@ -195,15 +195,18 @@ async fn replace_rbd(
             .and_then(ImageName::of)
             != ImageName::of(&old);
         if is_retired {
-            let san = admin.san().running().cloned().ok_or_else(errors::no_ceph)?;
-            let end = move || {
-                san.end_retirement(&old, is_replaced)
-                    .map_err(|error| errors::snapshot(&error))
-            };
-            admin.call_ceph(limits::CEPH_CALL_TIME_MAX, end).await?;
+            end_retirement(admin, old, is_replaced).await?;
         }
-        if replaced.is_err() {
-            image.delete_unless_shared(admin, &client).await?;
+        match &mut replaced {
+            Ok(_) => {}
+            Err(problem) if problem.code == Code::InUse || is_retired && !is_replaced => {
+                keep_copy(admin, by, new, &image.image, keys).await?;
+                problem.details.push(format!(
+                    "the restored data is kept as the new device {}",
+                    image.image
+                ));
+            }
+            Err(_) => image.delete_unless_shared(admin, &client).await?,
         }
         Ok::<_, Problem>(())
     };
@@ -212,4 +215,33 @@ async fn replace_rbd(
         (Err(left), Ok(_)) => Err(left.detail("the device was restored, but its previous image has the same identity; do not serve that image")),
         (Err(left), Err(problem)) => Err(problem.detail(format!("the new RBD image remains, and the device may stay closed until a restore succeeds: {}", left.what))),
     }
+}
+
+async fn end_retirement(admin: &Admin, device: Device, is_replaced: bool) -> Result<(), Problem> {
+    let san = admin.san().running().cloned().ok_or_else(errors::no_ceph)?;
+    let end = move || {
+        san.end_retirement(&device, is_replaced)
+            .map_err(|error| errors::snapshot(&error))
+    };
+    admin.call_ceph(limits::CEPH_CALL_TIME_MAX, end).await
+}
+
+/// Adds a restored image as a device with its own identity, because the copy may have taken days.
+async fn keep_copy(
+    admin: &Admin,
+    by: &By,
+    restored: Device,
+    name: &str,
+    keys: Keys,
+) -> Result<(), Problem> {
+    let device = Device {
+        name: name.to_owned(),
+        serial: None,
+        naa: None,
+        ..restored
+    };
+    end_retirement(admin, device.clone(), true).await?;
+    let what = format!("create device {name} from a refused restore");
+    let add = move |document: &mut settings::Document| Ok((insert(document, device)?, keys));
+    admin.edit_all_alone(by, &what, add).await.map(drop)
 }

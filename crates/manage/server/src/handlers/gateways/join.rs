@@ -9,7 +9,7 @@ use axum::Json;
 use axum::extract::State;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use changes::shared::{Credentials, Member, Object, Shared, membership};
+use changes::shared::{Credentials, Member, Object, Shared, membership, private_key_name};
 use changes::{Admin, By, errors};
 use san_config::Ceph;
 use san_config::limits::GATEWAYS_MAX;
@@ -31,8 +31,8 @@ struct Token {
     pool: String,
     /// The private key for which Ceph holds a wrapped copy of the group secret.
     key: Option<Secret>,
-    /// Release 30bc503b put the group secret itself here. Such a token works until the first rotation.
-    #[serde(skip_serializing)]
+    /// The group secret, in a token from or for release 30bc503b. It works until the next rotation.
+    #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<Secret>,
 }
 
@@ -73,11 +73,15 @@ async fn issue(admin: &Admin, by: &By, is_recovery: bool) -> Answer<GatewayToken
     admin.audit(by, &entry, None);
     traced(admin, &entry).await?;
     let key = admin.alone(move |admin| async move { admin.new_group_key(is_recovery).await });
+    let Credentials {
+        secret,
+        private_key,
+    } = key.await?;
     let json = serde_json::to_vec(&Token {
         group,
         pool,
-        key: Some(key.await?),
-        secret: None,
+        key: private_key,
+        secret,
     })
     .map_err(|error| tasks::internal(&error))?;
     let token = Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)));
@@ -107,7 +111,7 @@ pub(super) async fn join(
     wait_until_down(&admin, &client, &access.settings).await?;
 
     let credentials = Credentials {
-        secret: token.secret,
+        secret: token.secret.filter(|_| token.key.is_none()),
         private_key: token.key,
     };
     let joining = Joining {
@@ -127,19 +131,27 @@ pub(super) async fn join(
         is_new,
         shared,
         secret,
+        private_key,
     } = reserved.await?;
     let (mut access, stored) = (joining.access.clone(), admin.clone());
     (access.settings.number, access.group_secret) = (number, secret);
     let what = format!("join a gateway group as {}", member.name);
     let changed = admin.edit_with_secrets(by, what, move |document| {
         let mut secrets = access.store(document)?;
+        secrets.extend(
+            document
+                .iscsi
+                .ceph
+                .iter()
+                .map(|ceph| (private_key_name(ceph), private_key.expose().into())),
+        );
         secrets.extend(shared.merge_into(&mut document.iscsi, &|name| stored.secret_of(name))?);
         Ok(((), secrets))
     });
     let changed = changed.await;
     if changed.is_err() && is_new {
         // If this fails, the next join with this name reuses the entry.
-        let release = move || joining.object()?.remove_member(&member.name);
+        let release = move || joining.object()?.cancel_join(&member.name);
         let _ = admin.call_ceph(limits::CEPH_CALL_TIME_MAX, release).await;
     }
     let applied = changed?.applied();
@@ -209,6 +221,7 @@ struct Reservation {
     is_new: bool,
     shared: Shared,
     secret: Secret,
+    private_key: Secret,
 }
 
 impl Joining {
@@ -257,8 +270,9 @@ impl Joining {
             )
             .next("remove a gateway with `sanctum gateway remove`")
         })?;
-        state.members.insert(number, member.clone());
-        if earlier.is_none() && !object.write(&seen, &state)? {
+        let new = earlier.is_none().then(|| (number, member.clone()));
+        let private_key = state.admit(new, jiff::Timestamp::now())?;
+        if !object.write(&seen, &state)? {
             return Err(Problem::new(
                 Code::GenerationConflict,
                 "another host is joining the group",
@@ -270,6 +284,7 @@ impl Joining {
             is_new: earlier.is_none(),
             shared,
             secret: state.secret,
+            private_key,
         })
     }
 }

@@ -12,7 +12,7 @@ use changes::{Admin, By, errors};
 use san_config::Config;
 use settings::Document;
 
-use super::group;
+use super::{group, report_lost_schedules};
 use crate::ceph_access::{Access, retry};
 use crate::extract::Body;
 use crate::limits;
@@ -125,7 +125,7 @@ pub(super) async fn leave(
         let mut document = active.clone();
         // The last running gateway keeps the repositories, because no other host may have their passwords.
         if let Some(view) = admin.group_view().filter(|_| group.gateways.iter().any(|it| it.up && it.name != group.name)) {
-            view.remove_copies(&mut document);
+            view.remove_copies(&mut document, &admin.usable_gateways());
         }
         for device in active.iscsi.devices.iter().filter(|device| device.backing.is_rbd()) {
             document.unschedule(&device.name);
@@ -144,16 +144,20 @@ pub(super) async fn leave(
             let unlocked = admin.look(move |admin| Ok(admin.check_locks(&document, &active)));
             unlocked.await?.map_err(|error| Problem::new(Code::Refused, error.reason))?;
         }
-        let removed = admin.call_shared(move |object| object.remove_member(&group.name));
-        if let (Err(problem), false) = (removed.await, force) {
-            return Err(problem.next("try again later, or use --force and then `sanctum gateway remove` on another gateway"));
-        }
+        let name = group.name.clone();
+        let unscheduled = match admin.call_shared(move |object| object.remove_member(&name)).await {
+            Err(problem) if !force => {
+                return Err(problem.next("try again later, or use --force and then `sanctum gateway remove` on another gateway"));
+            }
+            removed => removed.ok().flatten().unwrap_or_default(),
+        };
         let left = admin.adopt_shared(&by, "leave the gateway group", document, Vec::new()).await;
         if left.is_err() {
             // Restores this gateway's entry.
             let _ = admin.pull_shared().await;
         }
-        let left = left?;
+        let mut left = left?;
+        left.notes.extend(report_lost_schedules(&admin, &group.name, &active.iscsi, unscheduled));
         for secret in dropped {
             admin.drop_secret(secret).await?;
         }

@@ -140,6 +140,23 @@ impl Service {
         Ok(())
     }
 
+    /// Returns a retired image to service, after an administrator has created its former device again. Blocks.
+    ///
+    /// # Errors
+    /// Ceph fails.
+    pub fn adopt_retired(pool: &ceph::Pool, image_id: &str, device: &str) -> Result<()> {
+        let object = ceph::lun_object(image_id);
+        if pool.read_map(&object)?.contains_key(RETIRED) {
+            pool.update_map(
+                &object,
+                &[(RETIRED.to_owned(), device.into())],
+                &[],
+                &[RETIRED.to_owned()],
+            )?;
+        }
+        Ok(())
+    }
+
     /// The pool and the name of a device's state object, and its image unless that is lost. Blocks.
     fn locate(&self, device: &Device) -> Result<Option<(ceph::Pool, String, Option<ceph::Image>)>> {
         let Backing::Rbd {

@@ -12,11 +12,18 @@ use crate::tracking::CheckpointId;
 
 type Ranges = Vec<Range<u64>>;
 
+/// The most bytes of changed objects that one comparison examines. Each object costs two OSD requests.
+const EXAMINED_MAX: u64 = 4 << 30;
+/// The default object size of RBD.
+const SAMPLE_BYTES: u64 = 4 << 20;
+
 /// A snapshot uses the data that was overwritten before the next snapshot, or in the image after the last one.
 #[derive(Clone, Debug, Default)]
 pub struct RbdUsage {
     /// The bytes of the image's own objects.
     pub used: u64,
+    /// Consecutive failed measurements, as counted by the caller.
+    pub failures: u8,
     /// The successor and the bytes of each snapshot.
     snapshots: BTreeMap<CheckpointId, (Option<CheckpointId>, u64)>,
 }
@@ -50,6 +57,7 @@ impl RbdUsage {
         self.snapshots
             .retain(|id, _| records.iter().any(|record| record.id == *id));
         let open = |record: &Record| pool.open_snapshot(name, &snapshot_name(record.id), false);
+        let mut result = Ok(());
         for (index, record) in records.iter().enumerate() {
             let next = records.get(index + 1);
             let successor = next.map(|next| next.id);
@@ -61,14 +69,19 @@ impl RbdUsage {
             {
                 continue;
             }
-            let (later, rollbacks) = match next {
-                Some(next) => (open(next)?, next.rollbacks),
-                None => (head.clone(), catalogue.rbd.rollbacks),
+            let compare = || {
+                let (later, rollbacks) = match next {
+                    Some(next) => (open(next)?, next.rollbacks),
+                    None => (head.clone(), catalogue.rbd.rollbacks),
+                };
+                overwritten(record, &open(record)?, &later, rollbacks)
             };
-            let bytes = overwritten(record, &open(record)?, &later, rollbacks)?;
-            self.snapshots.insert(record.id, (successor, bytes));
+            match compare() {
+                Ok(bytes) => _ = self.snapshots.insert(record.id, (successor, bytes)),
+                Err(error) => result = Err(error),
+            }
         }
-        Ok(())
+        result
     }
 }
 
@@ -85,12 +98,30 @@ fn overwritten(
     if rollbacks == record.rollbacks {
         objects = common(&objects, &changed(0..size, Precision::Objects)?);
     }
-    let mut bytes = 0;
-    for run in objects {
+    let (all, sample, mut bytes) = (total(&objects), sample(objects), 0);
+    let examined = total(&sample).max(1);
+    for run in sample {
         let data = block_on(snapshot.changes(None, run.clone(), Precision::Bytes))?;
         bytes += total(&common(&data, &changed(run, Precision::Bytes)?));
     }
-    Ok(bytes)
+    Ok(u64::try_from(u128::from(bytes) * u128::from(all) / u128::from(examined)).unwrap_or(all))
+}
+
+/// All objects, or evenly spaced ones if they exceed [`EXAMINED_MAX`].
+fn sample(objects: Ranges) -> Ranges {
+    let step = total(&objects).div_ceil(EXAMINED_MAX);
+    if step <= 1 {
+        return objects;
+    }
+    let pieces = objects.into_iter().flat_map(|Range { start, end }| {
+        let starts = (0..(end - start).div_ceil(SAMPLE_BYTES))
+            .map(move |index| start + index * SAMPLE_BYTES);
+        starts.map(move |start| start..end.min(start + SAMPLE_BYTES))
+    });
+    // An odd step does not follow the layout of a file system, which repeats at powers of two.
+    pieces
+        .step_by(usize::try_from(step | 1).unwrap_or(usize::MAX))
+        .collect()
 }
 
 fn total(ranges: &[Range<u64>]) -> u64 {
@@ -106,4 +137,18 @@ fn common(first: &[Range<u64>], second: &[Range<u64>]) -> Ranges {
         both.extend(touching.map(|other| one.start.max(other.start)..one.end.min(other.end)));
     }
     both
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_rbd_comparison_examines_a_bounded_sample() {
+        let small = vec![0..SAMPLE_BYTES, 1 << 30..2 << 30];
+        assert_eq!(sample(small.clone()), small);
+        let large = sample(vec![0..1 << 40, 15 << 40..16 << 40]);
+        assert!((EXAMINED_MAX / 2..=EXAMINED_MAX).contains(&total(&large)));
+        assert!(large.last().unwrap().start > 15 << 40);
+    }
 }
