@@ -30,6 +30,20 @@ def filled(site, size=MIB):
     return disk, Repository(site)
 
 
+def test_a_new_host_that_backs_up_into_an_unfinished_copy_frees_nothing(site, new_site):
+    disk, repository = filled(site)
+    first = repository.back_up("disk")
+    away = (repository.path / "snapshots" / first).rename(site.directory / "away")
+    _, copy = filled(new := new_site("ext4"))
+    copy.back_up("disk")
+    new.restart(crash=True)
+    assert "data but no backups" in copy.refused("prune", "--free-now")
+    expect_check(new, "backup-missing")
+    away.rename(repository.path / "snapshots" / first)
+    copy.run("prune", "--free-now")
+    assert repository.restored(first) == disk.read()
+
+
 def test_missing_backups_stop_prune_and_fail_verification_until_confirmed(site, new_site):
     disk, repository = filled(site)
     lost = repository.back_up("disk")

@@ -32,7 +32,7 @@ pub(crate) fn run(context: &Context, repository: Opened, job: &BackupJob) -> Res
     let parent = earlier
         .iter()
         .rfind(|entry| entry.backup.source.identity == job.source.identity);
-    let repository = without_damage(context, repository, &earlier, parent, job.full)?;
+    let repository = without_damage(context, repository, &earlier, parent, job)?;
     let reader = parent.map(|entry| Reader::new(context, &repository, entry));
     let mut plan = Plan::new(context, job, reader.as_ref(), time)?;
     for bytes in layout::merge(plan.ranges(false)) {
@@ -77,12 +77,17 @@ fn without_damage(
     repository: Opened,
     earlier: &[Entry],
     parent: Option<&Entry>,
-    full: bool,
+    job: &BackupJob,
 ) -> Result<Indexed> {
     let lacks_packs = {
         let (index, stored) = (Index::load(context)?, stored_packs(context)?);
         if earlier.is_empty() && stored.is_empty() && index.files.is_empty() {
             context.service.notify(&Request::Finding(Finding::Empty));
+        } else if context.backend.snapshots.lock().is_empty() && index.packs().next().is_some() {
+            let time_ms = job.source.time_ms;
+            context
+                .service
+                .notify(&Request::Finding(Finding::DataWithoutBackups { time_ms }));
         }
         index.packs().any(|pack| !stored.contains_key(&pack.id))
     };
@@ -94,7 +99,7 @@ fn without_damage(
     if let Some(parent) = parent {
         // Only the reported damage matters here: a backup can do without its parent.
         _ = layout::check_complete(context, &repository, std::slice::from_ref(parent));
-        if full && !context.known.needs_scan {
+        if job.full && !context.known.needs_scan {
             _ = Reader::new(context, &repository, parent).read_back(None, &mut HashSet::new());
         }
     }

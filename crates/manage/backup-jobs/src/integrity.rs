@@ -22,6 +22,8 @@ pub(crate) struct Integrity {
     missing: BTreeSet<String>,
     /// Devices whose backups are all gone, according to the results of a release that stored no backup IDs.
     pub(crate) missing_devices: Vec<String>,
+    /// The time of this host's first backup, if it found data without backups. An older backup explains that data.
+    missing_before_ms: Option<i64>,
     /// See [`BackupInfo::damaged`].
     damaged: BTreeSet<String>,
     /// See [`BackupInfo::held`].
@@ -48,6 +50,9 @@ impl Integrity {
                     .cloned()
                     .collect();
                 present.iter().for_each(|backup| self.add(&backup.id));
+                self.missing_before_ms.take_if(|time| {
+                    is_same && present.iter().any(|backup| backup.source.time_ms < *time)
+                });
             }
             Finding::Deleted(ids) => {
                 for id in ids {
@@ -58,6 +63,11 @@ impl Integrity {
                 }
             }
             Finding::Empty => known.is_empty = known.backups.is_empty(),
+            Finding::DataWithoutBackups { time_ms } => {
+                if !known.is_empty && known.backups.is_empty() {
+                    self.missing_before_ms.get_or_insert(*time_ms);
+                }
+            }
             Finding::DamagedBackups { ids, is_complete } => {
                 if *is_complete && self.other_id.is_none() {
                     self.damaged.clear();
@@ -88,6 +98,7 @@ impl Integrity {
         if self.missing_devices.is_empty() {
             self.missing_devices = earlier.missing_devices;
         }
+        self.missing_before_ms = self.missing_before_ms.or(earlier.missing_before_ms);
         self.damaged.extend(earlier.damaged);
         self.held.extend(earlier.held);
     }
@@ -135,7 +146,9 @@ impl Integrity {
         );
         let named = Vec::from_iter(all.by_ref().take(NAMED_MAX)).join(", ");
         match all.count() {
-            _ if named.is_empty() => None,
+            _ if named.is_empty() => self.missing_before_ms.map(|_| {
+                "backups are missing: this host's first backup found data but no backups".to_owned()
+            }),
             0 => Some(format!("backups are missing: {named}")),
             more => Some(format!("backups are missing: {named} and {more} more")),
         }
@@ -147,6 +160,7 @@ impl Integrity {
         self.known.backups.clear();
         self.missing.clear();
         self.missing_devices.clear();
+        self.missing_before_ms = None;
     }
 
     pub(crate) fn clear_damage(&mut self) {

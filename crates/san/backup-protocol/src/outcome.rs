@@ -80,6 +80,11 @@ pub enum Finding {
     },
     /// The repository holds neither backups nor data.
     Empty,
+    /// A backup found indexed data but no snapshot file.
+    DataWithoutBackups {
+        /// The time of that backup.
+        time_ms: i64,
+    },
     /// The ID of a pack with corrupt data.
     CorruptPack(String),
     /// The damage may be in any pack.
