@@ -107,9 +107,10 @@ def _file_system(guest: Guest, device: str) -> None:
     guest.run("dd if=/dev/urandom of=/m/a bs=64k count=64 conv=fsync && sha256sum /m/a >/run/sum").good()
     guest.run("dd if=/dev/urandom of=/m/b bs=1M count=16 conv=fsync 2>/dev/null").good()
     taken = int(guest.run("stat -c %b /run/image").good())
-    guest.run("rm /m/b && sync && umount /m").good()
-    left = int(guest.run("stat -c %b /run/image").good())
-    expect(left < taken * 3 // 4, f"the discard gave space back: {taken} before, {left} after")
+    guest.run("rm /m/b && sync").good()
+    # ext4 discards in the background, and an unmount drops the discards that it has not sent.
+    guest.until(f"[ $(stat -c %b /run/image) -lt {taken * 3 // 4} ]")
+    guest.run("umount /m").good()
     guest.run(f"e2fsck -f -n {device}").good()
     guest.run(f"mount -t ext4 {device} /m && sha256sum -c -s /run/sum && umount /m").good()
 

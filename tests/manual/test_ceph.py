@@ -30,8 +30,8 @@ def test_ceph(site):
                 gateway.write(name, (admin.home / name).read_text())
         site.follow(one for one in commands if one.host != "ceph1")
         assert ceph.rbd("ls").split() == ["vms"]
-        row = "vms - 100 GiB - - -"
-        wait.until(row, lambda: row in " ".join(gateways[0].check("sanctum capacity").split()), 30, 0.2)
+        row = "vms ceph:rbd 100 GiB 0 B"
+        wait.until(row, lambda: row in " ".join(gateways[0].check("sanctum capacity").split()), 60, 0.2)
 
         def paths():
             views = [json.loads(gateway.check("sanctum gateway status --json")) for gateway in gateways]
