@@ -16,6 +16,8 @@ const VARIABLE: &str = "SANCTUM_PREVIOUS";
 /// The first release, which has no tag.
 const FIRST_RELEASE: &str = "f598dde";
 
+const GATEWAY_RELEASE: &str = "30bc503b";
+
 /// What a host runs.
 const PROGRAMS: [&str; 2] = ["sanctumd", "sanctum"];
 
@@ -27,11 +29,20 @@ const BUILD_BOUND: Duration = Duration::from_secs(3600);
 /// # Errors
 /// There is no commit before this one, or it does not build.
 pub(crate) fn programs(root: &Path) -> Result<PathBuf> {
+    programs_of(root, || commit(root))
+}
+
+/// Like [`programs`], for the first release with Ceph gateways.
+pub(crate) fn gateway_programs(root: &Path) -> Result<PathBuf> {
+    programs_of(root, || Ok(GATEWAY_RELEASE.to_owned()))
+}
+
+fn programs_of(root: &Path, commit: impl FnOnce() -> Result<String>) -> Result<PathBuf> {
     if let Some(given) = std::env::var_os(VARIABLE) {
         return Ok(given.into());
     }
     let all = target_dir(root).join("previous");
-    let commit = commit(root)?;
+    let commit = commit()?;
     let place = all.join(&commit);
     if place.exists() {
         return Ok(place);

@@ -26,7 +26,7 @@ use crate::workspace::cargo;
 /// Options of `prove`.
 #[derive(Args, Debug)]
 pub(crate) struct Prove {
-    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, mishaps, slow, machines, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
+    /// Only these parts: test, seeds, snapshots, clusters, failovers, faults, mishaps, slow, machines, gateways, fuzz, soak, kill, cuts, branch, kernel, units, install, console, speed
     #[arg(long, value_name = "PART")]
     only: Vec<String>,
     /// Simulated runs
@@ -77,7 +77,7 @@ pub(crate) struct Prove {
 }
 
 /// The parts, in the order they are run.
-const PARTS: [&str; 19] = [
+const PARTS: [&str; 20] = [
     "test",
     "seeds",
     "snapshots",
@@ -87,6 +87,7 @@ const PARTS: [&str; 19] = [
     "mishaps",
     "slow",
     "machines",
+    "gateways",
     "fuzz",
     "soak",
     "kill",
@@ -170,6 +171,7 @@ impl Prove {
             "mishaps" => mishaps(root),
             "slow" => slow_work(root),
             "machines" => machines(root, self.hops),
+            "gateways" => gateway_upgrade(root),
             "fuzz" => fuzzed(root, &self.fuzz_targets, self.fuzz_seconds),
             "soak" => vec![measured("soak", || {
                 let mut run = Run::suite(root, &["soak"]);
@@ -220,6 +222,16 @@ fn mishaps(root: &Path) -> Vec<Figure> {
             unit(root, "test(guests_of_evicted)", "replacements: ", seeds)
         }),
     ]
+}
+
+/// A rolling upgrade of a gateway group.
+fn gateway_upgrade(root: &Path) -> Vec<Figure> {
+    vec![measured("an upgrade of a gateway group", || {
+        let mut run = Run::suite(root, &["ceph", "-k", "an_upgrade_keeps"]);
+        run.command
+            .env("SANCTUM_PREVIOUS", previous::gateway_programs(root)?);
+        suite(root, run, 1800)
+    })]
 }
 
 /// Work that is throttled to take 20 minutes, and work that stalls.
