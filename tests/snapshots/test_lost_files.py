@@ -258,3 +258,11 @@ def test_a_deleted_image_is_closed_only_on_request(site):
     assert "check the path" not in site.refused("device", "load", "disk").text
     assert "only copy" in site.refused("device", "delete", "disk").text
     site.run("device", "delete", "disk", "--delete-file")
+
+
+def test_the_refusal_to_close_a_replaced_image_names_its_remedy(site):
+    site.cli.delete_target(site.disk(size=SIZE).target.name)
+    Path(shutil.copy(site.images / "disk.img", site.images / "new.img")).replace(site.images / "disk.img")
+    assert "restart the service" in site.refused("device", "delete", "disk").text
+    site.restart()
+    site.run("device", "delete", "disk")

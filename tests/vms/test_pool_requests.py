@@ -25,6 +25,7 @@ from initiator import reservations as pr
 from initiator import scsi
 from initiator.login import LoginFailed
 from snapshots.site import Site
+from unattended import health_client
 from vms.pool_client import PoolClient, Refused, volume
 from wire.clusters import key
 from wire.support import calm, read, write
@@ -329,6 +330,22 @@ def test_long_a_directory_that_is_not_mounted(context: Context) -> None:
     away.rename(directory)
     device = _device(cluster, disk)
     wait.until("the device is loaded", lambda: site.cli.device(device)["live"]["state"] == "ready", 30, 0.5)
+    assert _is_whole(cluster, disk)
+
+
+def test_only_an_administrator_confirms_the_repair_of_a_sidecar_file(context: Context) -> None:
+    site = Site(context)
+    cluster = _pool(site)
+    disk = _filled(cluster)
+    device = _device(cluster, disk)
+    image = site.cli.device(device)["live"]["path"]
+    site.server.stop()
+    Path(f"{image}.sanctum").unlink()
+    site.server.start()
+    # The pool's metrics appear after the monitor has tried to load its devices.
+    wait.until("the pool is measured", lambda: 'pool="main"' in str(health_client.request(site.cli, "metrics")), 30, 0.2)
+    assert "outdated reservations" in site.cli.device(device)["live"]["reason"]
+    site.run("device", "load", device)
     assert _is_whole(cluster, disk)
 
 

@@ -196,6 +196,12 @@ impl San {
         self.owner_of("device", name)?.load_device(name).await
     }
 
+    /// See [`Service::retry_device`].
+    #[boxed::future]
+    pub async fn retry_device(&self, name: &str) -> Result<(), ServiceError> {
+        self.owner_of("device", name)?.retry_device(name).await
+    }
+
     /// See [`Service::eject_device`].
     #[boxed::future]
     pub async fn eject_device(&self, name: &str) -> Result<(), ServiceError> {

@@ -86,18 +86,25 @@ impl Service {
     /// Refuses to close a deleted image file, which is the only copy of its data.
     pub(crate) async fn check_closable(&self, device: &Device) -> Result<(), ServiceError> {
         let name = &device.name;
-        let (Backing::Image { .. }, Ok(unit)) = (&device.backing, self.unit(name)) else {
+        let (Backing::Image { path, .. }, Ok(unit)) = (&device.backing, self.unit(name)) else {
             return Ok(());
         };
-        let is_permitted = unit.discard_permit.lock().strong_count() > 0;
-        // A device on storage that does not respond must remain removable.
-        if is_permitted || self.opening(move || is_deleted(&unit)).await != Ok(true) {
+        if unit.discard_permit.lock().strong_count() > 0 {
             return Ok(());
         }
+        let path = path.clone();
+        let is_replaced = move || is_deleted(&unit).then(|| path.exists());
+        // A device on storage that does not respond must remain removable.
+        let remedy = match self.opening(is_replaced).await {
+            Ok(None) | Err(_) => return Ok(()),
+            Ok(Some(true)) => ImageFault::Replaced.remedy(name),
+            Ok(Some(false)) => format!(
+                "{}. To discard the data, run `sanctum device delete {name} --delete-file`",
+                ImageFault::Missing.remedy(name)
+            ),
+        };
         let reason = format!(
-            "its image file was deleted, and the open file is the only copy of the data. To keep the data, log out the \
-             initiators and run `sanctum snapshot create {name} rescue`, then `sanctum snapshot rollback {name} rescue`. \
-             To discard it, run `sanctum device delete {name} --delete-file`"
+            "its image file was deleted or replaced, and the open file is the only copy of the data; {remedy}"
         );
         Err(device_refused(device, reason))
     }

@@ -51,10 +51,23 @@ impl Service {
         {
             return Ok(());
         }
+        self.load(name, true).await
+    }
+
+    /// Like [`Self::load_device`] for a local device, but confirms no repair of its sidecar file.
+    ///
+    /// # Errors
+    /// As [`Self::load_device`].
+    #[boxed::future]
+    pub async fn retry_device(&self, name: &str) -> Result<(), ServiceError> {
+        self.load(name, false).await
+    }
+
+    async fn load(&self, name: &str, confirms: bool) -> Result<(), ServiceError> {
         let (service, name) = (self.clone(), name.to_owned());
         to_the_end(async move {
             let mut held = service.inner.operators.lock().await;
-            Box::pin(service.load_alone(&name, &mut held, None)).await
+            Box::pin(service.load_alone(&name, &mut held, None, confirms)).await
         })
         .await
     }
@@ -99,7 +112,7 @@ impl Service {
                 Some(_) => return Ok(Waiting::Still),
                 None => return Ok(Waiting::Over),
             }
-            let loaded = service.load_alone(&device.name, &mut held, Some(disk));
+            let loaded = service.load_alone(&device.name, &mut held, Some(disk), false);
             match Box::pin(loaded).await {
                 Ok(()) => Ok(Waiting::Over),
                 // Neither says anything of the device for good.
@@ -131,6 +144,7 @@ impl Service {
         name: &str,
         held: &mut Listeners,
         opened: Option<Arc<dyn Disk>>,
+        confirms: bool,
     ) -> Result<(), ServiceError> {
         let exports = self.shared().exports.load_full();
         let Some(device) = exports.config.device(name) else {
@@ -163,7 +177,7 @@ impl Service {
                     self.let_go(unit).await?;
                     was_open = true;
                 }
-                told = self.reopen(unit, device, opened).await;
+                told = self.reopen(unit, device, opened, confirms).await;
             }
         }
         if unit.disk().is_none() {
@@ -323,11 +337,14 @@ impl Service {
 
     /// Takes what was opened, with what lies beside it now: while it was not open, somebody else may
     /// have had it. The document is read, and written, while the device is held.
+    ///
+    /// `confirms` says that an administrator accepts the sidecar repair which the device's error describes.
     pub(crate) async fn reopen(
         &self,
         unit: &Arc<LogicalUnit>,
         device: &Device,
         opened: Option<Arc<dyn Disk>>,
+        confirms: bool,
     ) -> Result<(), ServiceError> {
         let closed = timeout(
             self.shared().drain_time,
@@ -335,7 +352,7 @@ impl Service {
         )
         .await;
         closed.map_err(|_| not_switched(&device.name))?;
-        let confirmed = unit.trouble().filter(|_| opened.is_none());
+        let confirmed = unit.trouble().filter(|_| confirms);
         let disk = match opened {
             Some(disk) => disk,
             None => {

@@ -54,7 +54,7 @@ async fn load_devices(app: &App, pool: &Pool) {
             let san = app.san().clone();
             // The device's own health check reports a failure.
             let _ = app
-                .ask(async move { san.load_device(&live.name).await })
+                .ask(async move { san.retry_device(&live.name).await })
                 .await;
         }
     }

@@ -83,7 +83,7 @@ impl Service {
         if unit.disk().is_some() {
             self.let_go(unit).await?;
         }
-        Ok(self.reopen(unit, &device, None).await?)
+        Ok(self.reopen(unit, &device, None, true).await?)
     }
 }
 
