@@ -132,6 +132,24 @@ def test_another_repository_at_the_location_is_noticed(site):
     repository.run("prune")
 
 
+def test_backup_disks_that_take_turns_keep_their_own_damage(site):
+    _, repository = filled(site)
+    repository.back_up("disk")
+    flip_bit(repository.packs()[-1])
+    repository.refused("verify")
+    other = Repository(site, name="other", new=True)
+    site.run("backup", "repository", "delete", "other")
+    damaged = repository.path.rename(site.directory / "damaged")
+    other.path.rename(repository.path)
+    repository.run("repair", "--accept-loss")
+    assert "damage" not in repository.status()
+    repository.path.rename(other.path)
+    damaged.rename(repository.path)
+    assert "without --quick" in repository.refused("repair", "--accept-loss", "--quick")
+    assert "damage" in repository.status()
+    expect_check(site, "backup-verification")
+
+
 def test_damage_that_a_restore_finds_stops_expiry_and_is_replaced(site):
     disk, repository = site.disk(size=2 * MIB), Repository(site)
     nightly(site, 2)

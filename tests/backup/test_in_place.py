@@ -91,6 +91,8 @@ def test_a_salvage_with_lost_data_fails_and_holds_the_intact_backup(site):
     disk.write(0, os.urandom(disk.size))
     site.run("schedule", "run", "nightly")
     intact, damaged = repository.ids()
+    offsite = Repository(site, name="offsite")
+    complete = offsite.back_up("disk")
     flip_bit(repository.packs()[-1], MIB // 2)
     repository.refused("verify")
     assert [backup["id"] for backup in repository.run("list") if backup.get("damaged")] == [damaged]
@@ -105,6 +107,10 @@ def test_a_salvage_with_lost_data_fails_and_holds_the_intact_backup(site):
     repository.run("prune", "--keep-last", 1)
     assert repository.ids()[:-1] == [intact]
     repository.run("prune", intact)
+    offsite.back_up("disk")
+    newest = offsite.back_up("disk")
+    offsite.run("prune", "--keep-last", 1)
+    assert offsite.ids() == [complete, newest]
 
 
 def test_the_backup_of_another_device_is_not_taken_by_mistake(site):
@@ -124,3 +130,17 @@ def test_the_backup_of_another_device_is_not_taken_by_mistake(site):
     site.server.start()
     assert "new.img is missing" in str(repository.run("restore", new, *IN_PLACE))
     assert Path(site.run("device", "show", "disk")["live"]["path"]).parent == site.images
+
+
+def test_an_offline_device_does_not_take_the_identity_of_its_namesake(site, new_site):
+    other = new_site("ext4")
+    other.disk(size=MIB).write(0, data := os.urandom(MIB))
+    backup = Repository(other).back_up("disk")
+    disk, repository, before = site.disk(size=MIB, path=site.images / "disk.img"), Repository(site), identity(site)
+    site.server.stop()
+    for file in site.images.glob("disk.img*"):
+        file.unlink()
+    site.server.start()
+    assert "is of another device" in repository.refused("restore", "disk", *IN_PLACE)
+    repository.run("restore", backup, "disk", *IN_PLACE)
+    assert (disk.read(), identity(site)) == (data, before)

@@ -48,7 +48,7 @@ pub(crate) fn listed(
             .into_iter()
             .map(|backup| info(&repository.name, backup)),
     );
-    results.edit(repository, |record| record.integrity.mark(&mut backups));
+    results.mark(repository, &mut backups);
     backups.sort_by_key(|backup| backup.created);
     Ok(backups)
 }

@@ -1,9 +1,10 @@
 //! What this host remembers of a repository's content, and how the repository differs from that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::backup::BackupInfo;
 use backup_protocol::{Finding, Flaw, Known};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{CORRUPT_PACKS_MAX, NAMED_MAX};
@@ -26,8 +27,8 @@ pub(crate) struct Integrity {
     missing_before_ms: Option<i64>,
     /// See [`BackupInfo::damaged`].
     damaged: BTreeSet<String>,
-    /// See [`BackupInfo::held`].
-    pub(crate) held: BTreeSet<String>,
+    /// When a device was last restored with lost ranges, by NAA identifier. See [`BackupInfo::held`].
+    salvaged: BTreeMap<String, Timestamp>,
 }
 
 impl Integrity {
@@ -59,7 +60,6 @@ impl Integrity {
                     known.is_empty |= known.backups.remove(id) && known.backups.is_empty();
                     self.missing.remove(id);
                     self.damaged.remove(id);
-                    self.held.remove(id);
                 }
             }
             Finding::Empty => known.is_empty = known.backups.is_empty(),
@@ -100,14 +100,24 @@ impl Integrity {
         }
         self.missing_before_ms = self.missing_before_ms.or(earlier.missing_before_ms);
         self.damaged.extend(earlier.damaged);
-        self.held.extend(earlier.held);
+        for (naa, time) in earlier.salvaged {
+            self.hold(naa, time);
+        }
     }
 
-    pub(crate) fn mark(&self, backups: &mut [BackupInfo]) {
-        for backup in backups {
-            backup.damaged = self.damaged.contains(&backup.id);
-            backup.held = self.held.contains(&backup.id);
-        }
+    /// Keeps retention rules away from a device's backups up to `time`.
+    pub(crate) fn hold(&mut self, naa: String, time: Timestamp) {
+        let until = self.salvaged.entry(naa).or_insert(time);
+        *until = time.max(*until);
+    }
+
+    pub(crate) fn holds(&self, backup: &BackupInfo) -> bool {
+        let until = self.salvaged.get(&backup.naa);
+        backup.vm.is_none() && until.is_some_and(|until| backup.created <= *until)
+    }
+
+    pub(crate) fn is_damaged(&self, backup: &BackupInfo) -> bool {
+        self.damaged.contains(&backup.id)
     }
 
     /// Whether the repository has been listed at its current location.
@@ -154,8 +164,10 @@ impl Integrity {
         }
     }
 
-    /// Accepts the repository at the location. The next listing sets its backups. Damage stays.
+    /// Accepts the repository at the location. The next listing sets its backups. Damage stays, and another
+    /// repository gets back the faults that the host remembers of it.
     pub(crate) fn forget_content(&mut self) {
+        self.moved |= self.other_id.is_some();
         self.id = self.other_id.take().or_else(|| self.id.take());
         self.known.backups.clear();
         self.missing.clear();

@@ -338,22 +338,20 @@ impl Job {
             Ok((result?, file?))
         });
         let (lost, file) = restored.await?;
-        self.record_loss(restore, lost).await;
+        self.record_loss(restore, lost).await?;
         Ok(file)
     }
 
-    async fn record_loss(&self, restore: &Restore, lost: Vec<Range<u64>>) {
-        if !lost.is_empty() && restore.device.naa.is_some() {
+    async fn record_loss(&self, restore: &Restore, lost: Vec<Range<u64>>) -> Result<(), Problem> {
+        if let Some(naa) = restore.device.naa.filter(|_| !lost.is_empty()) {
             // New backups of the device will have the zeros, and must not displace those with the lost data.
-            let held = restore
-                .others
-                .iter()
-                .chain([&restore.backup])
-                .filter(|backup| backup.vm.is_none());
-            let ids = held.map(|backup| backup.id.clone());
-            self.results.edit(&self.worker.repository, |record| {
-                record.integrity.held.extend(ids)
-            });
+            let known = restore.others.iter().chain([&restore.backup]);
+            let time = known.fold(jiff::Timestamp::now(), |time, it| time.max(it.created));
+            for repository in &self.admin.current()?.document.repositories {
+                self.results.edit(repository, |record| {
+                    record.integrity.hold(naa.to_string(), time)
+                });
+            }
             self.results.save(&self.admin).await;
         }
         let lost = lost.into_iter().map(|range| LostRange {
@@ -361,6 +359,7 @@ impl Job {
             length: range.end - range.start,
         });
         self.task.report(|report| report.lost.extend(lost));
+        Ok(())
     }
 
     /// Reports a restore whose device is in the settings.

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use api::Problem;
-use api::backup::{DeviceBackupStatus, Repository, RepositorySpace, RepositoryView, Verification};
+use api::backup::{
+    BackupInfo, DeviceBackupStatus, Repository, RepositorySpace, RepositoryView, Verification,
+};
 use backup_protocol::{Backup, Finding};
 use changes::Admin;
 use jiff::Timestamp;
@@ -267,6 +269,17 @@ impl Results {
         edit: impl FnOnce(&mut Record) -> T,
     ) -> T {
         edit(record_of(&mut self.records.lock(), repository))
+    }
+
+    /// Marks the damaged and the held backups. A salvage from any repository holds the device's backups in all.
+    pub(crate) fn mark(&self, repository: &Repository, backups: &mut [BackupInfo]) {
+        let mut records = self.records.lock();
+        for backup in backups {
+            backup.damaged = record_of(&mut records, repository)
+                .integrity
+                .is_damaged(backup);
+            backup.held = records.iter().any(|it| it.integrity.holds(backup));
+        }
     }
 
     pub(crate) async fn forget(self: &Arc<Self>, admin: &Admin, name: &str) {

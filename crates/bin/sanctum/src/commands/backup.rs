@@ -374,8 +374,9 @@ async fn describe_replacement(
     let backups = progress::waiting("read the repository", client.backups(repository)).await?;
     let live = client.device(wanted).await.ok().and_then(|it| it.live);
     let named = backups.iter().filter(|backup| backup.device == *wanted);
+    let (naa, host) = (live.map(|live| live.naa), client.host().await?.name);
     let backup = named
-        .max_by_key(|backup| live.as_ref().is_some_and(|live| live.naa == backup.naa))
+        .max_by_key(|backup| (naa.as_ref() == Some(&backup.naa), backup.host == host))
         .or_else(|| {
             backups
                 .iter()
@@ -389,10 +390,11 @@ async fn describe_replacement(
             .next("see `sanctum backup list`")
         })?;
     Ok(output::plain(&format!(
-        "This replaces the data of device {} with backup {} of {} from {} ({}). No image is deleted.",
+        "This replaces the data of device {} with backup {} of {} on {} from {} ({}). No image is deleted.",
         request.name.as_ref().unwrap_or(&backup.device),
         backup.short_id(),
         backup.device,
+        backup.host,
         local_time(backup.created),
         size::show(backup.size)
     )))

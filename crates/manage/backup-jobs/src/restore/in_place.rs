@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use api::backup::{BackupInfo, RestoreBackup};
 use api::{Code, Problem};
 use changes::Admin;
+use iscsi_target::provision::last_identifiers;
 use san_config::{Backing, Device};
 use user_text::size;
 
@@ -22,21 +23,26 @@ impl Job {
     ) -> Result<Restore, Problem> {
         let old = self.replaced_device(&request, &backup)?;
         let name = &old.name;
-        let (serial, naa) = match self.live(name).filter(|live| !live.serial.is_empty()) {
-            Some(live) if live.naa != backup.naa && request.name.is_none() => {
-                let what = format!(
-                    "backup {} is of another device that was also named {name}",
-                    backup.short_id()
-                );
-                return Err(Problem::new(Code::Refused, what).next(format!(
-                    "to use it anyway, run `sanctum backup restore {} {name} --in-place`",
-                    backup.short_id()
-                )));
-            }
-            Some(live) => (live.serial, live.naa),
-            None => (details.serial, backup.naa.clone()),
+        let identity = self.identity(&old).await?;
+        let is_own = match &identity {
+            Some((_, naa)) => *naa == backup.naa,
+            None => backup.host == self.admin.current()?.document.service.name,
         };
-        notes.extend(self.check_geometry(&old, &backup, details.block_size, naa == backup.naa)?);
+        if !is_own && request.name.is_none() {
+            let (id, host) = (backup.short_id(), &backup.host);
+            let what =
+                format!("backup {id} is of another device that was also named {name}, on {host}");
+            return Err(Problem::new(Code::Refused, what).next(format!(
+                "to use it anyway, run `sanctum backup restore {id} {name} --in-place`"
+            )));
+        }
+        let kept = match identity {
+            Some(_) => "keeps its identity, LUNs and schedules",
+            None => "has the backup's identity, and keeps its LUNs and schedules",
+        };
+        let (serial, naa) = identity.unwrap_or_else(|| (None, backup.naa.clone()));
+        let serial = serial.or_else(|| (naa == backup.naa).then_some(details.serial));
+        notes.extend(self.check_geometry(&old, &backup, details.block_size, is_own)?);
         let (backing, path) = self
             .replacement(&request, &old, &backup, details.block_size)
             .await?;
@@ -45,13 +51,15 @@ impl Job {
             serial: old
                 .serial
                 .clone()
-                .or_else(|| (!serial.is_empty()).then_some(serial)),
-            naa: Some(old.naa.map_or_else(|| parse_naa(&naa), Ok)?),
+                .or_else(|| serial.filter(|serial| !serial.is_empty())),
+            naa: Some(parse_naa(&naa)?),
             encryption: None,
             force_raw: !old.backing.is_rbd(),
             ..old.clone()
         };
-        notes.push(format!("{name} keeps its identity, LUNs and schedules. Its new image is thin, and has no snapshots or reservations"));
+        notes.push(format!(
+            "{name} {kept}. Its new image is thin, and has no snapshots or reservations"
+        ));
         notes.extend(
             self.previous_note(&old, &path, request.path.is_none())
                 .await,
@@ -72,20 +80,40 @@ impl Job {
         })
     }
 
+    /// The serial number and NAA identifier that initiators know, also if the device is offline.
+    async fn identity(&self, device: &Device) -> Result<Option<(Option<String>, String)>, Problem> {
+        if let Some(live) = self.live(&device.name).filter(|it| !it.serial.is_empty()) {
+            return Ok(Some((Some(live.serial), live.naa)));
+        }
+        let offline = device.clone();
+        let read = move |admin: &Admin| Ok(last_identifiers(&offline, admin.data_dir().path()));
+        // The NAA identifier is last. The records of earlier releases have no serial number.
+        let mut last = self.admin.look(read).await?;
+        let served = last.pop();
+        let naa = device.naa.map(String::from).or(served);
+        Ok(naa.map(|naa| (last.into_iter().next(), naa)))
+    }
+
     /// Like [`Self::report_restore`], but fails if the device now serves zeros in place of lost data.
     pub fn report_in_place(&self, restore: Restore) -> Result<(), Problem> {
         let what = format!(
             "only a part is intact. Device {} now has that part, and zeros in the lost ranges",
             restore.device.name
         );
+        let next =
+            "check the file system on the device before you use it, or restore another backup";
         self.report_restore(restore);
         let mut result = Ok(());
         self.task.report(|report| {
-if !report.lost.is_empty() {
-let problem = Problem::new(Code::Refused, what).next("check the file system on the device before you use it, or restore another backup");
-result = Err(report.summary.iter().cloned().fold(problem, Problem::detail));
-}
-});
+            if !report.lost.is_empty() {
+                let problem = Problem::new(Code::Refused, what).next(next);
+                result = Err(report
+                    .summary
+                    .iter()
+                    .cloned()
+                    .fold(problem, Problem::detail));
+            }
+        });
         result
     }
 
