@@ -477,6 +477,10 @@ def test_a_backup_schedule_survives_its_gateway_with_its_guards(group):
     (nas / "snapshots" / new).unlink()
     assert f"missing: {new[:8]}" in refused(group.add(), "backup", "prune", "--keep-last", "1", "--yes")
 
+    second.cli.run("gateway", "leave")
+    assert PASSWORD in secrets(second) and backups(second) == []
+    assert second.cli.run("schedule", "list") == []
+
 
 def test_long_a_due_schedule_runs_once_and_fails_over(group):
     first, second = group.gateways

@@ -284,3 +284,11 @@ def test_long_snapshots_and_backups_on_ceph(context):
         wait.until("the images are deleted", lambda: not ceph.rbd("ls").split(), 90, 1)
         sanctum(node, "vm", "restore", "mail", "copy", seconds=120)
         assert counter("copy") >= at_least
+
+        # The repository with the newest backup is mounted on no gateway.
+        other = REPOSITORY.with_name("other")
+        second.cli.run("backup", "repository", "create", "other", f"--path={other}", "--password-file=-", stdin="test")
+        sanctum(second, "pool", "set", "main", "--repository=nas", "--repository=other")
+        second.run(["mv", str(REPOSITORY), f"{REPOSITORY}.away"])
+        assert "repository nas" in refused(node, "vm", "restore", "mail", "older")
+        assert ask(node, "vm", "backup", "list", "--repository=other") == []

@@ -3,9 +3,8 @@
 use api::health::{HealthCheck, HealthStatus};
 use jiff::Timestamp;
 use san_config::schedule::Schedule;
-use settings::Document;
 
-use super::jobs::{Jobs, LocalJobs, SharedSchedule};
+use super::jobs::SharedSchedule;
 use super::object::State;
 
 /// The group's state at this gateway's last pull.
@@ -84,25 +83,6 @@ impl View {
             .map(|it| it.id.clone())
             .chain(repositories)
             .collect()
-    }
-
-    /// Removes the group's schedules and repositories from the settings of a gateway that leaves.
-    /// A repository and its password stay unless another of the usable `gateways` has a copy.
-    pub fn remove_copies(&self, document: &mut Document, gateways: &[String]) {
-        let all = &self.state.jobs.gateways;
-        let others = gateways
-            .iter()
-            .filter(|name| **name != self.gateway)
-            .filter_map(|name| all.get(name));
-        let mut none = Jobs {
-            gateways: all.clone(),
-            ..Jobs::default()
-        };
-        if let Some(own) = none.gateways.get_mut(&self.gateway) {
-            own.repositories
-                .retain(|name| others.clone().any(|it| it.repositories.contains(name)));
-        }
-        none.merge_into(&self.gateway, &LocalJobs::of(document, &|_| None), document);
     }
 
     /// The failing health checks: a delayed rotation, a missing recovery key, and schedules that cannot fail over.

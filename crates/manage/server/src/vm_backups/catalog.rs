@@ -44,18 +44,37 @@ pub(crate) async fn repositories(
             .map(|host| host.ask::<Vec<String>>(node, Request::Repositories)),
     )
     .await;
-    let mut found = Vec::<PoolRepository>::new();
-    for (Remote { pool, san }, answer) in hosts.into_iter().zip(&answers) {
-        for own in answer
+    let matching = |host: &Remote, names: &[String]| {
+        let names = names
             .iter()
-            .flatten()
-            .filter(|own| name.is_none_or(|name| name == *own))
-        {
-            found.push(PoolRepository {
-                name: own.clone(),
-                pool: pool.clone(),
-                san: san.clone(),
-            });
+            .filter(|own| name.is_none_or(|name| name == *own));
+        Vec::from_iter(names.map(|own| PoolRepository {
+            name: own.clone(),
+            pool: host.pool.clone(),
+            san: host.san.clone(),
+        }))
+    };
+    let working = hosts.iter().zip(&answers);
+    let working =
+        Vec::from_iter(working.filter_map(|(host, names)| Some((host, names.as_ref().ok()?))));
+    let mut found = Vec::from_iter(
+        working
+            .iter()
+            .flat_map(|(host, names)| matching(host, names)),
+    );
+    // A repository that no gateway has mounted may hold the newest backup, so it must fail the caller's listing.
+    for (host, _) in working {
+        // Release 30bc503b refuses this request, and its first answer already has these repositories.
+        let connected = host
+            .ask::<Vec<String>>(node, Request::ConnectedRepositories)
+            .await;
+        for one in matching(host, &connected.unwrap_or_default()) {
+            if !found
+                .iter()
+                .any(|it| it.name == one.name && it.pool == one.pool)
+            {
+                found.push(one);
+            }
         }
     }
     match answers.into_iter().find_map(Result::err) {

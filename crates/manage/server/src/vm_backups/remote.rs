@@ -47,8 +47,10 @@ pub(super) enum Request {
         name: String,
         fence: Box<Signed>,
     },
-    /// Returns the pool's repositories that are set up on this host.
+    /// Returns the pool's repositories that this host can use.
     Repositories,
+    /// Returns the pool's repositories that are set up on this host, also if their directory is not mounted.
+    ConnectedRepositories,
     /// Returns the complete backups of VMs.
     Backups {
         repository: String,

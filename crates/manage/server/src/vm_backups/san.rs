@@ -58,6 +58,12 @@ struct Access {
 }
 
 impl Access {
+    fn connected_repositories(&self) -> Vec<String> {
+        let mut names = self.pool.repositories.clone();
+        names.retain(|name| backup_jobs::repository(&self.app, name).is_ok());
+        names
+    }
+
     async fn perform(&self, request: Request) -> Result<Value, Problem> {
         let app = &self.app;
         let service = snapshots::service(app)?;
@@ -98,6 +104,7 @@ impl Access {
             Request::Repositories => {
                 json!(crate::backups::usable(app, &self.pool.repositories).await?)
             }
+            Request::ConnectedRepositories => json!(self.connected_repositories()),
             Request::Backups { repository } => {
                 check_granted(&self.pool, &repository)?;
                 let mut backups = app.backups().list(app, &repository).await?;

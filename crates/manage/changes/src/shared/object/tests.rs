@@ -223,21 +223,19 @@ fn a_new_group_with_a_repository_password_needs_a_recovery_key() {
 }
 
 #[test]
-fn a_gateway_that_leaves_keeps_a_repository_that_no_other_gateway_has() {
-    for (location, kept) in [("/nas", 0), ("/usb", 1)] {
+fn a_schedule_whose_repository_no_other_gateway_has_is_reported() {
+    for (location, reported) in [("/nas", 0), ("/usb", 1)] {
         let (mut group, mut a) = (Group::new(), document("/nas", 1));
         group.pull("a", &mut a);
         let view = group.pull("b", &mut document(location, 1));
-        view.remove_copies(&mut a, &["a", "b", "c"].map(str::to_owned));
-        assert_eq!(a.repositories.len(), kept);
-        assert_eq!(view.state.jobs.dependent_devices("a").len(), kept);
+        assert_eq!(view.state.jobs.dependent_devices("a").len(), reported);
         let view = group.edit(|state| state.members.get_mut(&3).unwrap().public_key = None);
         assert_eq!(
             view.checks()
                 .iter()
                 .filter(|it| it.subject == "daily")
                 .count(),
-            kept
+            reported
         );
     }
 }

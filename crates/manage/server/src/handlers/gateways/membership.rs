@@ -123,15 +123,10 @@ pub(super) async fn leave(
         let group = group(&admin)?;
         let active = &admin.current()?.document;
         let mut document = active.clone();
-        // The last running gateway keeps the repositories, because no other host may have their passwords.
-        if let Some(view) = admin.group_view().filter(|_| group.gateways.iter().any(|it| it.up && it.name != group.name)) {
-            view.remove_copies(&mut document, &admin.usable_gateways());
-        }
+        // The repositories stay: if Ceph is lost, no other host may have their passwords.
         for device in active.iscsi.devices.iter().filter(|device| device.backing.is_rbd()) {
             document.unschedule(&device.name);
         }
-        let dropped = active.repositories.iter().filter(|it| !document.repositories.contains(it));
-        let dropped = Vec::from_iter(dropped.flat_map(san_config::backup::Repository::secrets));
         Shared::default().merge_into(&mut document.iscsi, &|name| admin.secret_of(name))?;
         document.iscsi.ceph = None;
         let mut others = group.gateways.iter().filter(|gateway| gateway.name != group.name);
@@ -158,9 +153,6 @@ pub(super) async fn leave(
         }
         let mut left = left?;
         left.notes.extend(report_lost_schedules(&admin, &group.name, &active.iscsi, unscheduled));
-        for secret in dropped {
-            admin.drop_secret(secret).await?;
-        }
         left.settled()
     });
     Ok(Json(left.await?.applied()))

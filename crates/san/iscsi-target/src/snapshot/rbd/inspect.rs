@@ -91,11 +91,7 @@ impl Service {
             let measured = self.pool_and_image(&device.name).and_then(|(pool, image)| {
                 Ok(usage.measure(&pool, &image, &unit.snapshots.catalogue())?)
             });
-            // A single failure can come from a snapshot that was just deleted.
-            usage.failures = measured
-                .as_ref()
-                .map_or_else(|_| usage.failures.saturating_add(1), |()| 0);
-            if let (Err(error), 2) = (&measured, usage.failures) {
+            if let Err(error) = &measured {
                 tracing::warn!(device = device.name, %error, "cannot measure the RBD image");
             }
             // The comparisons before an error need no repetition.

@@ -22,8 +22,6 @@ const SAMPLE_BYTES: u64 = 4 << 20;
 pub struct RbdUsage {
     /// The bytes of the image's own objects.
     pub used: u64,
-    /// Consecutive failed measurements, as counted by the caller.
-    pub failures: u8,
     /// The successor and the bytes of each snapshot.
     snapshots: BTreeMap<CheckpointId, (Option<CheckpointId>, u64)>,
 }
