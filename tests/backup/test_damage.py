@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from backup import worker
-from backup.jobs import Repository, expect_check
+from backup.jobs import Repository, expect_check, output
 from backup.worker import fake_clock, fill_up, flip_bit
 from harness import wait
 from harness.model import MIB
@@ -51,6 +51,8 @@ def test_missing_backups_stop_prune_and_fail_verification_until_confirmed(site, 
     away = (repository.path / "snapshots").rename(site.directory / "away")
     for words in (["prune"], ["prune", "--dry-run"], ["prune", "--free-now"], ["verify"], ["repair"]):
         assert f"missing: {lost[:8]}" in repository.refused(*words)
+    assert f"missing: {lost[:8]}" in output(repository.start("restore", "disk"), fails=True)
+    assert f"missing: {lost[:8]}" in output(repository.start("list"), fails=False)
     assert "data but no backups" in Repository(new_site("ext4")).refused("prune", "--free-now")
     expect_check(site, "backup-missing")
     away.rename(repository.path / "snapshots")

@@ -4,7 +4,7 @@ import os
 import shutil
 from pathlib import Path
 
-from backup.jobs import Repository
+from backup.jobs import Repository, output
 from backup.worker import flip_bit
 from harness.model import MIB
 from snapshots.site import LUN
@@ -98,7 +98,8 @@ def test_a_salvage_with_lost_data_fails_and_holds_the_intact_backup(site):
     assert [backup["id"] for backup in repository.run("list") if backup.get("damaged")] == [damaged]
     assert damaged[:8] in repository.refused("prune", intact, "--dry-run")
     assert damaged[:8] in repository.refused("repair", "--accept-loss")
-    assert intact[:8] in repository.refused("restore", "disk", "--salvage", *IN_PLACE)
+    partial = repository.start("restore", "disk", "--salvage", *IN_PLACE)
+    assert intact[:8] in output(partial, fails=True) and partial.returncode == 1
     assert disk.read().count(bytes(MIB)) == 1
     site.restart(crash=True)
     site.refused("schedule", "run", "nightly")

@@ -54,7 +54,7 @@ pub(crate) fn check_match(view: &RepositoryView) -> Result<(), Problem> {
         return Ok(());
     };
     Err(Problem::new(Code::Refused, format!("repository {name} is not as this host left it: {mismatch}")).next(format!(
-        "check that the right disk is mounted and complete; if the backups are gone for good, run `sanctum backup repair --accept-loss --repository {name}`"
+        "check that the right disk is mounted and complete. If it is, and any missing backups are gone for good, run `sanctum backup repair --accept-loss --repository {name}`"
     )))
 }
 

@@ -49,7 +49,10 @@ impl Job {
         let current = self.admin.current()?;
         let naa = self.live(&request.backup).map(|live| live.naa);
         let host = &current.document.service.name;
-        let backup = catalog::find(&backups, &request.backup, host, naa.as_deref())?.clone();
+        let mismatch = self.view()?.mismatch;
+        let backup = catalog::find(&backups, &request.backup, host, naa.as_deref())
+            .map_err(|problem| mismatch.into_iter().fold(problem, Problem::detail))?
+            .clone();
         let namesake = namesake_note(&backups, &backup, &request)?;
         let (details, mut notes) = match self.details(&backup).await {
             Err(problem)
@@ -383,6 +386,10 @@ impl Job {
         if !lost.is_empty() {
             let bytes = user_text::size::show(lost.iter().map(|range| range.length).sum());
             what = format!("partly {what}: {bytes} is lost and reads as zeros");
+        }
+        let has_damage = self.view().is_ok_and(|view| view.damage.is_some());
+        if lost.is_empty() && has_damage {
+            what += "; its data is complete, although the repository is damaged";
         }
         self.announce("backup-restored", &device.name, what, &[backup]);
         self.task.report(|report| {

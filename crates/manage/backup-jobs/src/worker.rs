@@ -174,11 +174,11 @@ impl Session {
                 "restore another backup, or the intact part of this one with `sanctum backup restore --salvage`; then run `sanctum backup repair`"
             }
             Operation::Repair { .. } => {
-                "first check that the repository is fully mounted or copied. If its data is lost, \
-                 back up the devices again, then repeat the repair with --accept-loss to delete the backups that are still \
-                 incomplete; `sanctum backup restore --salvage` restores their intact part"
+                "check that the repository is fully mounted or copied, back up the devices again, and repeat the repair. \
+                 If backups are still incomplete, `sanctum backup restore --salvage` restores their intact part, and a \
+                 repair with --accept-loss deletes them"
             }
-            _ => "run `sanctum backup repair`",
+            _ => "back up the devices again, then run `sanctum backup repair`",
         };
         let job = backup_protocol::Job {
             destination: worker.destination(),

@@ -94,8 +94,8 @@ pub enum DeviceError {
     },
     /// The image file is shorter than the settings say; it is never grown silently.
     #[error(
-        "{path} has {have} bytes, but the configured size is {want}, so data may be missing; restore the file. If \
-         it is a backup from before the device was resized, run `truncate --size {want} {path}`"
+        "{path} has {have} bytes, but the configured size is {want}, so data may be missing; move the file \
+         away, and roll back to a snapshot or restore a backup. If it is a copy from before the device was resized, run `truncate --size {want} {path}`"
     )]
     TooShort {
         /// The file.

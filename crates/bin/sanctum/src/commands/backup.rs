@@ -305,10 +305,11 @@ async fn list(
     repository: Option<String>,
 ) -> Result<(), Failure> {
     let (mut backups, mut result) = (Vec::new(), Ok(()));
-    for name in names(context, repository).await? {
+    let names = names(context, repository).await?;
+    for name in &names {
         let listed = progress::waiting(
             &format!("read repository {name}"),
-            context.client.backups(&name),
+            context.client.backups(name),
         )
         .await;
         let added = listed.map(|listed| backups.extend(listed));
@@ -321,6 +322,12 @@ async fn list(
     });
     if result.is_ok() || (context.output.format == Format::Table && !backups.is_empty()) {
         context.output.list(&backups, &HEADER, rows(&backups))?;
+    }
+    for view in context.client.repositories().await.unwrap_or_default() {
+        let name = view.settings.name;
+        let mismatch = view.mismatch.filter(|_| names.contains(&name));
+        let warning = mismatch.map(|mismatch| format!("repository {name}: {mismatch}"));
+        super::capacity::warn(context, warning.as_deref());
     }
     result
 }

@@ -97,7 +97,7 @@ impl Job {
     /// Like [`Self::report_restore`], but fails if the device now serves zeros in place of lost data.
     pub fn report_in_place(&self, restore: Restore) -> Result<(), Problem> {
         let what = format!(
-            "only a part is intact. Device {} now has that part, and zeros in the lost ranges",
+            "only a part was restored. Device {} now has the intact data, and zeros in the lost ranges",
             restore.device.name
         );
         let next =
@@ -106,7 +106,7 @@ impl Job {
         let mut result = Ok(());
         self.task.report(|report| {
             if !report.lost.is_empty() {
-                let problem = Problem::new(Code::Refused, what).next(next);
+                let problem = Problem::new(Code::Internal, what).next(next);
                 result = Err(report
                     .summary
                     .iter()

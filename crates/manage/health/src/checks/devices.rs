@@ -113,10 +113,14 @@ fn check(device: &DeviceInfo, is_hung: bool, error: Option<&String>) -> Option<H
         ),
         DeviceState::Ready => (Critical, "has I/O errors", broken.or(error)?.as_str()),
     };
-    let first = if device.state == DeviceState::Empty {
-        "to serve a blank disk,"
+    let load = format!("run `sanctum device load {name}`");
+    let remedy = if device.state == DeviceState::Empty {
+        format!("to serve a blank disk, {load}")
     } else {
-        "check the disk and the system log, then"
+        format!(
+            "check the disk and the system log, then {load}. If its data is lost, roll back to a snapshot, or run \
+             `sanctum backup restore {name} --in-place`"
+        )
     };
     let check = HealthCheck::new(
         severity,
@@ -124,9 +128,5 @@ fn check(device: &DeviceInfo, is_hung: bool, error: Option<&String>) -> Option<H
         name,
         format!("device {name} {state}"),
     );
-    Some(
-        check
-            .cause(cause)
-            .remedy(format!("{first} run `sanctum device load {name}`")),
-    )
+    Some(check.cause(cause).remedy(remedy))
 }

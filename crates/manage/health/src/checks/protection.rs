@@ -321,9 +321,14 @@ fn damage(repository: &RepositoryView) -> Option<HealthCheck> {
     Some(
         HealthCheck::new(Critical, "backup-damage", name, message)
             .cause(cause)
-            .remedy(format!(
-                "back up the devices again, then run `sanctum backup repair --repository {name}`"
-            )),
+            .remedy(repair_steps(name)),
+    )
+}
+
+fn repair_steps(repository: &str) -> String {
+    format!(
+        "back up the devices again, then run `sanctum backup repair --repository {repository}`. If a device is lost too, \
+         first restore it from an undamaged backup, or with --salvage"
     )
 }
 
@@ -331,7 +336,7 @@ fn backups_missing(repository: &RepositoryView) -> Option<HealthCheck> {
     let (cause, name) = (repository.mismatch.as_ref()?, &repository.settings.name);
     let message = format!("repository {name} is not as this host left it, so no backups expire");
     let remedy = format!(
-        "check that the right disk is mounted and complete, and list its backups. If they are gone for good, run `sanctum backup repair --accept-loss --repository {name}`"
+        "check that the right disk is mounted and complete, and list its backups. If it is the right one, and any missing backups are gone for good, run `sanctum backup repair --accept-loss --repository {name}`"
     );
     Some(
         HealthCheck::new(Critical, "backup-missing", name, message)
@@ -415,10 +420,8 @@ fn verification_failed(repository: &RepositoryView) -> Option<HealthCheck> {
     let message =
         format!("repository {name} failed verification; its backups may not be restorable");
     let remedy = match repository.damage {
-        Some(_) => format!(
-            "back up the devices again, then run `sanctum backup repair --repository {name}`"
-        ),
-        None => format!("fix the cause, then run `sanctum backup verify --repository {name}`"),
+        Some(_) if repository.mismatch.is_none() => repair_steps(name),
+        _ => format!("fix the cause, then run `sanctum backup verify --repository {name}`"),
     };
     Some(
         HealthCheck::new(Critical, "backup-verification", name, message)
