@@ -44,13 +44,15 @@ export function App() {
   const [known, setKnown] = useState(guard.isKept());
   const session = api.useQuery("get", "/api/v1/session", {}, { enabled: known, ...untilAnswered });
   useEffect(() => {
+    // A late 401 must not clear the query that the sign-in page waits for.
+    if (!known) return undefined;
     const signedOut = () => {
       setKnown(false);
       queries.clear();
     };
     window.addEventListener(SIGNED_OUT, signedOut);
     return () => window.removeEventListener(SIGNED_OUT, signedOut);
-  }, [queries]);
+  }, [queries, known]);
   const enter = () => {
     setKnown(true);
     void queries.invalidateQueries();

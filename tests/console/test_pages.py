@@ -268,7 +268,7 @@ def faults_of(people: Desk, pages: dict[str, str], pictures: dict[str, tuple[str
         for path, text in pages.items():
             window.open(path)
             window.sees(text)
-            wait.until(f"{path} has loaded", lambda: window.page.get_by_text("Loading").count() == 0, 15)
+            wait.until(f"{path} has loaded", lambda: window.page.get_by_text("Loading", exact=True).count() == 0, 15)
             faults += [f"{path}: {each}" for each in window.barriers()]
             if path in pictures and not dark:
                 window.picture(*pictures[path])
