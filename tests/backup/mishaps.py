@@ -150,7 +150,7 @@ class Run:
             assert before in map(_content, replaced or self.snapshots), "the replaced data is gone"
         if "is damaged" in said or ("are missing" in said and "accept_loss" not in body):
             self.check_reported()
-        if job == _ROLLBACK and not was_killed and Path(snapshot["path"]) not in self.good_snapshots():
+        if job == _ROLLBACK and not was_killed and Path(snapshot["path"]) in self.snapshots.keys() - self.good_snapshots():
             self._expect_check({"snapshot-lost"})
         return report is not None
 

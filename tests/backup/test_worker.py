@@ -138,6 +138,19 @@ def test_an_interrupted_backup_is_not_listed_and_blocks_nothing(repository, kill
     assert repository.files("locks") == repository.files("data") == []
 
 
+def test_the_lock_of_a_killed_worker_is_stale_before_the_worker_is_reaped(repository):
+    def kill_and_prune(_):
+        repository.process.kill()
+        os.waitid(os.P_PID, repository.process.pid, os.WEXITED | os.WNOWAIT)
+        Repository(repository.path).prune()
+
+    lun = small()
+    lun.before_read = kill_and_prune
+    with pytest.raises(ConnectionError):
+        repository.backup(lun)
+    assert repository.files("locks") == []
+
+
 def test_nothing_prunes_during_a_backup(repository):
     def prune(_):
         with pytest.raises(Failed, match="already locked"):

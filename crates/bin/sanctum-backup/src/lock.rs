@@ -12,8 +12,9 @@ use backup_protocol::{Error, ErrorKind, PROGRAM};
 use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::jiff::Timestamp;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::process::{Pid, getpid, test_kill_process};
+use rustix::process::{Pid, PidfdFlags, getpid, pidfd_open, test_kill_process};
 use serde::{Deserialize, Serialize};
 
 use crate::backend::{Backend, id_of};
@@ -45,9 +46,21 @@ impl LockFile {
     fn is_stale(&self, boot: Option<&str>) -> bool {
         let is_local =
             boot.is_some() && self.boot.as_deref() == boot && self.hostname == hostname();
-        let ended = |pid| test_kill_process(pid) == Err(Errno::SRCH);
         self.time < Timestamp::now() - limits::LOCK_LIFETIME
-            || (is_local && Pid::from_raw(self.pid.max(0)).is_some_and(ended))
+            || (is_local && Pid::from_raw(self.pid.max(0)).is_some_and(has_ended))
+    }
+}
+
+/// Also true if the process has not been reaped yet, or if its ID now belongs to a thread of another process.
+fn has_ended(pid: Pid) -> bool {
+    match pidfd_open(pid, PidfdFlags::empty()) {
+        Ok(process) => {
+            let mut exit = [PollFd::new(&process, PollFlags::IN)];
+            poll(&mut exit, Some(&Timespec::default())) == Ok(1)
+        }
+        // For a thread, Linux returns ENOENT or EINVAL, depending on its version.
+        Err(Errno::NOENT | Errno::INVAL) => true,
+        Err(_) => test_kill_process(pid) == Err(Errno::SRCH),
     }
 }
 

@@ -92,7 +92,7 @@ impl Integrity {
         let known = &mut self.known;
         self.missing.extend(&earlier.known.backups - &known.backups);
         known.backups.extend(earlier.known.backups);
-        known.damage = known.damage.take().or(earlier.known.damage);
+        known.damage = earlier.known.damage.or_else(|| known.damage.take());
         known.corrupt_packs.extend(earlier.known.corrupt_packs);
         known.needs_scan |= earlier.known.needs_scan;
         if self.missing_devices.is_empty() {
