@@ -412,7 +412,7 @@ fn unit(
 ) -> Result<(bool, String)> {
     build_binaries(root)?;
     let mut run = Run::from(commands::nextest(root, which));
-    run.command.env(variable, value).arg("--test-threads=1");
+    run.command.env(variable, value);
     let (held, cases) = run.finish(root, 3600)?;
     let lines = cases.iter().flat_map(|case| case.output.lines());
     let lines: Vec<_> = lines.filter(|line| line.starts_with(told)).collect();
