@@ -267,13 +267,15 @@ impl Transfer {
             if let Some(error) = self.failed.lock().clone() {
                 return Err(FetchError::Source(error));
             }
-            // A download can end while the store is read; its block is then neither found nor claimed.
             let download = self.engine.flights.promise(&id, slot.index);
-            let downloaded = move || download?.arrived().filter(proven);
-            if let Some(data) = self.kept(slot, id).await.or_else(downloaded) {
+            if let Some(data) = self.kept(slot, id).await {
                 return Ok((data, self.brought_by(slot)));
             }
             let mut taken = self.engine.expected.take(&id, slot.index);
+            // A download can end between the read of the store and the claim, which would then repeat it.
+            if let Some(data) = download.and_then(|it| it.arrived().filter(proven)) {
+                return Ok((data, self.brought_by(slot)));
+            }
             let hangs = match &taken {
                 Ok(_) => false,
                 Err(waiting) => !self.is_over_in_time(slot, waiting).await,
