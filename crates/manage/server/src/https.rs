@@ -364,7 +364,11 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
         return;
     }
     let config = front.app.certificate().config();
-    let Some(config) = config.filter(|_| open.people && !is_machine) else {
+    // `open` follows the settings only after a pause, but a client may connect as soon as its change has returned.
+    let current = front.app.current();
+    let is_console =
+        open.people || current.is_ok_and(|it| it.document.service.console.contains(&local));
+    let Some(config) = config.filter(|_| is_console && !is_machine) else {
         return;
     };
     let api = front.api.clone();

@@ -167,22 +167,34 @@ async fn end(
     Body(EndMachine { ending, next, to }): Body<EndMachine>,
 ) -> Answer<ClusterView> {
     let node = app.node()?;
-    let command = look(&node, |state| {
-        let to = to.as_deref().map(|to| node_named(state, to)).transpose()?;
-        ends(state, &name, (ending, next), to)
-    })?;
+    let decide = || {
+        look(&node, |state| {
+            let to = to.as_deref().map(|to| node_named(state, to)).transpose()?;
+            ends(state, &name, (ending, next), to)
+        })
+    };
+    let command = decide()?;
     let way = match ending {
         Ending::Save => "saved the state of",
         Ending::ShutDown => "shut down",
         Ending::SwitchOff => "powered off",
     };
-    let next = match (next, to) {
+    let then = match (next, &to) {
         (Then::Off, _) => String::new(),
         (Then::Again, _) => " to restart it".to_owned(),
         (Then::Elsewhere, None) => " to migrate it".to_owned(),
         (Then::Elsewhere, Some(to)) => format!(" to migrate it to {to}"),
     };
-    act(&app, &by, command, &name, &format!("{way} VM {name}{next}")).await
+    let what = format!("{way} VM {name}{then}");
+    let result = act(&app, &by, command.clone(), &name, &what).await;
+    // A VM that keeps failing can get a new epoch during the request, and must still be stoppable.
+    if result.is_err() && matches!(next, Then::Off) {
+        let _ = node.member().voter().read().await;
+        if let Some(current) = decide().ok().filter(|current| *current != command) {
+            return act(&app, &by, current, &name, &what).await;
+        }
+    }
+    result
 }
 
 /// What ends a machine where it is.
