@@ -478,7 +478,7 @@ def test_a_backup_schedule_survives_its_gateway_with_its_guards(group):
     assert f"missing: {new[:8]}" in refused(group.add(), "backup", "prune", "--keep-last", "1", "--yes")
 
     second.cli.run("gateway", "leave")
-    assert PASSWORD in secrets(second) and backups(second) == []
+    assert PASSWORD in secrets(second) and not backups(second)
     assert second.cli.run("schedule", "list") == []
 
 

@@ -90,6 +90,15 @@ struct Front {
     open: Arc<RwLock<BTreeMap<SocketAddr, Open>>>,
 }
 
+impl Front {
+    /// `open` follows the settings only after a pause, but a client may connect as soon as its change has returned.
+    fn serves_console(&self, address: SocketAddr) -> bool {
+        let is_open = self.open.read().get(&address).is_some_and(|it| it.people);
+        let current = self.app.current();
+        is_open || current.is_ok_and(|it| it.document.service.console.contains(&address))
+    }
+}
+
 impl Listeners {
     /// Binds the addresses before it returns, and reports failures to the health monitor. `api` serves users.
     pub fn start(app: App, api: Handle, assets: console_assets::Assets) -> Self {
@@ -364,11 +373,7 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
         return;
     }
     let config = front.app.certificate().config();
-    // `open` follows the settings only after a pause, but a client may connect as soon as its change has returned.
-    let current = front.app.current();
-    let is_console =
-        open.people || current.is_ok_and(|it| it.document.service.console.contains(&local));
-    let Some(config) = config.filter(|_| is_console && !is_machine) else {
+    let Some(config) = config.filter(|_| !is_machine && front.serves_console(local)) else {
         return;
     };
     let api = front.api.clone();
@@ -409,9 +414,9 @@ async fn serve_person(
     let answer = move |request: Request<Incoming>| {
         let (app, doors) = (front.app.clone(), front.people.clone());
         let who = Arc::clone(&who);
-        let open = front.open.read().get(&local).copied().unwrap_or_default();
+        let serves_console = front.serves_console(local);
         async move {
-            if !open.people {
+            if !serves_console {
                 return Ok(StatusCode::MISDIRECTED_REQUEST.into_response());
             }
             let is_known = || who.store(PERSON, Ordering::Relaxed);
