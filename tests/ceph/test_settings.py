@@ -477,6 +477,7 @@ def test_a_backup_schedule_survives_its_gateway_with_its_guards(group):
     (nas / "snapshots" / new).unlink()
     assert f"missing: {new[:8]}" in refused(group.add(), "backup", "prune", "--keep-last", "1", "--yes")
 
+    until("the new gateway is up", lambda: [peer["up"] for peer in second.status()["gateways"]] == [True, True])
     second.cli.run("gateway", "leave")
     assert PASSWORD in secrets(second) and not backups(second)
     assert second.cli.run("schedule", "list") == []
