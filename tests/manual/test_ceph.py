@@ -31,7 +31,7 @@ def test_ceph(site):
         site.follow(one for one in commands if one.host != "ceph1")
         assert ceph.rbd("ls").split() == ["vms"]
         row = "vms ceph:rbd 100 GiB 0 B"
-        wait.until(row, lambda: row in " ".join(gateways[0].check("sanctum capacity").split()), 60, 0.2)
+        wait.until(row, lambda: row in " ".join(gateways[0].check("sanctum capacity").split()), 30, 0.2)
 
         def paths():
             views = [json.loads(gateway.check("sanctum gateway status --json")) for gateway in gateways]
