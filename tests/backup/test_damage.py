@@ -18,6 +18,7 @@ from harness import wait
 from harness.model import MIB
 from snapshots.clock import Clock
 from snapshots.site import mount
+from unattended.health_client import request
 
 
 def nightly(site, keep):
@@ -194,7 +195,13 @@ def test_salvage_restores_the_rest_and_repair_keeps_the_last_backup(site):
     flip_bit(repository.packs()[-1])
     assert "--salvage" in repository.refused("restore", "disk")
     assert damaged[:8] in repository.refused("repair", "--accept-loss")
-    report = repository.run("restore", "disk", "--salvage")
+
+    def salvage(name):
+        partial = repository.start("restore", "disk", name, "--salvage")
+        assert "only a part was restored" in output(partial, fails=True) and partial.returncode == 1
+        return max(json.loads(request(site.cli, "tasks")), key=lambda task: task["id"])["report"]
+
+    report = salvage("rest")
     [lost] = report["lost"]
     assert lost["length"] == MIB
     expected[lost["offset"] : lost["offset"] + MIB] = bytes(MIB)
@@ -202,7 +209,7 @@ def test_salvage_restores_the_rest_and_repair_keeps_the_last_backup(site):
     # These packs also hold the manifest.
     for pack in repository.packs()[-2:]:
         pack.unlink()
-    assert repository.run("restore", "disk", "empty", "--salvage")["lost"] == [{"offset": 0, "length": disk.size}]
+    assert salvage("empty")["lost"] == [{"offset": 0, "length": disk.size}]
     good = repository.back_up("disk")
     assert damaged[:8] in repository.refused("repair")
     repository.run("repair", "--accept-loss")

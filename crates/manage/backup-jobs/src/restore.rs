@@ -365,8 +365,27 @@ impl Job {
         Ok(())
     }
 
-    /// Reports a restore whose device is in the settings.
-    pub fn report_restore(&self, restore: Restore) {
+    /// Reports a restore whose device is in the settings. Fails if the device has zeros in place of lost data.
+    pub fn report_restore(&self, restore: Restore) -> Result<(), Problem> {
+        let what = format!(
+            "only a part was restored. Device {} now has the intact data, and zeros in the lost ranges",
+            restore.device.name
+        );
+        let next =
+            "check the file system on the device before you use it, or restore another backup";
+        self.summarize_restore(restore);
+        let mut result = Ok(());
+        self.task.report(|report| {
+            if !report.lost.is_empty() {
+                let problem = Problem::new(Code::Internal, what).next(next);
+                let lines = report.summary.iter().cloned();
+                result = Err(lines.fold(problem, Problem::detail));
+            }
+        });
+        result
+    }
+
+    fn summarize_restore(&self, restore: Restore) {
         let Restore { backup, device, .. } = restore;
         let mut lost = Vec::new();
         self.task.report(|report| lost.clone_from(&report.lost));

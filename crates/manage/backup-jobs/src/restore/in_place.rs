@@ -94,29 +94,6 @@ impl Job {
         Ok(naa.map(|naa| (last.into_iter().next(), naa)))
     }
 
-    /// Like [`Self::report_restore`], but fails if the device now serves zeros in place of lost data.
-    pub fn report_in_place(&self, restore: Restore) -> Result<(), Problem> {
-        let what = format!(
-            "only a part was restored. Device {} now has the intact data, and zeros in the lost ranges",
-            restore.device.name
-        );
-        let next =
-            "check the file system on the device before you use it, or restore another backup";
-        self.report_restore(restore);
-        let mut result = Ok(());
-        self.task.report(|report| {
-            if !report.lost.is_empty() {
-                let problem = Problem::new(Code::Internal, what).next(next);
-                result = Err(report
-                    .summary
-                    .iter()
-                    .cloned()
-                    .fold(problem, Problem::detail));
-            }
-        });
-        result
-    }
-
     /// Only the device's own backup may change its size or block size. Returns a warning if it does.
     fn check_geometry(
         &self,

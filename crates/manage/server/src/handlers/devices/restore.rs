@@ -64,7 +64,7 @@ async fn run(admin: Admin, by: By, job: Job, request: RestoreBackup) -> Result<(
     let restore = job.plan_restore(request).await?;
     if let Some(old) = restore.replaces.clone() {
         Box::pin(replace(&admin, by, &job, &restore, old)).await?;
-        return job.report_in_place(restore);
+        return job.report_restore(restore);
     }
     let device = restore.device.clone();
     let device = admin
@@ -84,8 +84,7 @@ async fn run(admin: Admin, by: By, job: Job, request: RestoreBackup) -> Result<(
         restore.key.clone(),
     )
     .await?;
-    job.report_restore(restore);
-    Ok(())
+    job.report_restore(restore)
 }
 
 async fn replace(
