@@ -111,6 +111,25 @@ def test_a_restore_beside_the_original_gets_a_new_identity(place):
     assert "no VM backup matches" in refused(two, "vm", "restore", "mail")
 
 
+def test_a_restore_by_name_warns_about_repositories_that_it_cannot_search(place):
+    node, san = place.nodes[0], place.san
+    sanctum(node, "vm", "create", "mail", "--disk=8M", *SMALL)
+    sanctum(node, "vm", "backup", "run", "mail")
+    assert "newer backup" not in sanctum(node, "vm", "restore", "mail")
+    (older,) = backups(node)
+    san.cli.run("backup", "repository", "create", "usb", "--path=/srv/usb", "--password-file=-", stdin="test-only")
+    sanctum(san, "pool", "set", "main", "--repository=nas", "--repository=usb")
+    sanctum(node, "vm", "backup", "run", "mail", "--repository=usb")
+    add_pool(place, "second")
+    sanctum(san, "pool", "set", "second", "--repository=usb")
+    sanctum(san, "backup", "repository", "delete", "usb", "--yes")
+    said = sanctum(node, "vm", "restore", "mail")
+    assert "a newer backup may exist; not searched: repository usb of pool main" in said
+    assert "not searched: the repositories of pool second" in said
+    assert "newer backup" not in sanctum(node, "vm", "restore", older["id"])
+    assert "not searched: repository usb" in refused(node, "vm", "restore", "unknown")
+
+
 @pytest.mark.timeout(400)
 def test_long_a_vm_is_restored_on_another_cluster(context):
     with pooled(context) as place:

@@ -1,6 +1,6 @@
 //! Finds the repositories of the cluster's pools, and the backups in them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::vm_backups::{PoolRepository, VmBackup};
 use api::{Code, Problem};
@@ -29,58 +29,102 @@ pub(crate) async fn repositories(
     pool: Option<&str>,
     name: Option<&str>,
 ) -> Result<Vec<PoolRepository>, Problem> {
-    let mut hosts = Vec::new();
-    for (own, known) in look(node, |state| state.pools.clone()) {
-        if pool.is_none_or(|pool| pool == own) {
-            hosts.extend(known.sans.into_iter().map(|san| Remote {
-                pool: own.clone(),
-                san,
-            }));
-        }
-    }
-    let answers = join_all(
-        hosts
-            .iter()
-            .map(|host| host.ask::<Vec<String>>(node, Request::Repositories)),
-    )
-    .await;
-    let matching = |host: &Remote, names: &[String]| {
-        let names = names
-            .iter()
-            .filter(|own| name.is_none_or(|name| name == *own));
-        Vec::from_iter(names.map(|own| PoolRepository {
-            name: own.clone(),
-            pool: host.pool.clone(),
-            san: host.san.clone(),
-        }))
-    };
-    let working = hosts.iter().zip(&answers);
-    let working =
-        Vec::from_iter(working.filter_map(|(host, names)| Some((host, names.as_ref().ok()?))));
-    let mut found = Vec::from_iter(
-        working
-            .iter()
-            .flat_map(|(host, names)| matching(host, names)),
-    );
-    // A repository that no gateway has mounted may hold the newest backup, so it must fail the caller's listing.
-    for (host, _) in working {
-        // Release 30bc503b refuses this request, and its first answer already has these repositories.
-        let connected = host
-            .ask::<Vec<String>>(node, Request::ConnectedRepositories)
-            .await;
-        for one in matching(host, &connected.unwrap_or_default()) {
-            if !found
-                .iter()
-                .any(|it| it.name == one.name && it.pool == one.pool)
-            {
-                found.push(one);
+    Ok(search(node, pool, name).await?.0)
+}
+
+/// Like [`repositories`], and also describes what could not be searched.
+pub(super) async fn search(
+    node: &Node,
+    pool: Option<&str>,
+    name: Option<&str>,
+) -> Result<(Vec<PoolRepository>, Vec<String>), Problem> {
+    let mut pools = look(node, |state| state.pools.clone());
+    pools.retain(|own, _| pool.is_none_or(|pool| pool == own));
+    let searches = pools.iter().map(|(pool, known)| async {
+        let hosts = known.sans.iter().map(|san| Remote {
+            pool: pool.clone(),
+            san: san.clone(),
+        });
+        merge(join_all(hosts.map(|host| ask(node, host))).await, name)
+    });
+    let (mut found, mut skipped, mut failure) = (Vec::new(), Vec::new(), None);
+    for (pool, result) in pools.keys().zip(join_all(searches).await) {
+        match result {
+            Ok((repositories, unconnected)) => {
+                found.extend(repositories);
+                skipped.extend(unconnected.iter().map(|name| {
+                    format!("repository {name} of pool {pool} (it is not connected to the SAN)")
+                }));
+            }
+            Err(problem) => {
+                skipped.push(format!(
+                    "the repositories of pool {pool} ({})",
+                    problem.what
+                ));
+                failure.get_or_insert(problem);
             }
         }
     }
-    match answers.into_iter().find_map(Result::err) {
+    match failure {
         Some(problem) if found.is_empty() => Err(problem),
         _ if found.is_empty() && name.is_some() => Err(not_granted(pool, name)),
-        _ => Ok(found),
+        _ => Ok((found, skipped)),
+    }
+}
+
+/// What one host of a pool says about the pool's repositories.
+struct Offer {
+    host: Remote,
+    usable: Vec<String>,
+    /// All of them, and whether each is connected.
+    granted: Vec<(String, bool)>,
+}
+
+async fn ask(node: &Node, host: Remote) -> Result<Offer, Problem> {
+    let usable = host.ask(node, Request::Repositories).await?;
+    let granted = match host.ask(node, Request::GrantedRepositories).await {
+        // Release 30bc503b cannot decode this request, and counts every connected repository as usable.
+        Err(problem) if problem.code == Code::InvalidRequest => Vec::new(),
+        answer => answer?,
+    };
+    Ok(Offer {
+        host,
+        usable,
+        granted,
+    })
+}
+
+/// The matching repositories of one pool, and those that no host has connected. Fails if none matches and a host failed.
+fn merge(
+    answers: Vec<Result<Offer, Problem>>,
+    wanted: Option<&str>,
+) -> Result<(Vec<PoolRepository>, BTreeSet<String>), Problem> {
+    let offers = Vec::from_iter(answers.iter().flatten());
+    let matches = |name: &String| wanted.is_none_or(|wanted| wanted == name);
+    let place = |offer: &Offer, name: &String| PoolRepository {
+        name: name.clone(),
+        pool: offer.host.pool.clone(),
+        san: offer.host.san.clone(),
+    };
+    let (mut found, mut unconnected) = (Vec::new(), BTreeSet::new());
+    for offer in &offers {
+        let names = offer.usable.iter().filter(|name| matches(name));
+        found.extend(names.map(|name| place(offer, name)));
+    }
+    for offer in &offers {
+        for (name, is_connected) in offer.granted.iter().filter(|(name, _)| matches(name)) {
+            if !is_connected {
+                unconnected.insert(name.clone());
+            } else if found.iter().all(|it| it.name != *name) {
+                // No gateway has mounted it. It may hold the newest backup, so it must fail the caller's listing.
+                found.push(place(offer, name));
+            }
+        }
+    }
+    unconnected.retain(|name| found.iter().all(|it| it.name != *name));
+    match answers.into_iter().find_map(Result::err) {
+        Some(problem) if found.is_empty() => Err(problem),
+        _ => Ok((found, unconnected)),
     }
 }
 
@@ -124,7 +168,7 @@ pub(crate) async fn list(
     Ok(all.into_values().collect())
 }
 
-fn has_id(backup: &VmBackup, id: &str) -> bool {
+pub(super) fn has_id(backup: &VmBackup, id: &str) -> bool {
     id.len() >= ID_DIGITS_MIN && backup.id.starts_with(&id.to_ascii_lowercase())
 }
 

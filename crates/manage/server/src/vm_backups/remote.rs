@@ -49,8 +49,8 @@ pub(super) enum Request {
     },
     /// Returns the pool's repositories that this host can use.
     Repositories,
-    /// Returns the pool's repositories that are set up on this host, also if their directory is not mounted.
-    ConnectedRepositories,
+    /// Returns all repositories of the pool, and whether each is connected to this host, mounted or not.
+    GrantedRepositories,
     /// Returns the complete backups of VMs.
     Backups {
         repository: String,

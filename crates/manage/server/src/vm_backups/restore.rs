@@ -27,7 +27,7 @@ pub(crate) async fn run(
     running: &Running,
 ) -> Result<String, Problem> {
     running.step("reading the backup");
-    let (backup, remote) = locate(node, &request).await?;
+    let (backup, remote, warnings) = locate(node, &request).await?;
     let describe = Request::Describe {
         repository: backup.repository.clone(),
         id: backup.id.clone(),
@@ -92,6 +92,7 @@ pub(crate) async fn run(
         0,
         format!("restored backup {id} from {time} as VM {name}, with {identity} MAC addresses"),
     );
+    notes.extend(warnings);
     Ok(notes.join("; "))
 }
 
@@ -105,19 +106,33 @@ fn free_name(state: &State, vm: &str) -> String {
         .unwrap_or_default()
 }
 
-async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, Remote), Problem> {
+/// The backup, the host that has it, and warnings if it may not be the newest.
+async fn locate(
+    node: &Node,
+    request: &RestoreVm,
+) -> Result<(VmBackup, Remote, Vec<String>), Problem> {
     let pool = request.pool.as_deref();
     if pool.is_some() {
         pool_ops::choose(node, pool)?;
     }
-    let repositories = catalog::repositories(node, pool, request.repository.as_deref()).await?;
+    let (repositories, mut skipped) =
+        catalog::search(node, pool, request.repository.as_deref()).await?;
     if repositories.is_empty() {
         return Err(catalog::not_granted(pool, None));
     }
     let (backup, places) =
-        catalog::find(catalog::list(node, &repositories).await?, &request.backup)?;
+        catalog::find(catalog::list(node, &repositories).await?, &request.backup).map_err(
+            |problem| {
+                let details = skipped.iter().map(|it| format!("not searched: {it}"));
+                details.fold(problem, Problem::detail)
+            },
+        )?;
+    if catalog::has_id(&backup, &request.backup) {
+        skipped.clear();
+    }
     if let [only] = &places[..] {
-        return Ok((backup, only.into()));
+        let warn = |it| format!("warning: a newer backup may exist; not searched: {it}");
+        return Ok((backup, only.into(), skipped.iter().map(warn).collect()));
     }
     let pools = Vec::from_iter(places.into_iter().map(|place| place.pool)).join(", ");
     Err(Problem::new(

@@ -58,10 +58,9 @@ struct Access {
 }
 
 impl Access {
-    fn connected_repositories(&self) -> Vec<String> {
-        let mut names = self.pool.repositories.clone();
-        names.retain(|name| backup_jobs::repository(&self.app, name).is_ok());
-        names
+    fn granted_repositories(&self) -> Vec<(&String, bool)> {
+        let names = self.pool.repositories.iter();
+        Vec::from_iter(names.map(|name| (name, backup_jobs::repository(&self.app, name).is_ok())))
     }
 
     async fn perform(&self, request: Request) -> Result<Value, Problem> {
@@ -104,7 +103,7 @@ impl Access {
             Request::Repositories => {
                 json!(crate::backups::usable(app, &self.pool.repositories).await?)
             }
-            Request::ConnectedRepositories => json!(self.connected_repositories()),
+            Request::GrantedRepositories => json!(self.granted_repositories()),
             Request::Backups { repository } => {
                 check_granted(&self.pool, &repository)?;
                 let mut backups = app.backups().list(app, &repository).await?;
