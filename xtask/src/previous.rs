@@ -18,8 +18,8 @@ const FIRST_RELEASE: &str = "f598dde";
 
 const GATEWAY_RELEASE: &str = "30bc503b";
 
-/// What a host runs.
-const PROGRAMS: [&str; 2] = ["sanctumd", "sanctum"];
+/// What a host runs. The first release has only the first two.
+const PROGRAMS: [&str; 3] = ["sanctumd", "sanctum", "sanctum-backup"];
 
 const BUILD_BOUND: Duration = Duration::from_secs(3600);
 
@@ -52,7 +52,12 @@ fn programs_of(root: &Path, commit: impl FnOnce() -> Result<String>) -> Result<P
     // One that broke off may have left a tree.
     let _ = git(root, &["worktree", "remove", "--force", &tree_name]);
     git(root, &["worktree", "add", "--detach", &tree_name, &commit])?;
-    let made = build(&tree, &built).and_then(|()| keep(&built.join("debug"), &place));
+    let mut programs = PROGRAMS.to_vec();
+    if !tree.join("crates/bin/sanctum-backup").exists() {
+        programs.pop();
+    }
+    let made = build(&tree, &built, &programs)
+        .and_then(|()| keep(&built.join("debug"), &place, &programs));
     git(root, &["worktree", "remove", "--force", &tree_name])?;
     made?;
     // Gigabytes that only the programs were wanted of.
@@ -75,10 +80,10 @@ fn commit(root: &Path) -> Result<String> {
     Ok(commit)
 }
 
-fn build(tree: &Path, built: &Path) -> Result<()> {
+fn build(tree: &Path, built: &Path, programs: &[&str]) -> Result<()> {
     let mut build = cargo();
     build.args(["build", "--locked", "--bins"]);
-    build.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));
+    build.args(programs.iter().flat_map(|name| ["-p", name]));
     build.env("CARGO_TARGET_DIR", built);
     let ended = process::run(build.current_dir(tree), BUILD_BOUND, |line| {
         println!("{line}");
@@ -90,10 +95,10 @@ fn build(tree: &Path, built: &Path) -> Result<()> {
 }
 
 /// Puts the programs to their place: all of them, or none.
-fn keep(built: &Path, place: &Path) -> Result<()> {
+fn keep(built: &Path, place: &Path, programs: &[&str]) -> Result<()> {
     let part = place.with_extension("part");
     fs::create_dir_all(&part).with_context(|| format!("cannot make {}", part.display()))?;
-    for name in PROGRAMS {
+    for name in programs {
         let from = built.join(name);
         fs::copy(&from, part.join(name))
             .with_context(|| format!("cannot copy {}", from.display()))?;

@@ -224,14 +224,22 @@ fn mishaps(root: &Path) -> Vec<Figure> {
     ]
 }
 
-/// A rolling upgrade of a gateway group.
+/// Rolling upgrades of a gateway group, and of a cluster with its SAN.
 fn gateway_upgrade(root: &Path) -> Vec<Figure> {
-    vec![measured("an upgrade of a gateway group", || {
-        let mut run = Run::suite(root, &["ceph", "-k", "an_upgrade_keeps"]);
+    let upgrade = |words: &[&str]| {
+        let mut run = Run::suite(root, words);
         run.command
             .env("SANCTUM_PREVIOUS", previous::gateway_programs(root)?);
         suite(root, run, 1800)
-    })]
+    };
+    vec![
+        measured("an upgrade of a gateway group", || {
+            upgrade(&["ceph", "-k", "an_upgrade_keeps"])
+        }),
+        measured("an upgrade of a cluster and its SAN", || {
+            upgrade(&["vms", "-k", "every_mix_of_releases"])
+        }),
+    ]
 }
 
 /// Work that is throttled to take 20 minutes, and work that stalls.

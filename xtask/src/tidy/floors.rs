@@ -68,11 +68,13 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["events"],
             &["settings"],
             &["api"],
-            &["tasks"],
-            &["auth", "pool-ops", "services"],
+            &["peer-api", "tasks"],
+            &["auth", "services"],
             &["changes"],
+            &["schedules"],
             &["backup-jobs", "health"],
-            &["monitoring", "console-assets"],
+            &["monitoring", "console-assets", "host-ops"],
+            &["san-ops", "vm-ops"],
             &["server"],
         ],
     ),
@@ -83,15 +85,19 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
 ];
 
 /// Crates, and what they must not link, directly or through other crates of ours.
-const NOT_LINKED: [(&str, &[&str]); 3] = [
+const NOT_LINKED: [(&str, &[&str]); 6] = [
+    ("host-ops", &["axum"]),
+    ("san-ops", &["axum"]),
+    ("vm-ops", &["axum", "san-ops"]),
     ("api", &["ring", "openraft", "branch", "attach"]),
     ("settings", &["ring", "openraft", "branch", "attach"]),
     ("lun", &["iscsi"]),
 ];
 
 /// Tools beside the floors: they may import anything, nothing imports them.
-const BESIDE: [&str; 5] = [
+const BESIDE: [&str; 6] = [
     "simulator",
+    "step-driver",
     "testbed",
     "xtask",
     "xtask-start",

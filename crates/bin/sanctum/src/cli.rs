@@ -18,7 +18,7 @@ use crate::commands::{
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
     status, target, token, trace, user,
 };
-use crate::commands::{backup, capacity, gateway, health, pool, schedule, snapshot};
+use crate::commands::{backup, capacity, gateway, health, pool, schedule, snapshot, task};
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
 use crate::output::{Format, Output};
@@ -181,6 +181,9 @@ enum Noun {
     /// Show the event log
     #[command(subcommand)]
     Event(event::Command),
+    /// List, follow and cancel long-running operations
+    #[command(subcommand)]
+    Task(task::Command),
     /// Show, export, apply and roll back the settings
     #[command(subcommand, visible_alias = "config")]
     Settings(settings::Command),
@@ -326,6 +329,7 @@ impl Cli {
             Noun::Gateway(command) => Box::pin(command.run(&context)).await,
             Noun::Access(command) => command.run(&context).await,
             Noun::Session(command) => command.run(&context).await,
+            Noun::Task(command) => Box::pin(command.run(&context)).await,
             Noun::Cluster(command) => Box::pin(command.run(&context)).await,
             Noun::Vm(command) => Box::pin(command.run(&context)).await,
             Noun::Branch(command) => Box::pin(command.run(&context)).await,

@@ -39,6 +39,7 @@ pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod support_bundle;
 pub(crate) mod target;
+pub(crate) mod task;
 pub(crate) mod token;
 pub(crate) mod trace;
 pub(crate) mod user;

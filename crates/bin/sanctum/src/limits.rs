@@ -33,9 +33,6 @@ pub(crate) const EVENTS_LISTED: usize = 30;
 /// How long shell completion waits for the service.
 pub(crate) const COMPLETION_TIME: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Characters in a generated CHAP secret; Windows accepts 12 to 16.
-pub(crate) const CHAP_SECRET_CHARS: usize = 16;
-
 /// Characters of a short name that are used in a generated iSCSI name.
 pub(crate) const SLUG_CHARS_MAX: usize = 40;
 
@@ -141,3 +138,6 @@ pub(crate) const ROLE_ERROR_CHARS_MAX: usize = 400;
 
 /// Size of a Ceph keyring file.
 pub(crate) const KEYRING_BYTES_MAX: u64 = 32 * 1024;
+
+/// How long a support bundle waits for the local service, which has a shorter limit of its own.
+pub(crate) const SUPPORT_BUNDLE_TIME: std::time::Duration = std::time::Duration::from_secs(45);

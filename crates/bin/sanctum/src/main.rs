@@ -16,7 +16,7 @@ mod limits;
 mod output;
 mod progress;
 mod prompt;
-mod shell;
+
 mod unit;
 
 use std::process::ExitCode;

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 
 use api::request::TaskQuery;
 use api::view::{Task, TaskState};
-use api::{Client, ClientError, Code, Problem};
+use api::{Client, ClientError, problem};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::failure::Failure;
@@ -14,7 +14,34 @@ use crate::limits;
 
 /// Waits until the task ends. The wait has no bound of its own: the task ends, or a person presses
 /// ctrl-C, or the service goes away.
-pub(crate) async fn follow(client: &Client, mut task: Task) -> Result<Task, Failure> {
+pub(crate) async fn follow(client: &Client, task: Task) -> Result<Task, Failure> {
+    follow_until(client, task, tokio::signal::ctrl_c()).await
+}
+
+/// Sends a request that starts a task, and follows it. Ctrl-C during the request also cancels the task.
+pub(crate) async fn start<T>(
+    client: &Client,
+    request: impl Future<Output = Result<T, ClientError>>,
+    task: fn(&mut T) -> &mut Task,
+) -> Result<T, Failure> {
+    let interrupts = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt());
+    let mut interrupts =
+        interrupts.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
+    let mut response = request.await?;
+    let interrupt = async {
+        interrupts.recv().await;
+        Ok(())
+    };
+    *task(&mut response) = follow_until(client, task(&mut response).clone(), interrupt).await?;
+    Ok(response)
+}
+
+async fn follow_until(
+    client: &Client,
+    mut task: Task,
+    interrupt: impl Future<Output = io::Result<()>>,
+) -> Result<Task, Failure> {
+    let mut interrupt = std::pin::pin!(interrupt);
     let bar = bar(&task);
     let mut asked_to_cancel = false;
     while task.state == TaskState::Running {
@@ -24,7 +51,7 @@ pub(crate) async fn follow(client: &Client, mut task: Task) -> Result<Task, Fail
         };
         tokio::select! {
             next = client.task(task.id, &query) => task = next.map_err(interrupted)?,
-            interrupt = tokio::signal::ctrl_c(), if !asked_to_cancel => {
+            interrupt = &mut interrupt, if !asked_to_cancel => {
                 interrupt.map_err(|error| Failure::local("cannot install the Ctrl-C handler", &error))?;
                 asked_to_cancel = true;
                 bar.set_message("canceling");
@@ -42,8 +69,7 @@ fn interrupted(error: ClientError) -> Failure {
     let mut failure = Failure::from(error);
     if is_lost {
         failure.problem = failure.problem.next(
-            "the service may have stopped during the task. Check the result with `sanctum event list` and \
-             `sanctum health` before you retry",
+            "the service may have stopped during the task. Check the result with `sanctum task list` before you retry",
         );
     }
     failure
@@ -62,35 +88,20 @@ pub(crate) async fn waiting<T>(
 
 /// Shows how many bytes of something have come.
 pub(crate) fn bytes(what: &str) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(None, target());
-    bar.set_style(style(1));
-    bar.set_prefix(what.to_owned());
-    bar.enable_steady_tick(limits::BAR_TICK);
-    bar
+    new_bar(what, style(1))
 }
 
 /// Shows which part of something is done, and its message.
 pub(crate) fn share(what: &str) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(None, target());
-    let style = ProgressStyle::with_template("{prefix} [{bar:30}] ({elapsed}) {msg}");
-    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
-    bar.set_style(style.progress_chars("=> "));
-    bar.set_prefix(what.to_owned());
-    bar.enable_steady_tick(limits::BAR_TICK);
-    bar
+    new_bar(what, template("{prefix} [{bar:30}] ({elapsed}) {msg}"))
 }
 
 /// Shows that time passes, and its message where it gets one.
 pub(crate) fn spinner(what: &str) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(None, target());
-    let style = ProgressStyle::with_template("{spinner} {prefix} ({elapsed}) {msg}");
-    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
-    bar.set_prefix(what.to_owned());
-    bar.enable_steady_tick(limits::BAR_TICK);
-    bar
+    new_bar(what, template("{spinner} {prefix} ({elapsed}) {msg}"))
 }
 
-fn show(bar: &ProgressBar, task: &Task) {
+pub(crate) fn show(bar: &ProgressBar, task: &Task) {
     if bar.length() != Some(task.total) {
         bar.set_length(task.total);
         bar.set_style(style(task.total));
@@ -103,32 +114,26 @@ fn show(bar: &ProgressBar, task: &Task) {
 
 /// Steps without a length of their own only show that time passes.
 fn style(total: u64) -> ProgressStyle {
-    let template = match total {
+    template(match total {
         0 => "{spinner} {prefix}: {msg} ({elapsed})",
         _ => {
             "{prefix} [{bar:30}] {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec} {eta} {msg}"
         }
-    };
-    let style = ProgressStyle::with_template(template);
-    style.map_or_else(
-        |_| ProgressStyle::default_bar(),
-        |style| style.progress_chars("=> "),
-    )
+    })
 }
 
-fn outcome(task: Task) -> Result<Task, Failure> {
-    match task.state {
-        TaskState::Done | TaskState::Running => Ok(task),
-        // It says what was left behind.
-        TaskState::Cancelled => Err(task
-            .problem
-            .unwrap_or_else(|| Problem::new(Code::Cancelled, format!("{}: canceled", task.what)))
-            .into()),
-        TaskState::Failed => Err(task
-            .problem
-            .unwrap_or_else(|| Problem::new(Code::Internal, format!("{}: failed", task.what)))
-            .into()),
-    }
+fn template(text: &str) -> ProgressStyle {
+    let style = ProgressStyle::with_template(text).unwrap_or_else(|_| ProgressStyle::default_bar());
+    style.progress_chars("=> ")
+}
+
+pub(crate) fn outcome(task: Task) -> Result<Task, Failure> {
+    let problem = match task.state {
+        TaskState::Done | TaskState::Running => return Ok(task),
+        TaskState::Cancelled => problem!(Cancelled, "{}: canceled", task.what),
+        TaskState::Failed => problem!(Internal, "{}: failed", task.what),
+    };
+    Err(task.problem.unwrap_or(problem).into())
 }
 
 fn target() -> ProgressDrawTarget {
@@ -139,40 +144,46 @@ fn target() -> ProgressDrawTarget {
     }
 }
 
-fn bar(task: &Task) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(Some(task.total), target());
-    bar.set_style(style(task.total));
-    bar.set_prefix(task.what.clone());
+pub(crate) fn bar(task: &Task) -> ProgressBar {
+    new_bar(&task.what, style(task.total))
+}
+
+fn new_bar(what: &str, style: ProgressStyle) -> ProgressBar {
+    let bar = ProgressBar::with_draw_target(None, target());
+    bar.set_style(style);
+    bar.set_prefix(what.to_owned());
     bar.enable_steady_tick(limits::BAR_TICK);
     bar
 }
 
-/// Follows a task, and prints its last step as the result.
-pub(crate) async fn report(context: &crate::cli::Context, task: Task) -> Result<(), Failure> {
-    let task = follow(&context.client, task).await?;
-    context
-        .output
-        .done(&task, task.step.as_deref().unwrap_or_default())
+/// Sends a request, follows its task, and prints the result.
+pub(crate) async fn report(
+    context: &crate::cli::Context,
+    request: impl Future<Output = Result<Task, ClientError>>,
+) -> Result<(), Failure> {
+    let task = start(&context.client, request, |task| task).await?;
+    let result = task.step.as_deref().unwrap_or_default();
+    context.output.done(&task, result)
+}
+
+/// Like [`report`], for a task that has started.
+pub(crate) async fn report_task(context: &crate::cli::Context, task: Task) -> Result<(), Failure> {
+    report(context, async { Ok(task) }).await
 }
 
 #[cfg(test)]
 mod tests {
+    use api::{Code, Problem};
+
     use super::*;
     use crate::failure::Exit;
 
     fn task(state: TaskState, problem: Option<Problem>) -> Task {
         Task {
-            id: 1,
             what: "create image a".to_owned(),
             state,
-            step: None,
-            done: 0,
-            total: 0,
-            initialized: None,
-            report: None,
             problem,
-            generation: None,
-            version: 1,
+            ..Task::default()
         }
     }
 

@@ -7,6 +7,7 @@ use tracing::level_filters::LevelFilter;
 
 /// Modules that log and have moved: the released path and the present path. Submodules are included.
 const MOVED: &[(&str, &str)] = &[
+    ("pool_ops", "vm_ops"),
     ("resource::post_copy", "vm::post_copy"),
     ("sanctumd::admin", "changes::admin"),
     ("sanctumd::admin::keys", "changes::admin::keys"),
@@ -15,10 +16,17 @@ const MOVED: &[(&str, &str)] = &[
     ("sanctumd::branched", "services::branch_cache"),
     ("sanctumd::cluster", "cluster_ops"),
     ("sanctumd::cluster::machine", "server::peer_api"),
-    ("sanctumd::cluster::tests", "server::validator"),
+    ("sanctumd::cluster::tests", "host_ops::validator"),
     ("sanctumd::door", "auth::socket_access"),
     ("sanctumd::listen", "server::https"),
     ("sanctumd::server", "server"),
+    ("server::accounts", "host_ops::accounts"),
+    ("server::creation", "host_ops::creation"),
+    ("server::pools", "san_ops::pools"),
+    ("server::schedule_state", "san_ops::schedule_state"),
+    ("server::snapshot_exports", "san_ops::snapshot_exports"),
+    ("server::validator", "host_ops::validator"),
+    ("server::vm_backups", "vm_ops::backups"),
     ("target", "iscsi_target"),
     ("target", "lun"),
     ("target::control", "lun::commit"),

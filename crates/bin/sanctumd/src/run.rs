@@ -222,7 +222,7 @@ async fn serve(flags: &Run, opened: Opened, loaded: &Loaded) -> Result<(), Probl
         if let Ok(branched) = app.branch_cache() {
             branched.stop().await;
         }
-        monitoring::history::close(app.usage()).await;
+        monitoring::history::close(&app.usage).await;
     });
     // The last of it removes the socket, which lies on a disk, too.
     let gone = boxed::spawn_blocking(move || drop(app));
@@ -376,7 +376,7 @@ async fn open_cluster(
     };
     let opened = boxed::spawn_on(&runtime, ClusterHost::open(options, runtime.clone()));
     let opened = opened.await.map_err(|error| tasks::internal(&error))?;
-    opened.map_err(|error| server::cluster_problem(&error))
+    opened.map_err(server::cluster_problem)
 }
 
 /// Starts the branch cache. Only a host with the role `branch` has a runtime for it.
@@ -397,17 +397,13 @@ async fn open_branch_cache(
 /// Starts the performance history, the alerts and the check of image files. They end when the set is dropped.
 fn start_monitoring(app: &App, runtime: &Handle) -> JoinSet<()> {
     let mut monitors = JoinSet::new();
-    let (usage, cluster) = (Arc::clone(app.usage()), app.cluster().clone());
+    let (usage, cluster) = (Arc::clone(&app.usage), app.cluster().clone());
     let sampling = monitoring::history::follow(usage, Admin::clone(app), cluster);
     monitors.spawn_on(sampling, runtime);
     monitors.spawn_on(server::refuse_former_nodes(app.clone()), runtime);
     monitors.spawn_on(server::follow_health(app.clone()), runtime);
-    monitors.spawn_on(server::follow_shared_settings(app.clone()), runtime);
-    monitors.spawn_on(server::follow_gateway_hosts(app.clone()), runtime);
-    monitors.spawn_on(server::follow_schedules(app.clone()), runtime);
-    monitors.spawn_on(server::follow_vm_schedules(app.clone()), runtime);
-    monitors.spawn_on(app.clone().follow_pools(), runtime);
-    let history = Arc::clone(app.history());
+    monitors.spawn_on(app.clone().follow_operations(), runtime);
+    let history = Arc::clone(&app.history);
     monitors.spawn_on(performance::follow(history, Admin::clone(app)), runtime);
     let alerts = alerts::follow(
         Admin::clone(app),

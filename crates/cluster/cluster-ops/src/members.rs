@@ -8,6 +8,7 @@ use node::admit::Guest;
 use node::consensus::VoterId;
 use node::links::Place;
 use node::node::Node;
+use node::route;
 use node::trust::{Purpose, Token};
 use tokio::time::timeout;
 
@@ -102,11 +103,10 @@ pub(crate) async fn dismiss(
     place: &Place,
     progress: &mut Progress,
 ) -> bool {
-    let path = format!("/api/v1/machine/clusters/{}/leave", node.cluster());
     let work = async {
         let links = node.member().links();
         let (): () = links
-            .call(place, &path, &(), node::limits::CALL_TIME_MAX)
+            .call(place, route::LEAVE, &(), node::limits::CALL_TIME_MAX)
             .await?;
         Ok(String::new())
     };

@@ -111,8 +111,12 @@ impl Progress {
 
     /// Also calls `observer` with the description of each step that starts.
     #[must_use]
-    pub fn on_start(mut self, observer: impl FnMut(&str) + Send + 'static) -> Self {
-        self.start_observer = Box::new(observer);
+    pub fn on_start(mut self, mut observer: impl FnMut(&str) + Send + 'static) -> Self {
+        let mut earlier = self.start_observer;
+        self.start_observer = Box::new(move |what| {
+            earlier(what);
+            observer(what);
+        });
         self
     }
 

@@ -539,6 +539,12 @@ pub enum Command {
 }
 
 impl Command {
+    /// Applies all of `commands` or none.
+    pub fn each(commands: impl IntoIterator<Item = Self>) -> Self {
+        let commands = commands.into_iter().collect();
+        Self::Each { commands }
+    }
+
     /// The feature level that it needs: members of an earlier one cannot read it.
     pub(crate) fn level(&self) -> u32 {
         let is_later = match self {

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use crate::limits;
 use crate::links::Place;
 use crate::node::Inner;
+use crate::route;
 
 /// A node that hears no leader cannot propose a command, so it asks the other members to do that.
 pub(crate) async fn announce(inner: &Inner, node: NodeId, hello: &Hello) {
@@ -27,12 +28,11 @@ pub(crate) async fn announce(inner: &Inner, node: NodeId, hello: &Hello) {
         .filter(|(id, _)| *id != voter.id());
     let others =
         Vec::<Place>::from_iter(others.filter_map(|(_, member)| member.address.parse().ok()));
-    let path = format!("/api/v1/machine/clusters/{}/addresses", inner.home.cluster);
     let links = inner.member.links();
     join_all(
         others
             .iter()
-            .map(|place| links.call::<_, ()>(place, &path, hello, limits::SAN_QUERY_TIME)),
+            .map(|place| links.call(place, route::ADDRESSES, hello, limits::SAN_QUERY_TIME)),
     )
     .await;
 }

@@ -28,6 +28,7 @@ use crate::links::{CallError, Links, Place};
 use crate::member::AskError;
 use crate::node::{Node, NodeError, certify, introduced};
 use crate::pool::PoolGrant;
+use crate::route::{self, Route};
 use crate::wire::{DiskGrant, DiskGranted, Introduction, Join, Joined, Sealed, bytes, text};
 
 /// Why a host was not taken in.
@@ -118,7 +119,7 @@ impl Guest {
             host: token.host(),
             addresses: token.addresses().to_vec(),
         };
-        let introduction = call(&links, &place, "hello", &()).await?;
+        let introduction = call(&links, &place, route::HELLO, &()).await?;
         Ok(Self {
             links,
             place,
@@ -167,15 +168,14 @@ impl Guest {
     }
 }
 
-async fn call<A: DeserializeOwned>(
+async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
     links: &Links,
     place: &Place,
-    what: &str,
-    question: &(impl Serialize + Sync),
+    route: &Route<Q, A>,
+    request: &Q,
 ) -> Result<A, CallError> {
-    let path = format!("/api/v1/machine/{what}");
     links
-        .call(place, &path, question, limits::CALL_TIME_MAX)
+        .call(place, route, request, limits::CALL_TIME_MAX)
         .await
 }
 
@@ -213,7 +213,7 @@ pub async fn node(node: &Node, guest: &Guest) -> Result<NodeId, AdmitError> {
     }
     let invitation = guest.invitation(node)?;
     let (pace, certificate) = (invitation.sensitivity, shown(&invitation));
-    let joined: Joined = call(&guest.links, &guest.place, "join", &invitation).await?;
+    let joined: Joined = call(&guest.links, &guest.place, route::JOIN, &invitation).await?;
     let voter = VoterId(joined.voter);
     let host = introduced(
         &guest.introduction,
@@ -246,7 +246,7 @@ pub async fn witness(node: &Node, guest: &Guest) -> Result<String, AdmitError> {
     }
     let invitation = guest.invitation(node)?;
     let certificate = shown(&invitation);
-    let joined: Joined = call(&guest.links, &guest.place, "witness", &invitation).await?;
+    let joined: Joined = call(&guest.links, &guest.place, route::WITNESS, &invitation).await?;
     let mut commands = Vec::new();
     let voter = node.member().voter();
     let before = voter.look(|state| state.witness().map(|(name, _)| name.clone()));
@@ -330,7 +330,7 @@ pub async fn disk(
         lun,
         short_names: true,
     };
-    let granted: DiskGranted = call(&guest.links, &guest.place, "disk", &grant).await?;
+    let granted: DiskGranted = call(&guest.links, &guest.place, route::GRANT_DISK, &grant).await?;
     let mut commands = Vec::new();
     let (known, for_machines) = node.member().voter().look(|state| {
         let helper = state.helpers.get(&guest.introduction.name);
@@ -397,7 +397,7 @@ pub async fn pool(node: &Node, guest: &Guest, name: &str, remote: &str) -> Resul
         key: text(&node.keyring().signer_public()),
         pool: remote.to_owned(),
     };
-    let () = call(&guest.links, &guest.place, "pool", &grant).await?;
+    let () = call(&guest.links, &guest.place, route::GRANT_POOL, &grant).await?;
     let commands = vec![
         Command::SetHelper { helper },
         PoolCommand::Add(name.to_owned(), pool).into(),

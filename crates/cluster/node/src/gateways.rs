@@ -12,6 +12,7 @@ use crate::admit::AdmitError;
 use crate::limits;
 use crate::links::{CallError, Links, Place};
 use crate::node::{Inner, certify};
+use crate::route;
 use crate::wire::{GatewayHost, GatewayInvitation, Introduction, bytes};
 
 /// The HTTP status of a gateway that has no reachable owner for the LUN.
@@ -26,14 +27,18 @@ pub(crate) async fn advance(
     signed: &Signed,
     within: Duration,
 ) -> Result<(), CallError> {
-    let path = &format!("/api/v1/machine/clusters/{}/advance", inner.home.cluster);
     let deadline = Instant::now() + within;
     let mut calls = FuturesUnordered::new();
     for san in sans {
         calls.push(async move {
             loop {
                 let left = deadline.saturating_duration_since(Instant::now());
-                match inner.member.links().call(san, path, signed, left).await {
+                match inner
+                    .member
+                    .links()
+                    .call(san, route::ADVANCE, signed, left)
+                    .await
+                {
                     Err(CallError::Refused {
                         status: UNAVAILABLE,
                         ..
@@ -165,12 +170,7 @@ async fn invite(
     };
     let links = Links::to_hosts(inner.options.trust.clone());
     let () = links
-        .call(
-            &place,
-            "/api/v1/machine/gateway",
-            &invitation,
-            limits::SAN_QUERY_TIME,
-        )
+        .call(&place, route::GATEWAY, &invitation, limits::SAN_QUERY_TIME)
         .await?;
     Ok(Helper {
         name: host.name.clone(),

@@ -2,7 +2,6 @@
 //!
 //! The node that has its role asks its QEMU; any other node passes the question on to that one, once.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::command::Command;
@@ -17,6 +16,7 @@ use tokio::time::timeout;
 use crate::limits;
 use crate::links::Place as Whereabouts;
 use crate::node::Node;
+use crate::route;
 use crate::wire::AskGuest;
 
 /// Why a machine does not do what it is asked for.
@@ -61,17 +61,15 @@ impl Node {
             ask: ask.clone(),
             number: crate::random(),
         };
-        let path = format!("/api/v1/machine/clusters/{}/guest", inner.home.cluster);
         let links = inner.member.links();
-        let asked = links.call(&place, &path, &question, limits::CALL_TIME_MAX);
+        let asked = links.call(&place, route::GUEST, &question, limits::CALL_TIME_MAX);
         let answer: Result<Result<Guest, GuestError>, _> = asked.await;
         answer.map_err(|error| GuestError::Silent(error.to_string()))?
     }
 
-    /// Answers a node that asks for somebody: the result of [`guest`](Self::guest) as JSON. Copies of a question get the same
-    /// answer.
+    /// Answers another node's [`guest`](Self::guest). Copies of a request get the same response.
     #[boxed::future]
-    pub async fn answer_for_guest(&self, asked: AskGuest) -> Arc<[u8]> {
+    pub async fn answer_for_guest(&self, asked: AskGuest) -> Result<Guest, GuestError> {
         let node = self.clone();
         let (role, number) = (asked.role.clone(), asked.number);
         let work = || async move {
@@ -79,7 +77,8 @@ impl Node {
             serde_json::to_vec(&answer).unwrap_or_default()
         };
         let answer = self.inner.asked.answer(&role, number, work).await;
-        answer.unwrap_or_default()
+        serde_json::from_slice(&answer.unwrap_or_default())
+            .map_err(|error| GuestError::Silent(error.to_string()))?
     }
 
     /// Measures the VMs on this node. A VM whose QEMU does not respond within `limit` is left out.

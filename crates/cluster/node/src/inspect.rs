@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits;
 use crate::links::{CallError, Place as Whereabouts};
 use crate::node::Node;
+use crate::route;
 
 /// A request for the details of some resources of a role.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -51,10 +52,9 @@ impl Node {
         let Some(place) = place else {
             return Ok(Inspected::new());
         };
-        let path = format!("/api/v1/machine/clusters/{}/inspect", self.cluster());
         let links = self.member().links();
         links
-            .call(&place, &path, request, limits::INSPECT_TIME)
+            .call(&place, route::INSPECT, request, limits::INSPECT_TIME)
             .await
     }
 

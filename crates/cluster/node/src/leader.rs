@@ -15,6 +15,7 @@ use crate::limits;
 use crate::links::Place;
 use crate::member::AskError;
 use crate::node::Inner;
+use crate::route;
 use crate::wire::HeardOf;
 
 /// Runs until it is dropped; does something while this voter leads.
@@ -56,7 +57,6 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
         return elected;
     }
     let mut last = inner.member.heard(&lost.host);
-    let path = format!("/api/v1/machine/clusters/{}/heard", inner.home.cluster);
     for (id, member) in others
         .iter()
         .filter(|(id, _)| **id != own && Some(**id) != before)
@@ -66,7 +66,7 @@ async fn last_word(inner: &Inner, term: u64, before: Option<VoterId>) -> Since {
         };
         let links = inner.member.links();
         let asked = links
-            .call(&place, &path, &lost.host, inner.timing.silence / 2)
+            .call(&place, route::HEARD, &lost.host, inner.timing.silence / 2)
             .await;
         let Ok(HeardOf { term: at, ago }) = asked else {
             tracing::debug!(%id, "a voter did not report its last contact with the previous leader");

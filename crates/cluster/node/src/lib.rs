@@ -27,6 +27,7 @@ pub mod pulse;
 pub mod reach;
 pub mod records;
 pub mod roster;
+pub mod route;
 mod runner;
 mod shutdown;
 mod uplinks;

@@ -22,6 +22,7 @@ use trust::{Expected, Fingerprint, Token, Trust};
 use zeroize::Zeroizing;
 
 use crate::limits;
+use crate::route::Route;
 use crate::wire::TOKEN;
 
 /// Header with the number of a message.
@@ -143,12 +144,12 @@ impl Way {
 ///
 /// # Errors
 /// [`CallError`]
-pub async fn ask_cluster<A: serde::de::DeserializeOwned>(
+pub async fn ask_cluster<Q: serde::Serialize + Sync, A: serde::de::DeserializeOwned>(
     trust: &Trust,
     cluster: &str,
     address: SocketAddr,
-    what: &str,
-    question: &(impl serde::Serialize + Sync),
+    route: &Route<Q, A>,
+    question: &Q,
 ) -> Result<A, CallError> {
     let place = format!("the cluster at {}", address.ip());
     let expected = Expected::AnyMember {
@@ -158,7 +159,7 @@ pub async fn ask_cluster<A: serde::de::DeserializeOwned>(
     let copy = Copy {
         way: Arc::new(way.map_err(|error| not_sent(place.clone(), &error))?),
         message: Arc::new(Message {
-            path: format!("/api/v1/machine/clusters/{cluster}/{what}"),
+            path: route.path(cluster),
             number: crate::random(),
             body: serde_json::to_vec(question).map_err(|error| not_sent(place.clone(), &error))?,
             place: place.clone(),
@@ -393,12 +394,13 @@ impl Links {
     pub async fn call<Q: serde::Serialize + Sync, A: serde::de::DeserializeOwned>(
         &self,
         place: &Place,
-        path: &str,
+        route: &Route<Q, A>,
         question: &Q,
         patience: Duration,
     ) -> Result<A, CallError> {
         let body = serde_json::to_vec(question).map_err(|error| not_sent(place.told(), &error))?;
-        let answer = self.post(place, path, body, patience).await?;
+        let path = route.path(self.inner.cluster.as_deref().unwrap_or_default());
+        let answer = self.post(place, &path, body, patience).await?;
         read(place.told(), &answer)
     }
 }

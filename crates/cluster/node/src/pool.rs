@@ -1,4 +1,4 @@
-//! Requests from a cluster to the SAN of a pool. Each may arrive more than once.
+//! The types of a cluster's requests to the SAN of a pool. The crate `peer-api` lists the requests.
 
 use scsi::epoch::Hex;
 use serde::{Deserialize, Serialize};
@@ -40,45 +40,6 @@ impl SignedCall {
     }
 }
 
-/// A request about volumes, on the route `pool`.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Request {
-    /// Returns the [`Status`].
-    Status,
-    /// Starts or follows the creation of volumes, and returns a [`Creation`] when they are complete or after a second.
-    Create {
-        /// Volumes of one group share a target: a VM's UUID, or a volume's own ID.
-        group: String,
-        /// The volumes.
-        volumes: Vec<NewVolume>,
-    },
-    /// Returns the [`Granted`] of an existing volume, and resets an epoch gate that is of an earlier cluster.
-    Adopt {
-        /// Volume ID.
-        id: String,
-    },
-    /// Enlarges a volume.
-    Grow {
-        /// Volume ID.
-        id: String,
-        /// New size in bytes.
-        size: u64,
-    },
-    /// Makes a volume durable and permanently read-only. All nodes can then read it, without a reservation.
-    Seal {
-        /// Volume ID.
-        id: String,
-    },
-    /// Deletes a volume with its snapshots, or cancels its creation. Succeeds if the volume does not exist.
-    Delete {
-        /// Volume ID.
-        id: String,
-        /// The cluster's current epoch. The SAN refuses if the volume's epoch gate has a higher one.
-        epoch: u32,
-    },
-}
-
 /// A volume to create.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct NewVolume {
@@ -112,7 +73,7 @@ pub enum Source {
     },
 }
 
-/// The state of a [`Request::Create`].
+/// The state of a creation of volumes.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Creation {
@@ -166,7 +127,7 @@ pub struct VolumeStatus {
     pub size: u64,
     /// Allocated bytes, if known.
     pub allocated: Option<u64>,
-    /// See [`Request::Seal`].
+    /// Whether the volume is permanently read-only.
     pub sealed: bool,
     /// Whether the SAN's settings have the volume. Otherwise only its image exists.
     pub served: bool,

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::links::Place;
 use crate::node::{Inner, Node};
+use crate::route;
 use crate::wire::{SanAddresses, TargetPortals};
 use crate::{gateways, limits};
 
@@ -94,11 +95,15 @@ fn helpers(state: &State, names: &[String]) -> Vec<Helper> {
 
 async fn ask(inner: &Inner, san: &Helper, known: &[TargetPortals]) -> Option<SanAddresses> {
     let place = Place::of(&san.host, &san.addresses)?;
-    let path = format!("/api/v1/machine/clusters/{}/portals", inner.home.cluster);
     inner
         .member
         .links()
-        .call(&place, &path, &known, limits::SAN_QUERY_TIME)
+        .call(
+            &place,
+            route::PORTALS,
+            &known.to_vec(),
+            limits::SAN_QUERY_TIME,
+        )
         .await
         .ok()
 }

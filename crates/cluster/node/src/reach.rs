@@ -16,6 +16,7 @@ use crate::jobs::{failed, opened, sealed};
 use crate::limits;
 use crate::links::Place as Whereabouts;
 use crate::node::Inner;
+use crate::route;
 
 /// The name and portals of a disk resource, and the last event about its paths.
 fn disk_of(inner: &Inner, place: &Place) -> Option<(String, Vec<SocketAddr>, Option<Note>)> {
@@ -110,11 +111,14 @@ async fn recovers(host: &Host, place: &Place, waited: Duration) -> bool {
 
 /// Whether any node can log in to a disk. This node counts too: it may reach a portal that the disk was not attached with.
 async fn any_logs_in(inner: &Inner, disk: &str) -> bool {
-    let path = format!("/api/v1/machine/clusters/{}/login", inner.home.cluster);
     for other in others(inner) {
         let bound = limits::LOGIN_PROBE_TIME + limits::REACH_TIME;
         if matches!(
-            inner.member.links().call(&other, &path, &disk, bound).await,
+            inner
+                .member
+                .links()
+                .call(&other, route::LOGIN, &disk.to_owned(), bound)
+                .await,
             Ok(true)
         ) {
             return true;
@@ -182,11 +186,15 @@ async fn comes_back(portals: &[SocketAddr]) -> bool {
 
 /// Whether another node reaches a SAN, and this one still does not.
 async fn others_reach(inner: &Inner, portals: &[SocketAddr]) -> bool {
-    let path = format!("/api/v1/machine/clusters/{}/reach", inner.home.cluster);
     for other in others(inner) {
         let links = inner.member.links();
         let reached = links
-            .call(&other, &path, &portals, 2 * limits::REACH_TIME)
+            .call(
+                &other,
+                route::REACH,
+                &portals.to_vec(),
+                2 * limits::REACH_TIME,
+            )
             .await;
         if matches!(reached, Ok(true)) && !reaches(portals).await {
             return true;

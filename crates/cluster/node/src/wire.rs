@@ -1,12 +1,6 @@
 //! What hosts say to each other, as JSON over the machine listener. Consensus has a form of its own.
 //!
-//! | path below `/api/v1/machine` | who may | what |
-//! |---|---|---|
-//! | `hello` | with any token, or a member | [`Introduction`] |
-//! | `join`, `witness`, `disk` | with a token for it | [`Join`], [`DiskGrant`] |
-//! | `gateway` | with the signature of a cluster that has a disk there | [`GatewayInvitation`] |
-//! | `clusters/ID/message` | members of that cluster | a voter's message |
-//! | `clusters/ID/…` | members of that cluster | everything else |
+//! [`route`](crate::route) lists the requests.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,8 @@
 //! Raw information about this host for a support bundle. Child processes collect it, because a disk may hang.
 
+pub mod bundle;
+mod redact;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;

@@ -7,10 +7,9 @@ mod pass;
 mod serial;
 mod web;
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::redirect::Policy;
@@ -21,12 +20,11 @@ use serde::de::DeserializeOwned;
 use trust::Fingerprint;
 
 use crate::cluster::{ClusterQuery, ClusterView};
-use crate::limits;
 use crate::operations::{Method, Operation};
 use crate::path::url_of;
 use crate::request::Change;
 use crate::vm_images::{ChunkQuery, Upload};
-use crate::{Code, Problem, Secret};
+use crate::{Code, Problem, Secret, limits};
 
 pub use pass::Passed;
 pub use serial::Line;
@@ -228,7 +226,7 @@ impl Client {
         offset: u64,
         data: Vec<u8>,
     ) -> Result<Upload, ClientError> {
-        let operation = crate::operations::table::vm_images::upload_chunk();
+        let operation = crate::operations::table::vm_images::upload_chunk().operation;
         let url = with_query(url_of(operation.path, &[upload]), &ChunkQuery { offset });
         let request = self
             .request(operation.method, &url)?
@@ -399,7 +397,10 @@ mod tests {
     #[test]
     fn an_empty_change_adds_no_query() {
         let client = Client::new("/nowhere/api.sock").unwrap();
-        assert_eq!(client.url_of(&table::add_target(), &[]).query(), None);
+        assert_eq!(
+            client.url_of(&table::add_target().operation, &[]).query(),
+            None
+        );
     }
 
     #[test]
@@ -410,16 +411,19 @@ mod tests {
                 reason: Some("why".to_owned()),
                 expect: Some(7),
             });
-        for change in [table::add_target(), table::export_settings()] {
+        for change in [
+            table::add_target().operation,
+            table::export_settings().operation,
+        ] {
             let url = client.url_of(&change, &[]);
             let mut pairs: Vec<_> = url.query().unwrap().split('&').collect();
             pairs.sort_unstable();
             assert_eq!(pairs, ["expect=7", "reason=why"]);
         }
         for read in [
-            table::targets(),
-            table::diff_settings(),
-            table::diff_policy(),
+            table::targets().operation,
+            table::diff_settings().operation,
+            table::diff_policy().operation,
         ] {
             assert_eq!(client.url_of(&read, &[]).query(), None);
         }

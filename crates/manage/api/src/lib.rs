@@ -45,6 +45,7 @@ pub mod health;
 pub mod history;
 pub mod initiator;
 pub mod limits;
+pub mod lun;
 pub mod machine;
 pub mod maintenance;
 pub mod openapi;
@@ -60,6 +61,7 @@ pub mod secret;
 pub mod sign_in;
 pub mod snapshot;
 pub mod snapshot_export;
+pub mod task;
 pub mod view;
 pub mod vm_backups;
 pub mod vm_devices;
@@ -67,7 +69,7 @@ pub mod vm_images;
 
 pub use client::{Client, ClientError, KnownBy, Line, Passed, Place};
 pub use path::quoted;
-pub use problem::{Code, Problem};
+pub use problem::{Code, Problem, Result};
 pub use secret::Secret;
 pub use trust::{Fingerprint, FingerprintError};
 

@@ -82,6 +82,14 @@ pub struct Operation {
     pub answer: Answer,
 }
 
+/// An operation with the types of its path parameters (as `fn(..)`), query, body and response (each as `(T,)` or `()`).
+#[derive(Debug)]
+pub struct Row<Path, Query, Body, Response> {
+    /// The operation.
+    pub operation: Operation,
+    types: std::marker::PhantomData<(Path, Query, Body, Response)>,
+}
+
 fn shape<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     generator.subschema_for::<T>()
 }

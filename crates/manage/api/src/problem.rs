@@ -138,6 +138,17 @@ pub struct Problem {
     pub details: Vec<String>,
 }
 
+/// The result of an operation.
+pub type Result<T, E = Problem> = std::result::Result<T, E>;
+
+/// A [`Problem`] from the name of a [`Code`] and the arguments of `format!`.
+#[macro_export]
+macro_rules! problem {
+    ($code:ident, $($what:tt)+) => {
+        $crate::Problem::new($crate::Code::$code, format!($($what)+))
+    };
+}
+
 impl Problem {
     /// A problem with the two things every problem has.
     pub fn new(code: Code, what: impl Into<String>) -> Self {
@@ -153,6 +164,13 @@ impl Problem {
     #[must_use]
     pub fn next(mut self, next_step: impl Into<String>) -> Self {
         self.next_step = next_step.into();
+        self
+    }
+
+    /// Puts `context` and a colon before the message.
+    #[must_use]
+    pub fn context(mut self, context: &str) -> Self {
+        self.what = format!("{context}: {}", self.what);
         self
     }
 

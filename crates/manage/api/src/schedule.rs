@@ -32,7 +32,7 @@ pub struct ScheduleView {
 /// A snapshot or backup that a retention policy does not keep.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct Expiring {
-    /// Device name.
+    /// Device or VM name.
     pub device: String,
     /// Snapshot name or backup ID.
     pub name: String,

@@ -11,9 +11,7 @@ pub use san_config::info::{
     ClusterInfo, DeviceInfo, DeviceState, ErasingInfo, IsnsInfo, ReservationInfo, SessionInfo,
 };
 
-use crate::Problem;
 use crate::config::{AccessRule, Device, Portal, Target};
-use crate::initiator::Initialized;
 
 /// A change that was applied and stored.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
@@ -361,52 +359,6 @@ pub struct Rates {
     pub cache_misses: f32,
 }
 
-/// State of a task.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum TaskState {
-    /// In progress.
-    Running,
-    /// Completed successfully.
-    Done,
-    /// Failed; `problem` gives the cause.
-    Failed,
-    /// Canceled by request.
-    Cancelled,
-}
-
-/// A long-running operation.
-#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-pub struct Task {
-    /// Number.
-    pub id: u64,
-    /// Description.
-    pub what: String,
-    /// Current state.
-    pub state: TaskState,
-    /// Current step, if the task has several.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub step: Option<String>,
-    /// Bytes processed.
-    pub done: u64,
-    /// Total bytes; 0 if unknown.
-    pub total: u64,
-    /// The file system that the task created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub initialized: Option<Initialized>,
-    /// The result of a task on a backup repository.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub report: Option<Box<crate::backup::BackupTaskReport>>,
-    /// Why the task failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub problem: Option<Problem>,
-    /// The settings revision that was active when the task finished.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub generation: Option<u64>,
-    /// Increases whenever another field changes.
-    pub version: u64,
-}
-
 /// What setting up a data directory made, or found.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct SetupReport {
@@ -427,3 +379,5 @@ pub struct SetupReport {
     /// Things a person should know: another port was chosen, and so on.
     pub notes: Vec<String>,
 }
+
+pub use crate::task::{Task, TaskState};

@@ -165,6 +165,12 @@ pub struct VmSchedule {
     /// Retention policy for each VM's snapshots or backups from this schedule. Default: keep all.
     #[serde(default)]
     pub keep: Retention,
+    /// Lock each snapshot against deletion for this many days.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub lock_days: u16,
+    /// If a snapshot does not fit, delete the VM's oldest snapshots from this schedule, except the newest and locked ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub delete_when_full: bool,
     /// A paused schedule neither runs nor deletes anything.
     #[serde(default)]
     pub paused: bool,
@@ -188,4 +194,8 @@ pub struct VmScheduleView {
     pub problem: Option<String>,
     /// The node on which a run is in progress.
     pub running_on: Option<String>,
+}
+
+const fn is_zero(days: &u16) -> bool {
+    *days == 0
 }

@@ -158,3 +158,13 @@ pub fn cluster_name(file: &str) -> String {
         .take(cluster::limits::NAME_BYTES_MAX)
         .collect()
 }
+
+/// An import whose files are not uploaded yet.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ImportCheck {
+    /// Name of the new VM, unless it is an ISO image.
+    pub vm: Option<String>,
+    /// Pool for the disks. Default: the only pool.
+    pub pool: Option<String>,
+}

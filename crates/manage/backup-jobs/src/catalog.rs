@@ -141,7 +141,7 @@ pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
         // Backups that a wrong clock dated in the future must not displace the real ones.
         device.retain(|backup| backup.created <= now && backup.vm.is_none());
         let times = Vec::from_iter(device.iter().map(|backup| backup.created));
-        let indexes = tasks::retention::expired(keep, &times);
+        let indexes = schedules::retention::expired(keep, &times);
         expired.extend(indexes.into_iter().map(|index| device[index].clone()));
     }
     expired.retain(|backup| !backup.held);

@@ -41,7 +41,7 @@ struct Queue {
 #[derive(Debug)]
 pub struct Job {
     pub(crate) admin: Admin,
-    pub(crate) task: Arc<Running>,
+    pub(crate) task: Running,
     pub(crate) worker: Worker,
     pub(crate) results: Arc<Results>,
     by: By,
@@ -206,7 +206,7 @@ impl Jobs {
         admin: &Admin,
         by: &By,
         name: &str,
-        task: &Arc<Running>,
+        task: &Running,
     ) -> Result<Job, Problem> {
         let queue = self.queue(admin, name);
         let place = queue.places.try_acquire_owned().map_err(|_| {
@@ -216,7 +216,9 @@ impl Jobs {
             );
             Problem::new(Code::Busy, what).next("try again when one has finished")
         })?;
-        task.step("waiting for another job of the repository");
+        if queue.turn.try_lock().is_err() {
+            task.step("waiting for another job of the repository");
+        }
         let turn = tokio::select! {
             biased;
             () = task.cancelled() => return Err(canceled()),
@@ -232,10 +234,10 @@ impl Jobs {
             _ = self.query(&worker, Operation::List) => {}
             }
         }
-        worker.task = Some(Arc::clone(task));
+        worker.task = Some(task.clone());
         Ok(Job {
             admin: admin.clone(),
-            task: Arc::clone(task),
+            task: task.clone(),
             worker,
             results: Arc::clone(&self.results),
             by: by.clone(),

@@ -289,7 +289,11 @@ impl Job {
 
     /// Writes the image. It exists only if this succeeds. Returns `None` for an RBD image.
     #[boxed::future]
-    pub async fn restore(&self, restore: &Restore) -> Result<Option<FileId>, Problem> {
+    pub async fn restore(
+        &self,
+        restore: &Restore,
+        observer: disk::ImageObserver,
+    ) -> Result<Option<FileId>, Problem> {
         let (path, size, id) = (
             restore.path.clone(),
             restore.backup.size,
@@ -330,9 +334,10 @@ impl Job {
                     .map(|()| None)
                     .map_err(|error| errors::snapshot(&error))
             } else {
-                let written = disk::write_image(&path, size, key.as_ref(), |writer| {
-                    fill(&mut |offset, data| writer.write_at(offset, data))
-                });
+                let write =
+                    |it: &mut disk::ImageWriter| fill(&mut |at, data| it.write_at(at, data));
+                let written =
+                    observer.during(|| disk::write_image(&path, size, key.as_ref(), write));
                 written.map(Some).map_err(|error| {
                     errors::provision(&error.into())
                         .next("give another device name, or another image file with --path")

@@ -87,7 +87,10 @@ pub(crate) fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInf
     }
     for sets in kept.values_mut() {
         let times = Vec::from_iter(sets.iter().map(|set| set.created));
-        for index in tasks::retention::expired(keep, &times).into_iter().rev() {
+        for index in schedules::retention::expired(keep, &times)
+            .into_iter()
+            .rev()
+        {
             sets.remove(index);
         }
     }

@@ -33,7 +33,7 @@ pub(crate) struct Worker {
     /// The derived key from an earlier worker. It is never stored.
     pub(crate) key: Arc<Mutex<Option<Secret>>>,
     /// Receives the progress, and can cancel the worker.
-    pub(crate) task: Option<Arc<Running>>,
+    pub(crate) task: Option<Running>,
     /// Stores the worker's findings.
     pub(crate) results: Option<(Admin, Arc<Results>)>,
 }

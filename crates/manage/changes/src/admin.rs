@@ -75,7 +75,9 @@ impl std::fmt::Debug for Admin {
 
 #[derive(Debug)]
 struct Inner {
-    parts: Parts,
+    parts: Arc<Parts>,
+    /// Lets tests fail or interrupt the steps of an operation.
+    faults: std::sync::OnceLock<testing::Faults>,
     tasks: Tasks,
     ceph: ceph_calls::CephCalls,
     clock: snapshot_locks::ClockWatch,
@@ -204,9 +206,17 @@ impl Admin {
     /// Creates the handle. `secrets` are the active secrets.
     pub fn new(parts: Parts, secrets: Secrets) -> Self {
         let people = Authenticator::of(parts.data_dir.path());
+        let parts = Arc::new(parts);
+        let weak = Arc::downgrade(&parts);
+        let revision = move || {
+            let current = weak.upgrade().and_then(|parts| parts.store.current());
+            current.map_or(0, |current| current.generation.number)
+        };
+        let records = Some(parts.data_dir.path().join("tasks"));
         Self(Arc::new(Box::new(Inner {
+            tasks: Tasks::open(records, parts.events.clone(), Box::new(revision)),
             parts,
-            tasks: Tasks::default(),
+            faults: std::sync::OnceLock::new(),
             ceph: ceph_calls::CephCalls::default(),
             clock: snapshot_locks::ClockWatch::new(),
             changing: Arc::default(),

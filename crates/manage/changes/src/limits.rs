@@ -102,3 +102,6 @@ pub(crate) const MISSED_ROTATIONS_MAX: usize = 256;
 
 /// Timeout for finding the kept RBD images that this host has keys for. The search is repeated after a failure.
 pub(crate) const KEY_SEARCH_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Time for the latest events to reach the disk.
+pub const EVENTS_SYNC_MAX: Duration = Duration::from_secs(5);

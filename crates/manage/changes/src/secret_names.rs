@@ -66,3 +66,25 @@ pub fn free_secret_name(base: &str, taken: impl Fn(&str) -> bool) -> String {
         .find(|name| !taken(name))
         .unwrap_or(base)
 }
+
+/// A secret name derived from `user` that is neither `stored` nor named in the settings.
+pub fn unused_secret_name(
+    document: &settings::Document,
+    user: &str,
+    stored: impl Fn(&str) -> bool,
+) -> String {
+    let taken = |name: &str| {
+        stored(name)
+            || document
+                .iscsi
+                .accounts
+                .iter()
+                .any(|account| account.secret == name)
+            || document
+                .iscsi
+                .devices
+                .iter()
+                .any(|device| device.encryption.as_deref() == Some(name))
+    };
+    free_secret_name(user, taken)
+}

@@ -25,4 +25,4 @@ pub use checks::protection::{DeviceSnapshots, Protection};
 pub use evaluator::{Sources, follow};
 pub use monitor::{Monitor, Snapshot};
 pub use mutes::Mutes;
-pub use peers::{AlertRoute, HostReport};
+pub use peers::{AlertRoute, HOST_REPORT, HostReport};

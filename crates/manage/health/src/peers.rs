@@ -26,6 +26,11 @@ pub struct AlertRoute {
     pub codes: Vec<String>,
 }
 
+node::routes! {
+    /// The health checks and file systems of the receiver.
+    HOST_REPORT: Member "health" (()) -> HostReport;
+}
+
 /// What a host tells the nodes of its cluster.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -140,12 +145,13 @@ fn targets(state: &State) -> (Vec<(String, Place)>, BTreeSet<SocketAddr>) {
 }
 
 async fn poll_host(trust: Trust, cluster: String, place: Place, peer: watch::Sender<Peer>) {
-    let path = format!("/api/v1/machine/clusters/{cluster}/health");
     // Consensus must not share connections that this runtime drives.
     let links = Links::new(trust, cluster, limits::PEER_SLOW);
     while !peer.is_closed() {
         let (started, sent) = (tasks::now(), node::clock());
-        let answer: Result<HostReport, _> = links.call(&place, &path, &(), limits::PEER_TIME).await;
+        let answer: Result<HostReport, _> = links
+            .call(&place, HOST_REPORT, &(), limits::PEER_TIME)
+            .await;
         peer.send_modify(|peer| match answer {
             Ok(mut report) => {
                 if started.elapsed() < limits::PEER_SLOW {

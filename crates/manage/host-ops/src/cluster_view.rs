@@ -14,17 +14,17 @@ use node::beat::PathSeen;
 use node::member::Member;
 use node::node::Node;
 
-use crate::app::App;
+use crate::HostOps;
 
-/// What names of disks' secrets begin with; the other ones are keys for DNS.
-pub(crate) const OF_DISK: &str = "chap.";
+/// The start of the names of disk secrets. All other secrets are DNS keys.
+pub const OF_DISK: &str = "chap.";
 /// The reason shown for a role that went down in maintenance mode.
 const SUSPENDED: &str = "not restarted in maintenance mode";
 /// Events on one screen.
 const EVENTS_SHOWN: usize = 10;
 
-/// As a node sees it.
-pub(crate) fn of_node(app: &App, node: &Node) -> ClusterView {
+/// The cluster as a node sees it.
+pub fn of_node(ops: &HostOps, node: &Node) -> ClusterView {
     let own = node.id();
     let paths = |id| {
         if Some(id) == own {
@@ -35,16 +35,20 @@ pub(crate) fn of_node(app: &App, node: &Node) -> ClusterView {
     };
     ClusterView {
         freeze_timeout: node.has_records().then(|| node.freeze_timeout()),
-        ..of_member(app, node.member(), &paths)
+        ..of_member(ops, node.member(), &paths)
     }
 }
 
-/// As a witness sees it: without the networks, for it has no heartbeats.
-pub(crate) fn of_witness(app: &App, member: &Member) -> ClusterView {
-    of_member(app, member, &|_| Vec::new())
+/// The cluster as a witness sees it: without networks, because it has no heartbeats.
+pub fn of_witness(ops: &HostOps, member: &Member) -> ClusterView {
+    of_member(ops, member, &|_| Vec::new())
 }
 
-fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>) -> ClusterView {
+fn of_member(
+    ops: &HostOps,
+    member: &Member,
+    paths: &dyn Fn(NodeId) -> Vec<PathSeen>,
+) -> ClusterView {
     let seen = member.voter().watch().borrow().clone();
     let members = member.voter().members();
     member.voter().look(|state| {
@@ -76,7 +80,7 @@ fn of_member(app: &App, member: &Member, paths: &dyn Fn(NodeId) -> Vec<PathSeen>
             freeze_timeout: None,
             version: state.changes,
             feature_level: state.settings.feature_level,
-            told_by: app.cluster().options().name,
+            told_by: ops.cluster().options().name,
             leader: leader.map(ToOwned::to_owned),
             quorum: seen.quorum,
             maintenance: state.maintenance,
@@ -253,12 +257,8 @@ fn stayed(state: &State, name: &str, standing: &Standing) -> Option<String> {
     last.failed.clone()
 }
 
-/// A word for how a role stands, and why it is not online.
-pub(crate) fn stands(
-    state: &State,
-    name: &str,
-    standing: &Standing,
-) -> (&'static str, Option<String>) {
+/// The state of a role, and why it is not online.
+pub fn stands(state: &State, name: &str, standing: &Standing) -> (&'static str, Option<String>) {
     let Some(at) = &standing.at else {
         return nowhere(state, name, standing, &state.obstacle_finder());
     };
@@ -268,11 +268,8 @@ pub(crate) fn stands(
     });
     let is_suspended = || {
         let stopped = standing.stopped_resources();
-        let mut wanted = standing
-            .role
-            .resources
-            .keys()
-            .filter(|one| !stopped.contains(*one));
+        let names = standing.role.resources.keys();
+        let mut wanted = names.filter(|one| !stopped.contains(*one));
         state.in_maintenance(name)
             && wanted.any(|one| at.reached.get(one) == Some(&Reached::Stopped))
     };
@@ -333,7 +330,8 @@ fn nowhere(
     ("offline", Some(why))
 }
 
-pub(crate) fn text(state: &State, role: &Role) -> RoleText {
+/// A role with node names in place of their IDs.
+pub fn text(state: &State, role: &Role) -> RoleText {
     let names =
         |ids: &mut dyn Iterator<Item = &NodeId>| ids.map(|id| state.node_name(*id)).collect();
     RoleText {
@@ -349,9 +347,8 @@ pub(crate) fn text(state: &State, role: &Role) -> RoleText {
     }
 }
 
-/// What people have said that the cluster is, and a role of it, as lines to compare. Without secrets: everybody sees
-/// who has changed what.
-pub(crate) fn defined(state: &State, role: &str) -> String {
+/// The cluster settings and one role as text for a diff, without secrets.
+pub fn defined(state: &State, role: &str) -> String {
     let mut settings = state.settings.clone();
     // The release has it from its members.
     settings.feature_level = 0;
@@ -393,7 +390,8 @@ fn what(kind: &Kind) -> String {
     }
 }
 
-pub(crate) fn event(event: &Event) -> ClusterEvent {
+/// A cluster event as the API shows it.
+pub fn event(event: &Event) -> ClusterEvent {
     let entry = event.entry();
     let text = entry.map_or(
         "Unknown event type, probably from a newer release",
@@ -421,8 +419,8 @@ pub(crate) fn event(event: &Event) -> ClusterEvent {
     }
 }
 
-/// Parameters of agents often hold passwords.
-pub(crate) fn without_parameters(role: &mut RoleText) {
+/// Hides the parameters of agents, which often hold passwords.
+pub fn without_parameters(role: &mut RoleText) {
     for resource in role.resources.values_mut() {
         if let Kind::Agent { parameters, .. } = &mut resource.kind {
             parameters

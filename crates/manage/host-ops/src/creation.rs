@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use api::cluster::{ProcessReport, ProcessStep};
 use api::creation::Creation;
-use api::{Code, Problem};
+use api::{Code, Problem, Result};
 use cluster_ops::{ClusterHost, Progress, Step};
 use parking_lot::Mutex;
 
 /// The latest creation since the service started. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tracker(Arc<Mutex<Creation>>);
+pub struct Tracker(Arc<Mutex<Creation>>);
 
 impl Tracker {
     /// Starts tracking. Only one creation runs at a time.
-    pub(crate) fn begin(&self, name: &str) -> Result<Progress, Problem> {
+    pub fn begin(&self, name: &str) -> Result<Progress> {
         let mut latest = self.0.lock();
         if latest.current_step.is_some() {
             let what = format!(
@@ -38,14 +38,15 @@ impl Tracker {
     }
 
     /// Ends a creation that made no cluster.
-    pub(crate) fn fail(&self, problem: &Problem) {
+    pub fn fail(&self, problem: &Problem) {
         let mut latest = self.0.lock();
         latest.current_step = None;
         latest.problem = Some(problem.clone());
     }
 
     /// Ends a creation and stores its report.
-    pub(crate) async fn finish(&self, host: &ClusterHost, report: &ProcessReport) {
+    #[boxed::future]
+    pub async fn finish(&self, host: &ClusterHost, report: &ProcessReport) {
         let json = {
             let mut latest = self.0.lock();
             latest.current_step = None;
@@ -60,7 +61,8 @@ impl Tracker {
     }
 
     /// The creation that is running, that has just failed, or that made the host's cluster.
-    pub(crate) async fn current(&self, host: &ClusterHost) -> Option<Creation> {
+    #[boxed::future]
+    pub async fn current(&self, host: &ClusterHost) -> Option<Creation> {
         let latest = self.0.lock().clone();
         let id = cluster_id(host);
         let has_ended = latest.id.is_some() || latest.problem.is_some();
@@ -88,7 +90,7 @@ fn file(host: &ClusterHost) -> PathBuf {
 }
 
 /// A step of a workflow as the API shows it.
-pub(crate) fn step_view(step: &Step) -> ProcessStep {
+pub fn step_view(step: &Step) -> ProcessStep {
     ProcessStep {
         what: step.what.clone(),
         detail: step.detail.clone(),

@@ -11,7 +11,8 @@ use tokio::time::{Interval, sleep};
 const IDLE_PERIODS: u32 = 20;
 
 /// Decides when a loop makes its next pass. Create it before the first pass.
-pub(crate) struct Pacer {
+#[derive(Debug)]
+pub struct Pacer {
     host: ClusterHost,
     settings: watch::Receiver<()>,
     cluster: watch::Receiver<()>,
@@ -21,7 +22,8 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    pub(crate) fn new(admin: &Admin, host: &ClusterHost, period: Duration) -> Self {
+    /// Paces at `period`.
+    pub fn new(admin: &Admin, host: &ClusterHost, period: Duration) -> Self {
         Self {
             host: host.clone(),
             settings: admin.watch_changes(),
@@ -33,7 +35,7 @@ impl Pacer {
     }
 
     /// Waits at most one period on a cluster node or if `must_poll`. Otherwise waits for a change.
-    pub(crate) async fn wait(&mut self, must_poll: bool) {
+    pub async fn wait(&mut self, must_poll: bool) {
         let is_polling = must_poll || self.host.node().is_some();
         // The reason to poll may have ended during the last pass, so one more pass follows.
         if std::mem::replace(&mut self.was_polling, is_polling) || is_polling {

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::cluster::{NewValidation, ValidationEntry, ValidationView};
-use api::{Code, Problem};
+use api::task::{ObjectType, TaskKind};
+use api::{Code, Problem, Result, problem};
 use changes::Admin;
 use cluster_ops::ClusterHost;
 use node::admit::Guest;
 use node::links::{Links, Place};
+use node::route::Route;
 use node::trust::Token;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tasks::blocking;
-use tokio::sync::{oneshot, watch};
+use tasks::{NewTask, Running, blocking};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use validation::{About, Account, Answer, Asked, Choice, Host, Performer, Plan, Request, Source};
 
@@ -23,15 +25,16 @@ use crate::limits;
 
 /// This host's part in validation, and the runs that were started here.
 #[derive(Debug)]
-pub(crate) struct Validator {
+pub struct Validator {
     admin: Admin,
     host: ClusterHost,
-    pub(crate) performer: Performer,
+    performer: Performer,
     runs: Mutex<BTreeMap<u64, Under>>,
 }
 
 impl Validator {
-    pub(crate) fn new(admin: Admin, host: ClusterHost) -> Self {
+    /// Creates the state.
+    pub fn new(admin: Admin, host: ClusterHost) -> Self {
         Self {
             admin,
             host,
@@ -45,8 +48,7 @@ impl Validator {
 #[derive(Debug)]
 struct Under {
     run: watch::Receiver<Run>,
-    /// Gives it up.
-    stop: Option<oneshot::Sender<()>>,
+    task: u64,
 }
 
 /// A run, as far as it is.
@@ -87,7 +89,7 @@ struct Other {
     name: String,
     links: Links,
     place: Place,
-    path: String,
+    route: &'static Route<Request, Answer>,
 }
 
 impl Host for Other {
@@ -100,7 +102,7 @@ impl Host for Other {
             let patience = validation::limits::REQUEST_TIME + Duration::from_secs(5);
             let answer: Result<Answer, _> = self
                 .links
-                .call(&self.place, &self.path, &request, patience)
+                .call(&self.place, self.route, &request, patience)
                 .await;
             answer.map_err(|error| error.to_string())
         })
@@ -108,7 +110,7 @@ impl Host for Other {
 }
 
 /// What this host says of itself to tests.
-pub(crate) fn about(validator: &Validator) -> Result<About, Problem> {
+fn about(validator: &Validator) -> Result<About> {
     let clustered = &validator.host;
     let options = clustered.options();
     let document = &validator.admin.current()?.document;
@@ -145,8 +147,19 @@ pub(crate) fn about(validator: &Validator) -> Result<About, Problem> {
     })
 }
 
-/// Begins a run; its number.
-pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u64, Problem> {
+/// Performs one test for the host that runs a validation.
+#[boxed::future]
+pub async fn perform(validator: &Validator, request: Request) -> Result<Answer> {
+    validator.performer.set_about(about(validator)?);
+    let answer = validator.performer.perform(request).await;
+    answer.map_err(|error| {
+        Problem::new(Code::Refused, error.to_string()).next("see the validation report")
+    })
+}
+
+/// Starts a run as a task of `user`, and returns the number of its report.
+#[boxed::future]
+pub async fn begin(validator: &Validator, user: &str, new: NewValidation) -> Result<u64> {
     let clustered = &validator.host;
 
     validator.performer.set_about(about(validator)?);
@@ -173,47 +186,46 @@ pub(crate) async fn begin(validator: &Validator, new: NewValidation) -> Result<u
         plan.cluster = Some(node.member().voter().look(|state| Box::new(state.clone())));
         add_own_disks(&node, &mut plan.disks).await;
         if new.nodes.is_empty() {
-            hosts.extend(
-                members(&node)
-                    .into_iter()
-                    .map(|host| Arc::new(host) as Arc<dyn Host>),
-            );
+            let others = members(&node).into_iter();
+            hosts.extend(others.map(|host| Arc::new(host) as Arc<dyn Host>));
         }
     }
     let (sender, run) = watch::channel(Run::default());
-    let (stop, stopped) = oneshot::channel();
     let directory = directory(validator);
     let at = directory.clone();
     let id = blocking(move || next_id(&at))
         .await?
         .map_err(|error| tasks::internal(&error))?;
-    {
-        let mut runs = validator.runs.lock();
-        // One that has ended is read from its file.
-        runs.retain(|_, under| !under.run.borrow().has_ended());
-        if runs.len() >= limits::VALIDATIONS_MAX {
-            return Err(
-                Problem::new(Code::Busy, "too many validation runs are in progress")
-                    .next("wait for them to finish, then try again"),
-            );
-        }
-        let stop = Some(stop);
-        runs.insert(id, Under { run, stop });
+    let mut runs = validator.runs.lock();
+    // A run that has ended is read from its file.
+    runs.retain(|_, under| !under.run.borrow().has_ended());
+    if runs.len() >= limits::VALIDATIONS_MAX {
+        return Err(problem!(Busy, "too many validation runs are in progress")
+            .next("wait for them to finish, then try again"));
     }
-    let place = (directory, id);
-    let work = carry_out(hosts, plan, place, sender, stopped);
-    boxed::spawn_on(clustered.runtime(), work);
+    let objects = [ObjectType::Cluster.named(&clustered.options().name)];
+    let what = "validate the cluster".to_owned();
+    let mut new = NewTask::new(user, TaskKind::Verify, objects, what);
+    new.has_own_limit = true;
+    let task = validator.admin.tasks().spawn(new, |running| {
+        let work = boxed::spawn_on(
+            clustered.runtime(),
+            carry_out(hosts, plan, (directory, id), sender, running),
+        );
+        async { work.await.map_err(|error| tasks::internal(&error))? }
+    })?;
+    runs.insert(id, Under { run, task: task.id });
     Ok(id)
 }
 
-/// Carries tests out until they are given up; keeps their report in its place.
+/// Runs the tests until the task is canceled, and stores their report.
 async fn carry_out(
     hosts: Vec<Arc<dyn Host>>,
     plan: Plan,
     (directory, id): (PathBuf, u64),
     sender: watch::Sender<Run>,
-    stopped: oneshot::Receiver<()>,
-) {
+    running: Running,
+) -> Result<()> {
     let sender = Arc::new(sender);
     let told = Arc::clone(&sender);
     let progress = move |progress: validation::Progress| {
@@ -222,9 +234,9 @@ async fn carry_out(
     let report = tokio::select! {
         report = validation::validate(&hosts, &plan, progress) => report,
         // What hosts have begun they end by themselves once nobody asks for it.
-        Ok(()) = stopped => {
+        () = running.cancelled() => {
             sender.send_modify(|run| run.given_up = true);
-            return;
+            return Err(problem!(Cancelled, "the validation was canceled"));
         }
     };
     let value = serde_json::to_value(&report).unwrap_or_default();
@@ -233,22 +245,24 @@ async fn carry_out(
     if let Ok(Err(error)) = kept {
         tracing::warn!(%error, "cannot save the validation report");
     }
+    running.conclude(&format!(
+        "see `sanctum cluster report show {id}`: {}",
+        report.verdict.word()
+    ));
     sender.send_modify(|run| run.report = Some(value));
+    Ok(())
 }
 
 /// Tests whether a third-party array can fence a disk of this node's cluster.
-pub(crate) async fn check_fencing(
+#[boxed::future]
+pub async fn check_fencing(
     validator: &Validator,
     node: &node::node::Node,
     disk: validation::DiskAt,
-) -> Result<validation::Fencing, Problem> {
-    if validator
-        .runs
-        .lock()
-        .values()
-        .any(|under| !under.run.borrow().has_ended())
-    {
-        return Err(Problem::new(Code::Busy, "a validation run is in progress")
+) -> Result<validation::Fencing> {
+    let is_running = |under: &Under| !under.run.borrow().has_ended();
+    if validator.runs.lock().values().any(is_running) {
+        return Err(problem!(Busy, "a validation run is in progress")
             .next("wait for it to finish, then try again"));
     }
     validator.performer.set_about(about(validator)?);
@@ -333,7 +347,7 @@ async fn add_own_disks(node: &node::node::Node, sources: &mut Vec<Source>) {
     }
 }
 
-async fn by_token(clustered: &ClusterHost, secret: &str) -> Result<Other, Problem> {
+async fn by_token(clustered: &ClusterHost, secret: &str) -> Result<Other> {
     let token: Token = secret
         .trim()
         .parse()
@@ -354,13 +368,13 @@ async fn by_token(clustered: &ClusterHost, secret: &str) -> Result<Other, Proble
             host: token.host(),
             addresses: token.addresses().to_vec(),
         },
-        path: "/api/v1/machine/validation".to_owned(),
+        route: peer_api::VALIDATE_GUEST,
     })
 }
 
 fn members(node: &node::node::Node) -> Vec<Other> {
     let own = node.id();
-    let path = format!("/api/v1/machine/clusters/{}/validation", node.cluster());
+
     node.member().voter().look(|state| {
         let others = state.nodes.iter().filter(|(id, _)| Some(**id) != own);
         let other = |(_, one): (_, &::cluster::model::Node)| {
@@ -371,19 +385,16 @@ fn members(node: &node::node::Node) -> Vec<Other> {
                     host: one.host.parse().ok()?,
                     addresses: one.addresses.clone(),
                 },
-                path: path.clone(),
+                route: peer_api::VALIDATE,
             })
         };
         others.filter_map(other).collect()
     })
 }
 
-/// How a run stands, with what was done since `after`; waits until there is something.
-pub(crate) async fn follow(
-    validator: &Validator,
-    id: u64,
-    after: usize,
-) -> Result<ValidationView, Problem> {
+/// The progress of a run after line `after`. Waits a limited time for news.
+#[boxed::future]
+pub async fn follow(validator: &Validator, id: u64, after: usize) -> Result<ValidationView> {
     let runs = &validator.runs;
     let run = runs.lock().get(&id).map(|under| under.run.clone());
     let Some(mut run) = run else {
@@ -405,31 +416,27 @@ pub(crate) async fn follow(
     })
 }
 
-/// Gives a run up; there will be no report of it.
-pub(crate) fn give_up(validator: &Validator, id: u64) -> Result<(), Problem> {
-    let mut runs = validator.runs.lock();
+/// Cancels a run. It leaves no report.
+pub fn give_up(validator: &Validator, id: u64) -> Result<()> {
+    let runs = validator.runs.lock();
     let under = runs
-        .get_mut(&id)
+        .get(&id)
         .filter(|under| !under.run.borrow().has_ended());
     let Some(under) = under else {
-        let problem = Problem::new(Code::NotFound, format!("validation {id} is not running"));
+        let problem = problem!(NotFound, "validation {id} is not running");
         return Err(problem.next("list the reports with `sanctum cluster report list`"));
     };
-    // It may just have ended by itself.
-    let _ = under.stop.take().map(|stop| stop.send(()));
-    Ok(())
+    validator.admin.tasks().cancel(under.task).map(drop)
 }
 
 fn unknown(id: u64) -> Problem {
-    Problem::new(
-        Code::NotFound,
-        format!("validation report {id} does not exist"),
-    )
-    .next("list the reports with `sanctum cluster report list`")
+    problem!(NotFound, "validation report {id} does not exist")
+        .next("list the reports with `sanctum cluster report list`")
 }
 
-/// Reports that are kept, newest first.
-pub(crate) async fn list(validator: &Validator) -> Result<Vec<ValidationEntry>, Problem> {
+/// The stored reports, newest first.
+#[boxed::future]
+pub async fn list(validator: &Validator) -> Result<Vec<ValidationEntry>> {
     let directory = directory(validator);
     blocking(move || {
         let mut ids = ids(&directory);

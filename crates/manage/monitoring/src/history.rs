@@ -21,7 +21,7 @@ use cluster_ops::ClusterHost;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-pub use peers::{PeerQuery, of_vm};
+pub use peers::{PeerQuery, VM_HISTORY, of_vm};
 use sample::Reading;
 pub use store::Store;
 

@@ -5,7 +5,7 @@ mod keyring;
 use std::time::Duration;
 
 use api::gateway::CephAccess;
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret};
 use changes::{Admin, NewSecrets, errors, free_secret_name};
 use san_config::Ceph;
 use san_config::info::hex;
@@ -27,11 +27,7 @@ pub(crate) struct Access {
 
 impl Access {
     /// Applies `request` to the host's settings. A host without any gets a new group of one in `pool`.
-    pub(crate) fn resolve(
-        admin: &Admin,
-        request: &CephAccess,
-        pool: &str,
-    ) -> Result<Self, Problem> {
+    pub(crate) fn resolve(admin: &Admin, request: &CephAccess, pool: &str) -> Result<Self> {
         let document = &admin.current()?.document;
         let previous = document.iscsi.ceph.clone();
         let free = |base| free_secret_name(base, |name| admin.has_secret(name));
@@ -52,9 +48,8 @@ impl Access {
         let group_secret = admin
             .secret_of(&settings.secret)
             .map_or_else(random_hex::<32>, Ok)?;
-        let stored_key = settings
-            .key
-            .as_deref()
+        let key_name = settings.key.as_deref();
+        let stored_key = key_name
             .and_then(|name| admin.secret_of(name))
             .map(Secret::new);
         let user = request.user.as_deref().map(user_text::trim);
@@ -82,13 +77,10 @@ impl Access {
     }
 
     /// Puts the settings into a document, and returns their secrets.
-    pub(crate) fn store(&self, document: &mut Document) -> Result<NewSecrets, Problem> {
+    pub(crate) fn store(&self, document: &mut Document) -> Result<NewSecrets> {
         if document.iscsi.ceph != self.previous {
-            return Err(Problem::new(
-                Code::GenerationConflict,
-                "the Ceph settings were changed by another request",
-            )
-            .next("try again"));
+            let what = "the Ceph settings were changed by another request";
+            return Err(Problem::new(Code::GenerationConflict, what).next("try again"));
         }
         document.iscsi.ceph = Some(self.settings.clone());
         let key = self.settings.key.as_ref().zip(self.key.as_ref());
@@ -101,19 +93,14 @@ impl Access {
     }
 
     /// Connects to Ceph. New credentials must allow fencing, and access to the group's pool.
-    pub(crate) async fn connect(&self, admin: &Admin) -> Result<ceph::Client, Problem> {
+    pub(crate) async fn connect(&self, admin: &Admin) -> Result<ceph::Client> {
         if self.is_current {
             return admin.ceph_client().await;
         }
-        let (
-            Ceph {
-                conf, user, pool, ..
-            },
-            key,
-        ) = (self.settings.clone(), self.key.clone());
+        let (ceph, key) = (self.settings.clone(), self.key.clone());
         let connect = move || {
-            let key = key.as_ref().map(|key| key.expose().as_bytes());
-            let client = ceph::Client::connect(&conf, &user, key).map_err(errors::ceph)?;
+            let (user, key) = (&ceph.user, key.as_ref().map(|key| key.expose().as_bytes()));
+            let client = ceph::Client::connect(&ceph.conf, user, key).map_err(errors::ceph)?;
             if !client.may_blocklist().map_err(errors::ceph)? {
                 let what = format!(
                     "Ceph user client.{user} is not allowed to blocklist clients, which a takeover requires"
@@ -122,27 +109,27 @@ impl Access {
                     "give the user the capability `mon 'profile rbd'` with `ceph auth caps`",
                 ));
             }
-            let pool = client.pool(&pool).map_err(errors::ceph)?;
+            let pool = client.pool(&ceph.pool).map_err(errors::ceph)?;
             pool.read_map("sanctum.access-check")
                 .map_err(errors::ceph)?;
             Ok(client)
         };
-        admin.call_ceph(limits::CEPH_CALL_TIME_MAX, connect).await
+        call(admin, connect).await
     }
 }
 
-fn random_hex<const BYTES: usize>() -> Result<String, Problem> {
+fn random_hex<const BYTES: usize>() -> Result<String> {
     let mut bytes = [0; BYTES];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|error| tasks::internal(&error))?;
     Ok(hex(&bytes))
 }
 
 /// Repeats `attempt` while it fails with `code`, for at most `limit`.
-pub(crate) async fn retry<T, F: Future<Output = Result<T, Problem>>>(
+pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
     code: Code,
     limit: Duration,
     mut attempt: impl FnMut() -> F,
-) -> Result<T, Problem> {
+) -> Result<T> {
     let deadline = tasks::now() + limit;
     let mut ticks = tasks::ticks(changes::limits::CEPH_RETRY_INTERVAL);
     loop {
@@ -152,4 +139,12 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Problem>>>(
             result => return result,
         }
     }
+}
+
+/// Makes a blocking call to Ceph that needs little time.
+pub(crate) async fn call<T: Send + 'static>(
+    admin: &Admin,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    admin.call_ceph(limits::CEPH_CALL_TIME_MAX, work).await
 }

@@ -1,24 +1,23 @@
-//! `/devices`
+//! Creates, changes and deletes devices.
 
-pub(super) mod clone;
-mod deletion;
+pub mod clone;
+pub(crate) mod deletion;
+pub(crate) mod exposure;
 mod rbd;
-pub(super) mod restore;
+mod registration;
+pub mod restore;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 
 use api::config::{Backing, Device, Provisioning};
 use api::health::{DeviceChanged, DeviceTask};
-use api::operations::table as op;
-use api::people::UserRole;
-use api::request::{DeviceChange, DeviceRemoval, NewBacking, NewDevice, NewImage, Page};
+use api::request::{DeviceChange, DeviceRemoval, NewBacking, NewDevice, NewImage};
+use api::task::{ObjectType, TaskKind};
 use api::view::{Applied, DeviceView, LunPlace};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use changes::path_probe::PathProbe;
-use changes::{Admin, AuditEntry, By, errors, new_key};
+use changes::{Admin, AuditEntry, By, errors, fields, named, new_key, unused};
 use iscsi_target::provision::{self, FileId};
 use san_config::info::DeviceInfo;
 use san_config::limits::BLOCK_SIZE_DEFAULT;
@@ -26,46 +25,28 @@ use secrecy::SecretString;
 use services::san::San;
 use services::san::config::lun_places;
 use settings::Document;
-use tasks::{Running, blocking};
+use tasks::{NewTask, Running, blocking};
 
-use self::deletion::{Deleting, delete, recognised, remove_unused, user_of};
-use super::chap::free_name;
-use super::{fields, fresh, named, needs};
-use crate::app::App;
-use crate::extract::{Body, Names, Params};
-use crate::paging::{Part, part};
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use self::deletion::{delete, recognised, user_of};
+use self::exposure::Exposure;
+use self::registration::register;
+use crate::{SanOps, goal};
 
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::devices(), list)
-        .on(op::add_device(), add)
-        .on(op::device(), show)
-        .on(op::change_device(), change)
-        .on(op::remove_device(), remove)
-        .on(op::load_device(), load)
-        .on(op::eject_device(), eject)
-        .on(op::clear_reservations(), clear_reservations)
-}
-
-async fn list(
-    State(admin): State<Admin>,
-    Params(page): Params<Page>,
-) -> Result<Part<DeviceView>, Failed> {
+/// All devices with their state.
+pub fn list(admin: &Admin) -> Result<Vec<DeviceView>> {
     let document = &admin.current()?.document;
     let live = Live::of(document, admin.san().devices());
-    let views = document.iscsi.devices.iter();
-    let views = views.map(|device| live.view(device));
-    let name = |view: &DeviceView| view.device.name.clone();
-    Ok(part(views.collect(), &page, name))
+    let devices = document.iscsi.devices.iter();
+    Ok(devices.map(|device| live.view(device)).collect())
 }
 
-async fn show(State(admin): State<Admin>, Names(name): Names<String>) -> Answer<DeviceView> {
+/// Shows a device.
+#[boxed::future]
+pub async fn show(admin: Admin, name: String) -> Result<DeviceView> {
     let mut document = admin.current()?.document.clone();
     let device = find(&mut document, &name)?.clone();
     let live = Live::of(&document, admin.san().devices());
-    Ok(Json(live.view(&device)))
+    Ok(live.view(&device))
 }
 
 /// Devices as the service runs them, and where they are seen, by their names: there may be thousands.
@@ -92,45 +73,47 @@ impl<'a> Live<'a> {
     }
 }
 
-fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Device, Problem> {
+fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Device> {
     let mut devices = document.iscsi.devices.iter_mut();
     let found = devices.find(|device| device.name == name);
     named(found, "device", &format!("device {name}"))
 }
 
-fn insert(document: &mut Document, device: Device) -> Result<(), Problem> {
-    let devices = &document.iscsi.devices;
-    fresh(
-        devices.iter().any(|other| other.name == device.name),
-        &format!("device {}", device.name),
-        "choose another name",
-    )?;
+fn insert(document: &mut Document, device: Device) -> Result<()> {
+    let taken = document.iscsi.device(&device.name).is_some();
+    unused(taken, "device", &device.name)?;
     document.iscsi.devices.push(device);
     Ok(())
 }
 
-/// What is wrong with the request is told at once; what takes long is a task.
-async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answer<DeviceTask> {
-    let admin = Admin::clone(&app);
+/// Creates a device and its image file.
+#[boxed::future]
+pub async fn add(ops: SanOps, by: By, new: NewDevice) -> Result<DeviceTask> {
+    create(ops, by, new, None).await
+}
+
+/// Checks the request, and then creates the device in a task, together with its LUN if there is one.
+#[boxed::future]
+pub(crate) async fn create(
+    ops: SanOps,
+    by: By,
+    new: NewDevice,
+    lun: Option<Exposure>,
+) -> Result<DeviceTask> {
+    let admin = Admin::clone(&ops);
     // An image takes a while, and is not made for a change that will be refused.
     admin.expected(&by)?;
     if let NewBacking::Rbd(image) = &new.backing {
         let device = completed(&admin, &new)?;
-        return Ok(Json(
-            Box::pin(rbd::add(admin, by, device, image, new.encrypt)).await?,
-        ));
+        return Box::pin(rbd::add(admin, by, device, image, new.encrypt, lun)).await;
     }
     if names_a_path(&new.backing) {
         // The service may read and write what they may not, and they would see it through a LUN.
         let next = "omit the path to create the image in the service's image directory, or ask an administrator";
-        needs(
-            &by,
-            UserRole::Administrator,
-            "choose a file or disk on this host",
-            next,
-        )?;
+        by.needs_admin("choose a file or disk on this host", next)?;
     }
     let existing = matches!(&new.backing, NewBacking::Image(image) if image.existing);
+    let planned = lun.clone();
     let foreseen = admin.look(move |admin| {
         let encrypt = new.encrypt;
         let mut device = completed(admin, &new)?;
@@ -139,50 +122,35 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewDevice>) -> Answ
             device.encryption = admin.key_of(&device, encrypt)?;
         }
         let key = key_to_store(admin, &mut device, encrypt)?;
-        foresee(admin, &device)?;
+        foresee(admin, &device, planned.as_ref())?;
         Ok((device, key))
     });
     let (device, key) = foreseen.await?;
-    let warning = app.health().overcommit_warning(&admin, &device).await;
-    let what = format!("create device {}", device.name);
-    let image = match &device.backing {
+    let warning = ops.health().overcommit_warning(&admin, &device).await;
+    let mut task = creation_task(&by, &device, lun.as_ref());
+    let image = match device.backing.clone() {
         Backing::Image {
             path,
             size,
             provisioning,
             ..
-        } if !existing => Some((path.clone(), *size, *provisioning)),
+        } if !existing => Some((path, size, provisioning)),
         _ => None,
     };
-    let total = image.as_ref().map_or(0, |(_, size, _)| *size);
-    let (running, task) = admin.tasks().begin(what.clone(), total)?;
-    boxed::spawn(async move {
-        let (running, made) = match image {
-            Some(image) => match make(running, image).await {
-                Some((running, made)) => (running, Some(made)),
-                None => return,
-            },
-            None => (running, None),
+    task.total = image.as_ref().map_or(0, |(_, size, _)| *size);
+    let what = task.what.clone();
+    let task = ops.tasks().spawn(task, |running| async move {
+        let file = match image {
+            Some(image) => Some(create_image(&admin, &device.name, image, &running).await?),
+            None => None,
         };
-        let added = admin.alone_at_last(move |admin| async move {
-            Ok(add_made(&admin, &by, &what, (device, key), made).await)
-        });
-        let added = match added.await {
-            Ok((Err(problem), Some(deleting))) => Err(deleting.after(problem).await),
-            Ok((added, _)) => added,
-            Err(problem) => Err(problem),
-        };
-        running.end(added);
-    });
-    Ok(Json(DeviceTask { task, warning }))
+        register(&admin, by, what, (device, file, key), lun, Some(&running)).await
+    })?;
+    Ok(DeviceTask { task, warning })
 }
 
 /// The key to store for a new device. The copy of another device's image gets a copy of its key, as a clone does.
-fn key_to_store(
-    admin: &Admin,
-    device: &mut Device,
-    encrypt: bool,
-) -> Result<Option<SecretString>, Problem> {
+fn key_to_store(admin: &Admin, device: &mut Device, encrypt: bool) -> Result<Option<SecretString>> {
     if device.encryption.is_none() {
         return encrypt.then(new_key).transpose();
     }
@@ -204,61 +172,32 @@ const fn names_a_path(backing: &NewBacking) -> bool {
     }
 }
 
-/// Adds a device, of which an image may have been made, and its key where it needs one; gives the
-/// generation. Where that fails, begins to remove the image.
-async fn add_made(
-    admin: &Admin,
-    by: &By,
-    what: &str,
-    (mut device, key): (Device, Option<SecretString>),
-    made: Option<(PathBuf, FileId)>,
-) -> (Result<u64, Problem>, Option<Deleting>) {
-    let name = device.name.clone();
-    let stored = admin.clone();
-    let edit = move |document: &mut Document| {
-        let mut keys = Vec::new();
-        if let Some(key) = key {
-            let secret = format!("disk-key.{}", device.name);
-            let secret = free_name(document, &secret, |name| stored.has_secret(name));
-            keys.push((secret.clone(), key));
-            device.encryption = Some(secret);
-        }
-        Ok((insert(document, device)?, keys))
-    };
-    match (Box::pin(admin.edit_all_alone(by, what, edit)).await, made) {
-        (Ok(changed), _) => (changed.settled().map(|changed| changed.generation), None),
-        (Err(problem), None) => (Err(problem), None),
-        (Err(problem), Some((path, file))) => {
-            (Err(problem), remove_unused(admin, name, path, file).await)
-        }
+fn creation_task(by: &By, device: &Device, lun: Option<&Exposure>) -> NewTask {
+    let mut objects = vec![ObjectType::Device.named(&device.name)];
+    let mut what = format!("create device {}", device.name);
+    if let Some(lun) = lun {
+        objects.push(ObjectType::Target.named(&lun.after.name));
+        what += &format!(" as a LUN of {}", lun.after.name);
     }
+    by.task(TaskKind::Create, objects, what)
 }
 
-/// Makes an image; `None` when that ended the task.
-async fn make(
-    running: Running,
-    image: (PathBuf, u64, Provisioning),
-) -> Option<(Running, (PathBuf, FileId))> {
-    let work = move || {
-        let (path, size, provisioning) = image;
-        let made = provision::create_image(&path, size, provisioning, &mut |done, total| {
-            running.progress(done, total)
-        });
-        (running, made.map(|file| (path, file)))
-    };
-    // When the work panics, `running` is dropped there, which ends the task as failed.
-    let (running, made) = blocking(work).await.ok()?;
-    match made {
-        Ok(made) => Some((running, made)),
-        Err(error) => {
-            running.end(Err(errors::provision(&error)));
-            None
-        }
-    }
+async fn create_image(
+    admin: &Admin,
+    device: &str,
+    (path, size, provisioning): (PathBuf, u64, Provisioning),
+    running: &Running,
+) -> Result<FileId> {
+    admin.step("create the image").await?;
+    let (observer, running) = (goal::new_image(running, device), running.clone());
+    let mut progress = move |done, total| running.progress(done, total);
+    let create = move || provision::create_image(&path, size, provisioning, &mut progress);
+    let created = blocking(|| observer.during(create)).await?;
+    created.map_err(|error| errors::provision(&error))
 }
 
 /// The device that a request wants. Looks at the disk.
-fn completed(admin: &Admin, new: &NewDevice) -> Result<Device, Problem> {
+fn completed(admin: &Admin, new: &NewDevice) -> Result<Device> {
     let backing = match new.backing.clone() {
         NewBacking::Image(image) => completed_image(admin, &new.name, image)?,
         NewBacking::Block {
@@ -291,14 +230,13 @@ fn completed(admin: &Admin, new: &NewDevice) -> Result<Device, Problem> {
     Ok(device)
 }
 
-fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing, Problem> {
+fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing> {
     let path = match image.path {
         Some(path) => path,
         None => {
             // The name becomes a file name, so it is looked at before the settings' own check.
             if name.is_empty() || name.contains('/') || name.starts_with('.') {
-                let what = format!("invalid device name `{name}`");
-                return Err(Problem::new(Code::InvalidRequest, what)
+                return Err(problem!(InvalidRequest, "invalid device name `{name}`")
                     .next("use 1 to 64 bytes, without \"/\" and not starting with \".\""));
             }
             admin.data_dir().images()?.join(format!("{name}.img"))
@@ -312,8 +250,7 @@ fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing
         false => None,
     };
     let size = image.size.or(have).ok_or_else(|| {
-        let what = format!("image {name} needs a size");
-        Problem::new(Code::InvalidRequest, what).next("give the size with --size")
+        problem!(InvalidRequest, "image {name} needs a size").next("give the size with --size")
     })?;
     Ok(Backing::Image {
         path,
@@ -325,37 +262,35 @@ fn completed_image(admin: &Admin, name: &str, image: NewImage) -> Result<Backing
 }
 
 /// Finds what would make the change fail, before anything is made for it. Looks at the disk.
-fn foresee(admin: &Admin, device: &Device) -> Result<(), Problem> {
+fn foresee(admin: &Admin, device: &Device, lun: Option<&Exposure>) -> Result<()> {
     let mut document = admin.current()?.document.clone();
     insert(&mut document, device.clone())?;
+    let secrets = lun.map(|lun| lun.apply(admin, &mut document)).transpose()?;
     admin
-        .check(&document)
+        .check_with(&document, &secrets.unwrap_or_default())
         .map_err(|error| errors::settings_refused(&[format!("iscsi.{error}")]))
 }
 
-async fn change(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(to): Body<DeviceChange>,
-) -> Answer<DeviceChanged> {
+/// Changes a device.
+#[boxed::future]
+pub async fn change(ops: SanOps, name: String, by: By, to: DeviceChange) -> Result<DeviceChanged> {
     let what = format!("change device {name}: {}", fields(&to));
-    let changed = app.edit(by, what, move |document| {
+    let changed = ops.edit(by, what, move |document| {
         let device = find(document, &name)?;
         merge(device, &to)?;
         Ok(to.size.map(|_| device.clone()))
     });
     let changed = changed.await?;
     let warning = match &changed.value {
-        Some(resized) if resized.backing.is_rbd() => rbd::wait_until_grown(&app, resized).await,
-        Some(resized) => app.health().overcommit_warning(&app, resized).await,
+        Some(resized) if resized.backing.is_rbd() => rbd::wait_until_grown(&ops, resized).await,
+        Some(resized) => ops.health().overcommit_warning(&ops, resized).await,
         None => None,
     };
     let applied = changed.applied();
-    Ok(Json(DeviceChanged { applied, warning }))
+    Ok(DeviceChanged { applied, warning })
 }
 
-fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {
+fn merge(device: &mut Device, to: &DeviceChange) -> Result<()> {
     if let Some(wanted) = to.size {
         let name = &device.name;
         let size = match &mut device.backing {
@@ -372,11 +307,9 @@ fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {
             }
         };
         if wanted < *size {
-            return Err(Problem::new(
-                Code::Refused,
-                format!("cannot shrink device {name} from {size} to {wanted} bytes"),
-            )
-            .next("create a smaller device and copy the data to it"));
+            let what = format!("cannot shrink device {name} from {size} to {wanted} bytes");
+            return Err(Problem::new(Code::Refused, what)
+                .next("create a smaller device and copy the data to it"));
         }
         *size = wanted;
     }
@@ -384,34 +317,41 @@ fn merge(device: &mut Device, to: &DeviceChange) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn remove(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Params(DeviceRemoval { delete_file }): Params<DeviceRemoval>,
-) -> Answer<Applied> {
-    crate::pools::check_not_pooled(&admin.current()?.document, &name, "delete")?;
-    let image = admin
-        .current()?
-        .document
-        .iscsi
-        .device(&name)
-        .and_then(rbd::ImageName::of);
-    if let (Some(image), true) = (image, delete_file) {
-        // Continues if the client disconnects.
-        let removed = boxed::spawn(rbd::remove_with_image(admin, by, name, image)).await;
-        return Ok(Json(removed.map_err(|error| tasks::internal(&error))??));
+/// Deletes a device.
+#[boxed::future]
+pub async fn remove(admin: Admin, name: String, by: By, request: DeviceRemoval) -> Result<Applied> {
+    let DeviceRemoval { delete_file } = request;
+    let document = &admin.current()?.document;
+    crate::pools::check_not_pooled(document, &name, "delete")?;
+    let image = document.iscsi.device(&name).and_then(rbd::ImageName::of);
+    if !delete_file {
+        return remove_device(admin, by, name, false).await;
     }
-    if delete_file && !is_ours(&admin, &name)? {
+    if image.is_none() && !is_ours(&admin, &name)? {
         // An administrator has chosen it.
         let next = "delete the device without --delete-file, or ask an administrator";
-        needs(
-            &by,
-            UserRole::Administrator,
-            "delete a file outside the image directory",
-            next,
-        )?;
+        by.needs_admin("delete a file outside the image directory", next)?;
     }
+    let objects = [ObjectType::Device.named(&name)];
+    let what = format!("delete device {name} and its data");
+    let task = by.task(TaskKind::Delete, objects, what);
+    let tasks = admin.tasks().clone();
+    let work = |running: Running| async move {
+        let device = find(&mut admin.current()?.document.clone(), &name)?.clone();
+        let goal = admin.look(|admin| goal::no_device(admin, device));
+        running.set_goal(&goal.await?).await;
+        match image {
+            Some(image) => Box::pin(rbd::remove_with_image(admin, by, name, image)).await,
+            None => remove_device(admin, by, name, true).await,
+        }
+    };
+    // Continues if the client disconnects.
+    let removed = boxed::spawn(async move { tasks.run(task, work).await });
+    removed.await.map_err(|error| tasks::internal(&error))?
+}
+
+#[boxed::future]
+async fn remove_device(admin: Admin, by: By, name: String, delete_file: bool) -> Result<Applied> {
     let what = format!(
         "delete device {name}{}",
         if delete_file { " and its file" } else { "" }
@@ -447,14 +387,13 @@ async fn remove(
     if let Some(deleting) = deleting {
         deleting.ended().await?;
     }
-    Ok(Json(changed.settled()?.applied()))
+    Ok(changed.settled()?.applied())
 }
 
 /// Whether a device's file lies among the service's own images.
-fn is_ours(admin: &Admin, name: &str) -> Result<bool, Problem> {
+fn is_ours(admin: &Admin, name: &str) -> Result<bool> {
     let current = admin.current()?;
-    let mut devices = current.document.iscsi.devices.iter();
-    let device = devices.find(|device| device.name == name);
+    let device = current.document.iscsi.device(name);
     let path = device.and_then(|device| device.backing.path());
     let images = admin.data_dir().images()?;
     Ok(path.is_none_or(|path| path.parent() == Some(&images)))
@@ -466,17 +405,14 @@ fn take(
     document: &mut Document,
     name: &str,
     delete_file: bool,
-) -> Result<Option<PathBuf>, Problem> {
+) -> Result<Option<PathBuf>> {
     let backing = find(document, name)?.backing.clone();
     if let Some(lun) = lun_places(document).get(name) {
-        return Err(Problem::new(
-            Code::InUse,
-            format!(
-                "cannot delete device {name}: it is LUN {} of {}",
-                lun.number, lun.target
-            ),
-        )
-        .next(format!(
+        let what = format!(
+            "cannot delete device {name}: it is LUN {} of {}",
+            lun.number, lun.target
+        );
+        return Err(Problem::new(Code::InUse, what).next(format!(
             "remove the LUN first with `sanctum lun remove {} {}`",
             lun.target, lun.number
         )));
@@ -485,50 +421,48 @@ fn take(
     match backing {
         Backing::Image { path, .. } if delete_file => match user_of(paths, document, &path)? {
             None => Ok(Some(path)),
-            Some(other) => Err(Problem::new(
-                Code::InUse,
-                format!("cannot delete the file of device {name}: device {other} also uses it"),
+            Some(other) => Err(problem!(
+                InUse,
+                "cannot delete the file of device {name}: device {other} also uses it"
             )
             .next("delete the device without --delete-file")),
         },
-        _ if delete_file => Err(Problem::new(
-            Code::InvalidRequest,
-            format!("cannot delete the file of device {name}: only image files can be deleted"),
+        _ if delete_file => Err(problem!(
+            InvalidRequest,
+            "cannot delete the file of device {name}: only image files can be deleted"
         )
         .next("delete the device without --delete-file")),
         _ => Ok(None),
     }
 }
 
-async fn load(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
+/// Reopens a device or load its medium.
+#[boxed::future]
+pub async fn load(admin: Admin, name: String, by: By) -> Result<()> {
     let deed = deed("device-loaded", &name, "loaded device");
     let load = move |service: San| async move { service.load_device(&name).await };
-    Ok(Json(admin.act(by, deed, load).await?))
+    admin.act(by, deed, load).await
 }
 
-async fn eject(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
+/// Ejects the medium of a removable device.
+#[boxed::future]
+pub async fn eject(admin: Admin, name: String, by: By) -> Result<()> {
     let deed = deed("device-ejected", &name, "ejected device");
     let eject = move |service: San| async move { service.eject_device(&name).await };
-    Ok(Json(admin.act(by, deed, eject).await?))
+    admin.act(by, deed, eject).await
 }
 
-async fn clear_reservations(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<()> {
+/// Clears all persistent reservations of a device.
+#[boxed::future]
+pub async fn clear_reservations(admin: Admin, name: String, by: By) -> Result<()> {
     let what = "cleared the reservations of device";
     let deed = deed("reservations-cleared", &name, what);
     let clear = move |service: San| async move { service.clear_reservations(&name).await };
-    Ok(Json(admin.act(by, deed, clear).await?))
+    admin.act(by, deed, clear).await
 }
 
 fn deed(code: &'static str, device: &str, what: &str) -> AuditEntry {
-    AuditEntry {
-        code,
-        subject: device.to_owned(),
-        what: format!("{what} {device}"),
-    }
+    AuditEntry::new(code, device, format!("{what} {device}"))
 }
 
 #[cfg(test)]
@@ -536,9 +470,9 @@ mod tests {
     use std::path::Path;
 
     use api::config::CacheMode;
+    use changes::testing::{by, serving};
 
     use super::*;
-    use changes::testing::{by, serving};
 
     fn image() -> Device {
         serde_json::from_str(r#"{"name":"d","kind":"image","path":"/d.img","size":1048576}"#)
@@ -645,13 +579,8 @@ mod tests {
         let add = admin.edit(by(), "add".to_owned(), |document| insert(document, device));
         add.await.unwrap();
         let how = DeviceRemoval { delete_file: true };
-        let removed = remove(
-            State(admin.clone()),
-            Names("d".to_owned()),
-            by(),
-            Params(how),
-        );
-        let Json(Applied { .. }) = removed.await.unwrap();
+        let removed = remove(admin.clone(), "d".to_owned(), by(), how);
+        let Applied { .. } = removed.await.unwrap();
         assert!(!file.exists());
         let path = file.display();
         let events = told(&admin);

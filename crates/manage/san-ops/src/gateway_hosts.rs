@@ -12,40 +12,39 @@ use node::wire::{GatewayHost, Introduction};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::app::App;
-use crate::limits;
+use crate::{SanOps, limits};
 
 /// Keeps the host's list of gateways current. Runs until it is dropped.
 #[boxed::future]
-pub async fn follow_gateway_hosts(app: App) {
+pub(crate) async fn follow_gateway_hosts(ops: SanOps) {
     let verified = Arc::new(Mutex::default());
     loop {
         let mut gateways = None;
-        if app.san().config().ceph.is_some() {
-            let (own, verified) = (app.clone(), Arc::clone(&verified));
+        if ops.san().config().ceph.is_some() {
+            let (own, verified) = (ops.clone(), Arc::clone(&verified));
             let mut work = boxed::spawn_blocking(move || exchange(&own, &mut verified.lock()));
             match timeout(limits::GATEWAY_HOSTS_POLL, &mut work).await {
                 Ok(done) => gateways = done.ok().flatten(),
                 Err(_) => {
-                    app.cluster().set_gateways(Vec::new());
+                    ops.cluster().set_gateways(Vec::new());
                     // At most one thread waits for Ceph.
                     let _ = work.await;
                 }
             }
         }
-        app.cluster().set_gateways(gateways.unwrap_or_default());
+        ops.cluster().set_gateways(gateways.unwrap_or_default());
         sleep(limits::GATEWAY_HOSTS_POLL).await;
     }
 }
 
 /// Blocks. Returns nothing if Ceph fails, which the gateway's health checks report.
 /// The `known` entries stay valid after a rotation of the secret, because a gateway that is down cannot sign again.
-fn exchange(app: &App, known: &mut BTreeMap<String, Vec<u8>>) -> Option<Vec<GatewayHost>> {
-    let (service, config) = (app.san().running()?, app.san().config());
+fn exchange(ops: &SanOps, known: &mut BTreeMap<String, Vec<u8>>) -> Option<Vec<GatewayHost>> {
+    let (service, config) = (ops.san().running()?, ops.san().config());
     let settings = config.ceph.as_ref()?;
     let key = hmac::Key::new(
         hmac::HMAC_SHA256,
-        app.secret_of(&settings.secret)?.as_bytes(),
+        ops.secret_of(&settings.secret)?.as_bytes(),
     );
     let pool = service.ceph().ok()?.pool(&settings.pool).ok()?;
     let object = format!("sanctum.hosts.{}", settings.group);
@@ -55,7 +54,7 @@ fn exchange(app: &App, known: &mut BTreeMap<String, Vec<u8>>) -> Option<Vec<Gate
     members
         .iter()
         .find(|member| member.name == settings.name && member.up)?;
-    let mut own = serde_json::to_vec(&app.cluster().introduction()).ok()?;
+    let mut own = serde_json::to_vec(&ops.cluster().introduction()).ok()?;
     let tag = hmac::sign(&key, &own);
     own.extend_from_slice(tag.as_ref());
     if entries.insert(settings.name.clone(), own.clone()).as_ref() != Some(&own) {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use api::pools::PoolView;
 use iscsi_target::snapshot::usage::Usage;
 use parking_lot::Mutex;
-use tasks::Tasks;
+use tasks::Running;
 
 /// Creations, quota reservations and the last measurements.
 #[derive(Debug, Default)]
@@ -25,13 +25,9 @@ pub(crate) struct State {
 pub(crate) struct Creation {
     pub(crate) pool_id: String,
     pub(crate) volume_ids: Vec<String>,
-    /// A registry with only this task, so that a cluster cannot use up the task slots of the SAN's users.
-    pub(crate) tasks: Tasks,
-    pub(crate) task: u64,
+    pub(crate) running: Running,
     /// Total size of the finished volumes. The task has the progress of the current one.
     pub(crate) finished: AtomicU64,
-    /// Upgradable while the creation runs.
-    pub(crate) running: Weak<tasks::Running>,
 }
 
 /// Space that counts against a pool's quota until this is dropped.

@@ -13,14 +13,12 @@ mod quota;
 pub(crate) mod usage;
 pub(crate) mod volumes;
 
-use api::{Code, Problem};
-use axum::body::Bytes;
+use api::{Code, Problem, Result, problem};
 use changes::{By, Changed, errors};
 use iscsi_target::Enrolment;
 use iscsi_target::provision::pool::{MARKER, Storage};
 use iscsi_target::snapshot::SnapshotError;
 use node::pool::SignedCall;
-use node::trust::Caller;
 use san_config::Device;
 use san_config::pool::Pool;
 use serde::de::DeserializeOwned;
@@ -28,58 +26,42 @@ use settings::Document;
 
 pub(crate) use self::layout::accounts;
 pub(crate) use self::quota::reserve_snapshots;
-use crate::app::App;
+use crate::{SanOps, ceph_access};
 
-/// Decodes a request that the pool's cluster has signed, and that one of its members has sent.
+/// Decodes a request that the pool's cluster has signed.
 pub(crate) fn verify<T: DeserializeOwned>(
-    app: &App,
-    caller: &Caller,
+    ops: &SanOps,
     cluster: &str,
     route: &str,
-    body: &Bytes,
-) -> Result<(Pool, T), Problem> {
-    if !matches!(caller, Caller::Member { cluster: own, .. } if own == cluster) {
-        return Err(Problem::new(
-            Code::Forbidden,
-            "only members of the cluster may use its pools",
-        ));
-    }
-    let call: SignedCall = decode(body)?;
+    call: &SignedCall,
+) -> Result<(Pool, T)> {
     let text = SignedCall::to_be_signed(cluster, route, &call.pool, &call.request);
     let is_signed = |owner: Enrolment| {
         owner.cluster.to_string() == cluster
             && node::trust::verify(&owner.key.0, text.as_bytes(), &call.signature.0)
     };
-    let pool = find(app, &call.pool)
+    let pool = find(ops, &call.pool)
         .ok()
         .filter(|pool| enrolment(pool).is_ok_and(is_signed));
-    Ok((
-        pool.ok_or_else(|| not_granted(&call.pool))?,
-        decode(call.request.as_bytes())?,
-    ))
+    let pool = pool.ok_or_else(|| not_granted(&call.pool))?;
+    Ok((pool, decode(call.request.as_bytes())?))
 }
 
-fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
+fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
     serde_json::from_slice(json).map_err(|error| {
-        Problem::new(
-            Code::InvalidRequest,
-            format!("cannot decode the pool request: {error}"),
-        )
-        .next("run the same release on all hosts")
+        problem!(InvalidRequest, "cannot decode the pool request: {error}")
+            .next("run the same release on all hosts")
     })
 }
 
 fn not_granted(pool: &str) -> Problem {
-    Problem::new(
-        Code::Forbidden,
-        format!("the SAN has not granted pool {pool} to this cluster"),
-    )
-    .next(
+    let what = format!("the SAN has not granted pool {pool} to this cluster");
+    Problem::new(Code::Forbidden, what).next(
         "run `sanctum host token --for pool` on the SAN, then `sanctum cluster pool add` on a node",
     )
 }
 
-fn enrolment(pool: &Pool) -> Result<Enrolment, Problem> {
+fn enrolment(pool: &Pool) -> Result<Enrolment> {
     let parsed = pool.cluster.as_ref().and_then(|owner| {
         Some(Enrolment {
             cluster: owner.id.parse().ok()?,
@@ -91,42 +73,28 @@ fn enrolment(pool: &Pool) -> Result<Enrolment, Problem> {
 }
 
 /// The active settings of a pool.
-pub(crate) fn find(app: &App, name: &str) -> Result<Pool, Problem> {
-    let pool = app.current()?.document.iscsi.pool(name).cloned();
+pub(crate) fn find(ops: &SanOps, name: &str) -> Result<Pool> {
+    let pool = ops.current()?.document.iscsi.pool(name).cloned();
     pool.ok_or_else(|| {
-        Problem::new(
-            Code::NotFound,
-            format!("pool {name} does not exist on the SAN"),
-        )
-        .next("run `sanctum pool list` on the SAN to list its pools")
+        problem!(NotFound, "pool {name} does not exist on the SAN")
+            .next("run `sanctum pool list` on the SAN to list its pools")
     })
 }
 
 /// The pool's cluster as the author of a change.
 pub(crate) fn by(pool: &Pool) -> By {
-    let caller = auth::Caller {
-        name: format!(
-            "cluster {}",
-            pool.cluster.as_ref().map_or("", |owner| &owner.name)
-        ),
-        role: Some(api::people::UserRole::Administrator),
-        proof: auth::Credential::Here,
-    };
-    By {
-        caller,
-        expect: None,
-        why: None,
-    }
+    let cluster = pool.cluster.as_ref().map_or("", |owner| &owner.name);
+    By::local(format!("cluster {cluster}"))
 }
 
 /// The device name of a volume.
-pub(crate) fn device_of(app: &App, pool: &Pool, id: &str) -> Result<String, Problem> {
-    Ok(device(app, pool, id)?.name)
+pub(crate) fn device_of(ops: &SanOps, pool: &Pool, id: &str) -> Result<String> {
+    Ok(device(ops, pool, id)?.name)
 }
 
 /// The active settings of a volume's device.
-pub(crate) fn device(app: &App, pool: &Pool, id: &str) -> Result<Device, Problem> {
-    let config = &app.current()?.document.iscsi;
+pub(crate) fn device(ops: &SanOps, pool: &Pool, id: &str) -> Result<Device> {
+    let config = &ops.current()?.document.iscsi;
     let active = config
         .pools
         .iter()
@@ -140,36 +108,28 @@ pub(crate) fn device(app: &App, pool: &Pool, id: &str) -> Result<Device, Problem
 
 fn no_volume(pool: &Pool, id: &str) -> Problem {
     let name = &pool.name;
-    Problem::new(
-        Code::NotFound,
-        format!("pool {name} has no disk with ID {id}"),
-    )
-    .next(format!(
+    problem!(NotFound, "pool {name} has no disk with ID {id}").next(format!(
         "run `sanctum pool show {name}` on the SAN to list its disks"
     ))
 }
 
 /// Refuses `action` on a device of a pool.
-pub(crate) fn check_not_pooled(
-    document: &Document,
-    device: &str,
-    action: &str,
-) -> Result<(), Problem> {
+pub fn check_not_pooled(document: &Document, device: &str, action: &str) -> Result<()> {
     let Some(Pool { name, .. }) = document.iscsi.pool_of(device) else {
         return Ok(());
     };
-    Err(Problem::new(Code::InUse, format!("cannot {action} device {device}: it belongs to pool {name}"))
+    Err(problem!(InUse, "cannot {action} device {device}: it belongs to pool {name}")
         .next(format!("use `sanctum cluster disk` on a node. If the cluster no longer exists, run `sanctum pool release {name}`")))
 }
 
 /// Changes a pool in one transaction, if it still has the same cluster, and updates its access rules and accounts.
 pub(crate) async fn edit(
-    app: &App,
+    ops: &SanOps,
     by: By,
     pool: &Pool,
     what: String,
-    change: impl FnOnce(&mut Pool, &mut Document) -> Result<(), Problem> + Send + 'static,
-) -> Result<Changed<()>, Problem> {
+    change: impl FnOnce(&mut Pool, &mut Document) -> Result<()> + Send + 'static,
+) -> Result<Changed<()>> {
     let (name, id, cluster) = (pool.name.clone(), pool.id.clone(), pool.cluster.clone());
     let edit = move |document: &mut Document| {
         let before = document.iscsi.clone();
@@ -178,11 +138,8 @@ pub(crate) async fn edit(
             .iter()
             .position(|pool| pool.id == id && pool.cluster == cluster);
         let index = index.ok_or_else(|| {
-            Problem::new(
-                Code::Refused,
-                format!("pool {name} was granted, released or deleted meanwhile"),
-            )
-            .next("check `sanctum pool list` on the SAN")
+            let what = format!("pool {name} was granted, released or deleted meanwhile");
+            Problem::new(Code::Refused, what).next("check `sanctum pool list` on the SAN")
         })?;
         let mut pool = before.pools[index].clone();
         change(&mut pool, document)?;
@@ -193,35 +150,33 @@ pub(crate) async fn edit(
         document.iscsi.pools[index] = pool;
         Ok(((), secrets))
     };
-    app.alone_at_last(|admin| async move { Box::pin(admin.edit_all_alone(&by, &what, edit)).await })
+    ops.alone_at_last(|admin| async move { Box::pin(admin.edit_all_alone(&by, &what, edit)).await })
         .await
 }
 
 /// Opens a pool's storage and runs a short blocking operation on it, with a timeout.
 pub(crate) async fn with_storage<T: Send + 'static>(
-    app: &App,
+    ops: &SanOps,
     pool: &Pool,
     work: impl FnOnce(Storage) -> Result<T, SnapshotError> + Send + 'static,
-) -> Result<T, Problem> {
-    let (settings, service) = (pool.clone(), app.san().running().cloned());
+) -> Result<T> {
+    ops.step("use the pool's storage").await?;
+    let (settings, service) = (pool.clone(), ops.san().running().cloned());
     let work = move || {
         let storage = Storage::open(&settings, service.as_ref()).map_err(|error| {
-            Problem::new(
-                Code::Refused,
-                format!("pool {} is unavailable: {error}", settings.name),
-            )
-            .next(monitor::remedy(settings.path.is_some()))
+            problem!(Refused, "pool {} is unavailable: {error}", settings.name)
+                .next(monitor::remedy(settings.path.is_some()))
         })?;
         work(storage).map_err(|error| errors::snapshot(&error))
     };
     if let Some(marker) = pool.path.as_ref().map(|path| path.join(MARKER)) {
-        return app
+        return ops
             .look(move |admin| admin.paths().look(&marker, |_| work())?)
             .await;
     }
-    app.ceph_client().await?;
+    ops.ceph_client().await?;
 
-    app.call_ceph(crate::limits::CEPH_CALL_TIME_MAX, work).await
+    ceph_access::call(ops, work).await
 }
 
 /// Whether a pool's cluster may read a backup in one of the pool's repositories.

@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Once, Weak};
+use std::sync::Once;
 use std::{fs, io};
 
-use api::Problem;
+use ::schedules::{Timing, retry_time};
 use api::schedule::Schedule;
+use api::{Problem, Result};
 use changes::Admin;
 use changes::limits::CLOCK_JUMP_SECONDS;
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
-
-use crate::limits;
 
 const FILE_NAME: &str = "schedules.json";
 const VERSION: u32 = 1;
@@ -78,33 +76,23 @@ impl Record {
 }
 
 pub(crate) fn due_time(schedule: &Schedule, record: &Record) -> Option<Timestamp> {
-    next_run(schedule, record.last_run)
-        .map(|next| next.min(retry_time(record).unwrap_or(next)))
-        .map(|next| next.max(record.retry.unwrap_or(next)))
+    let retry = retry_time(record.failures, record.last_run);
+    timing(schedule)
+        .due(record.last_run, retry, Timestamp::now())
+        .map(|due| due.max(record.retry.unwrap_or(due)))
 }
 
-pub(crate) fn next_run(schedule: &Schedule, after: Timestamp) -> Option<Timestamp> {
-    let next = tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, after);
-    next.filter(|_| !schedule.paused)
-}
-
-/// When a failed backup or verification is repeated.
-fn retry_time(record: &Record) -> Option<Timestamp> {
-    let minutes = limits::SCHEDULE_RETRY_MINUTES.get(record.failures.checked_sub(1)?)?;
-    record
-        .last_run
-        .checked_add(jiff::SignedDuration::from_mins(*minutes))
-        .ok()
+pub(crate) const fn timing(schedule: &Schedule) -> Timing {
+    Timing(schedule.every, schedule.at, schedule.paused)
 }
 
 /// The state of all schedules.
 pub(crate) struct State {
     pub(crate) records: Mutex<Records>,
     pub(crate) run_ended: Notify,
-    /// On a node: the names of the VM schedules that this process runs.
-    pub(crate) vm_runs: Mutex<Vec<Weak<str>>>,
-    /// On a SAN: the VM backups that wait to learn whether the guest was frozen, by task ID and description.
-    pub(crate) thaws: Mutex<BTreeMap<(u64, String), oneshot::Sender<bool>>>,
+
+    /// On a SAN: the VM backups that wait to learn whether the guest was frozen, by task number.
+    pub(crate) thaws: Mutex<BTreeMap<u64, oneshot::Sender<bool>>>,
     /// Locked during an exchange with the gateway group, and from a claim until its run has started.
     pub(crate) exchanging: tokio::sync::Mutex<()>,
     loaded: Once,
@@ -118,7 +106,7 @@ impl State {
         Self {
             records: Mutex::default(),
             run_ended: Notify::new(),
-            vm_runs: Mutex::default(),
+
             thaws: Mutex::default(),
             exchanging: tokio::sync::Mutex::default(),
             loaded: Once::new(),
@@ -128,7 +116,7 @@ impl State {
     }
 
     /// Loads the file once, gives each schedule a record, and checks the clock. Waits for the disk.
-    pub(crate) fn refresh(&self, admin: &Admin) -> Result<(), Problem> {
+    pub(crate) fn refresh(&self, admin: &Admin) -> Result<()> {
         self.loaded
             .call_once(|| match load(&admin.data_dir().path().join(FILE_NAME)) {
                 Ok(records) => *self.records.lock() = records,
@@ -140,12 +128,7 @@ impl State {
         let _one_at_a_time = self.refreshing.lock();
         admin.check_clock();
         // Expiry is suspended before the records change, because they are the only evidence of the jump.
-        let latest = self
-            .records
-            .lock()
-            .values()
-            .map(|record| record.last_run)
-            .max();
+        let latest = self.records.lock().values().map(|it| it.last_run).max();
         let elapsed = latest.map_or(0, |latest| {
             Timestamp::now().as_second() - latest.as_second()
         });

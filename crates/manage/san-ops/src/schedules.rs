@@ -1,84 +1,131 @@
-//! The scheduler of snapshots and backups.
-//!
-//! A schedule is due when one of its run times has passed since its last run ended. So times that pass during a run
-//! are skipped, and all times that pass while the service is stopped lead to one run.
+//! Runs the snapshot, backup and verify schedules of a SAN.
 
 mod snapshot_job;
 
-use std::sync::Arc;
-
+use ::schedules::{Entry, Source};
 use api::schedule::{Expiring, Schedule, ScheduleJob, ScheduleView};
+use api::task::{ObjectType, TaskKind};
 use api::view::Task;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use changes::By;
 use events::Draft;
+use host_ops::accounts;
 use jiff::Timestamp;
 use tasks::Running;
+use tokio::sync::watch;
+use tokio::time::Interval;
 
-use crate::app::App;
-use crate::schedule_state::{Record, due_time, next_run};
-use crate::{accounts, backups, limits, shared_schedules, snapshots};
+use crate::schedule_state::{Record, due_time, timing};
+use crate::{SanOps, backups, limits, shared_schedules, snapshots};
 
 /// Runs the schedules until the future is dropped.
 #[boxed::future]
-pub async fn follow_schedules(app: App) {
-    snapshots::script::finish_interrupted(&app).await;
-    let run = async {
-        let mut changes = app.watch_changes();
-        let mut ticks = tasks::ticks(limits::SCHEDULE_TICK);
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                _ = changes.changed() => {}
-                () = app.schedules().run_ended.notified() => {}
-            }
-            let is_idle = app.accept_clock_if_unused() && app.schedules().records.lock().is_empty();
-            if shared_schedules::is_member(&app) {
-                ticks.reset_after(limits::SHARED_SCHEDULE_TICK);
-                app.backups().exchange(&app).await;
-            }
-            if !is_idle && refresh(&app).await.is_ok() {
-                start_due(&app).await;
-                app.schedules().save(&app).await;
-            }
-            shared_schedules::report_health(&app);
-        }
+pub(crate) async fn follow(ops: SanOps) {
+    snapshots::script::finish_interrupted(&ops).await;
+    let source = Schedules {
+        changes: ops.watch_changes(),
+        ticks: tasks::ticks(limits::SCHEDULE_TICK),
+        ops: ops.clone(),
     };
     let free_space = async {
         let mut ticks = tasks::ticks(limits::SCHEDULE_TICK);
         loop {
             ticks.tick().await;
-            snapshot_job::free_space(&app).await;
+            snapshot_job::free_space(&ops).await;
         }
     };
     tokio::join!(
-        Box::pin(run),
+        Box::pin(::schedules::run(source)),
         Box::pin(free_space),
-        Box::pin(backups::follow_space(&app))
+        Box::pin(backups::follow_space(&ops))
     );
+}
+
+struct Schedules {
+    ops: SanOps,
+    changes: watch::Receiver<()>,
+    ticks: Interval,
+}
+
+impl Source for Schedules {
+    const RUNS_MAX: usize = limits::SCHEDULE_RUNS_MAX;
+
+    async fn next(&mut self) -> Vec<Entry> {
+        let ops = &self.ops;
+        tokio::select! {
+            _ = self.ticks.tick() => {}
+            _ = self.changes.changed() => {}
+            () = ops.schedules().run_ended.notified() => {}
+        }
+        let is_idle = ops.accept_clock_if_unused() && ops.schedules().records.lock().is_empty();
+        if shared_schedules::is_member(ops) {
+            self.ticks.reset_after(limits::SHARED_SCHEDULE_TICK);
+            ops.backups().exchange(ops).await;
+        }
+        let is_current = !is_idle && refresh(ops).await.is_ok();
+        shared_schedules::report_health(ops);
+        if !is_current {
+            return Vec::new();
+        }
+        ops.schedules().save(ops).await;
+        let entry = |ScheduleView {
+                         schedule,
+                         next_run,
+                         task,
+                         ..
+                     }| {
+            let devices = schedule.devices.iter().map(|name| format!("device {name}"));
+            let repository = schedule
+                .repository
+                .iter()
+                .map(|name| format!("repository {name}"));
+            let script = schedule.script.iter().map(|name| format!("script {name}"));
+            Entry {
+                is_snapshot: is_snapshot(&schedule),
+                due: next_run.filter(|_| shared_schedules::runs_here(ops, &schedule)),
+                is_running: task.is_some(),
+                resources: devices.chain(repository).chain(script).collect(),
+                name: schedule.name,
+            }
+        };
+        views(ops).into_iter().map(entry).collect()
+    }
+
+    async fn start(&self, name: &str) -> bool {
+        let Some(view) = views(&self.ops)
+            .into_iter()
+            .find(|view| view.schedule.name == name)
+        else {
+            return false;
+        };
+        let by = accounts::by_service(format!("schedule {name}"));
+        let is_started = start(&self.ops, by, view.schedule, true).await.is_ok();
+        self.ops.schedules().save(&self.ops).await;
+        is_started
+    }
 }
 
 /// Brings the state up to date with the settings, the gateway group and the clock.
 #[boxed::future]
-pub(crate) async fn refresh(app: &App) -> Result<(), Problem> {
-    refresh_local(app).await?;
-    if shared_schedules::try_exchange(app).await {
+pub(crate) async fn refresh(ops: &SanOps) -> Result<()> {
+    refresh_local(ops).await?;
+    if shared_schedules::try_exchange(ops).await {
         // The group's records can show a clock jump.
-        refresh_local(app).await?;
+        refresh_local(ops).await?;
     }
     Ok(())
 }
 
-async fn refresh_local(app: &App) -> Result<(), Problem> {
-    let shared = app.clone();
-    app.look(move |admin| shared.schedules().refresh(admin))
+async fn refresh_local(ops: &SanOps) -> Result<()> {
+    let shared = ops.clone();
+    ops.look(move |admin| shared.schedules().refresh(admin))
         .await
 }
 
 /// All schedules with their state, from memory.
-pub(crate) fn views(app: &App) -> Vec<ScheduleView> {
-    let current = app.store().current();
-    let records = app.schedules().records.lock();
+pub(crate) fn views(ops: &SanOps) -> Vec<ScheduleView> {
+    let current = ops.store().current();
+    let records = ops.schedules().records.lock();
     let schedules = current
         .iter()
         .flat_map(|current| &current.document.schedules);
@@ -91,117 +138,72 @@ pub(crate) fn views(app: &App) -> Vec<ScheduleView> {
             last_success: record.last_success,
             problem: record.problem.clone(),
             task: record.task,
-            expiry_suspended: app.is_expiry_suspended(),
+            expiry_suspended: ops.is_expiry_suspended(),
         })
     };
     schedules.filter_map(view).collect()
-}
-
-/// The service as the author of a schedule's actions.
-pub(crate) fn by_service(why: String) -> By {
-    By {
-        caller: accounts::service(),
-        expect: None,
-        why: Some(why),
-    }
 }
 
 fn is_snapshot(schedule: &Schedule) -> bool {
     schedule.job == ScheduleJob::Snapshot
 }
 
-async fn start_due(app: &App) {
-    let now = Timestamp::now();
-    let (mut active, mut due): (Vec<_>, Vec<_>) =
-        views(app).into_iter().partition(|view| view.task.is_some());
-    due.retain(|view| {
-        view.next_run.is_some_and(|next| next <= now)
-            && shared_schedules::runs_here(app, &view.schedule)
-    });
-    due.sort_by_key(|view| (!is_snapshot(&view.schedule), view.next_run));
-    for view in due {
-        let by = by_service(format!("schedule {}", view.schedule.name));
-        // A schedule that cannot start stays due.
-        if !must_wait(&view.schedule, &active)
-            && start(app, by, view.schedule.clone(), true).await.is_ok()
-        {
-            active.push(view);
-        }
-    }
-}
-
-/// Whether a schedule must wait for the `active` runs. A snapshot does not wait for a backup, which can take hours.
-fn must_wait(schedule: &Schedule, active: &[ScheduleView]) -> bool {
-    let active = active.iter().map(|view| &view.schedule);
-    let mut ahead = active.filter(|other| is_snapshot(other) || !is_snapshot(schedule));
-    ahead.clone().count() >= limits::SCHEDULE_RUNS_MAX
-        || ahead.any(|other| {
-            other
-                .devices
-                .iter()
-                .any(|device| schedule.devices.contains(device))
-                || (other.repository.is_some() && other.repository == schedule.repository)
-                || (other.script.is_some() && other.script == schedule.script)
-        })
-}
-
 /// Starts a run as a task, unless the schedule is running on this host or on another gateway.
 #[boxed::future]
-pub(crate) async fn start(
-    app: &App,
-    by: By,
-    schedule: Schedule,
-    if_due: bool,
-) -> Result<Task, Problem> {
-    let _turn = shared_schedules::claim(app, &schedule, if_due).await?;
-    start_claimed(app, by, schedule)
+pub(crate) async fn start(ops: &SanOps, by: By, schedule: Schedule, if_due: bool) -> Result<Task> {
+    let _turn = shared_schedules::claim(ops, &schedule, if_due).await?;
+    start_claimed(ops, by, schedule)
 }
 
-fn start_claimed(app: &App, by: By, schedule: Schedule) -> Result<Task, Problem> {
+fn start_claimed(ops: &SanOps, by: By, schedule: Schedule) -> Result<Task> {
     let name = &schedule.name;
-    let mut records = app.schedules().records.lock();
+    let mut records = ops.schedules().records.lock();
     let record = records.entry(name.clone()).or_insert_with(Record::new);
     if record.task.is_some() {
-        let what = format!("schedule {name} is already running");
-        return Err(Problem::new(Code::InUse, what).next("wait for the run to end"));
+        return Err(
+            problem!(InUse, "schedule {name} is already running").next("wait for the run to end")
+        );
     }
-    let (running, task) = app.tasks().begin(format!("run schedule {name}"), 0)?;
-    record.task = Some(task.id);
-    let app = app.clone();
-    boxed::spawn(async move {
-        let (running, started) = (Arc::new(running), Timestamp::now());
+    let mut objects = vec![ObjectType::Schedule.named(name)];
+    objects.extend(ObjectType::Repository.each(&schedule.repository));
+    objects.extend(ObjectType::Device.each(&schedule.devices));
+    let task = by.task(TaskKind::Run, objects, format!("run schedule {name}"));
+    let (tasks, ops) = (ops.tasks(), ops.clone());
+    let task = tasks.spawn(task, |running| async move {
+        let started = Timestamp::now();
         // A separate task, so that a panic does not leave the schedule marked as running.
-        let job = boxed::spawn(run(app.clone(), by, schedule.clone(), Arc::clone(&running)));
+        let job = boxed::spawn(run(ops.clone(), by, schedule.clone(), running.clone()));
         let result = job
             .await
             .unwrap_or_else(|error| Err(tasks::internal(&error)));
         if result.is_ok() {
-            Box::pin(shared_schedules::review_made(&app, &schedule)).await;
+            Box::pin(shared_schedules::review_made(&ops, &schedule)).await;
         }
-        record_result(&app, &schedule, started, result.as_ref().err());
-        app.schedules().save(&app).await;
-        shared_schedules::try_exchange(&app).await;
-        snapshots::finish(&app, &running, result);
-        app.schedules().run_ended.notify_one();
-    });
+        record_result(&ops, &schedule, started, result.as_ref().err());
+        ops.schedules().save(&ops).await;
+        shared_schedules::try_exchange(&ops).await;
+        ops.schedules().run_ended.notify_one();
+        result
+    })?;
+    record.task = Some(task.id);
     Ok(task)
 }
 
-async fn run(app: App, by: By, schedule: Schedule, running: Arc<Running>) -> Result<(), Problem> {
+async fn run(ops: SanOps, by: By, schedule: Schedule, running: Running) -> Result<()> {
     if is_snapshot(&schedule) {
-        return Box::pin(snapshot_job::run(&app, &by, &schedule, &running)).await;
+        return Box::pin(snapshot_job::run(&ops, &by, &schedule, &running)).await;
     }
-    Box::pin(backups::run_scheduled(&app, &by, &schedule, &running)).await
+    Box::pin(backups::run_scheduled(&ops, &by, &schedule, &running)).await
 }
 
-fn record_result(app: &App, schedule: &Schedule, started: Timestamp, problem: Option<&Problem>) {
+fn record_result(ops: &SanOps, schedule: &Schedule, started: Timestamp, problem: Option<&Problem>) {
     let (name, now) = (&schedule.name, Timestamp::now());
     let is_retried = problem.is_some_and(|problem| problem.code != Code::Cancelled)
-        && backups::is_worth_retrying(app, schedule);
-    let mut records = app.schedules().records.lock();
+        && backups::is_worth_retrying(ops, schedule);
+    let mut records = ops.schedules().records.lock();
     let record = records.entry(name.clone()).or_insert_with(Record::new);
     record.task = None;
-    if problem.is_some() && app.tasks().is_closed() {
+    if problem.is_some() && ops.tasks().is_closed() {
         // The service is stopping, and repeats the run at its next start.
         return;
     }
@@ -213,7 +215,8 @@ fn record_result(app: &App, schedule: &Schedule, started: Timestamp, problem: Op
         Some(_) if is_temporary && record.retry.is_some() => {}
         Some(problem) => {
             let what = format!("Schedule {name} failed");
-            snapshots::record_failure(app, "schedule-failed", name, &what, problem);
+            ops.tasks()
+                .record_failure("schedule-failed", name, &what, problem);
         }
     }
     record.problem = problem.cloned();
@@ -224,27 +227,32 @@ fn record_result(app: &App, schedule: &Schedule, started: Timestamp, problem: Op
     if is_temporary {
         return;
     }
-    let was_regular = next_run(schedule, record.last_run).is_some_and(|next| next <= started);
+    let was_regular = timing(schedule)
+        .next_run(record.last_run)
+        .is_some_and(|next| next <= started);
     record.failures = match (is_retried, was_regular) {
         (false, _) => 0,
         (true, true) => 1,
         (true, false) => record.failures + 1,
     };
     record.last_run = now;
-    if next_run(schedule, started).is_some_and(|next| next <= now) {
+    if timing(schedule)
+        .next_run(started)
+        .is_some_and(|next| next <= now)
+    {
         let what = format!("Schedule {name} skipped a run, because its previous run had not ended");
-        app.events()
+        ops.events()
             .record(Draft::warning("schedule-skipped", name, &what));
     }
 }
 
 /// What the retention policy of `schedule` would delete now.
-pub(crate) async fn preview(app: &App, schedule: &Schedule) -> Result<Vec<Expiring>, Problem> {
+pub(crate) async fn preview(ops: &SanOps, schedule: &Schedule) -> Result<Vec<Expiring>> {
     match schedule.job {
         ScheduleJob::Verify => Ok(Vec::new()),
-        ScheduleJob::Backup => Box::pin(backups::expiring(app, schedule)).await,
+        ScheduleJob::Backup => Box::pin(backups::expiring(ops, schedule)).await,
         ScheduleJob::Snapshot => {
-            let expired = snapshot_job::expired(app, schedule, &schedule.keep).await;
+            let expired = snapshot_job::expired(ops, schedule, &schedule.keep).await;
             let expiring = expired.into_iter().map(|snapshot| Expiring {
                 device: snapshot.device,
                 name: snapshot.name,

@@ -8,55 +8,54 @@ use std::collections::BTreeSet;
 
 use api::health::{HealthCheck, HealthStatus};
 use api::schedule::Schedule;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use changes::limits::CLOCK_JUMP_SECONDS;
 use changes::shared::{View, membership};
 use jiff::Timestamp;
 use tokio::sync::MutexGuard;
 
-use crate::app::App;
-use crate::limits;
 use crate::schedule_state::{Record, due_time};
+use crate::{SanOps, limits};
 
-pub(crate) fn is_member(app: &App) -> bool {
-    app.current()
+pub(crate) fn is_member(ops: &SanOps) -> bool {
+    ops.current()
         .is_ok_and(|current| membership(&current.document).is_some())
 }
 
 /// Whether a schedule depends on the state of a gateway group.
-fn needs_group(app: &App, schedule: &Schedule) -> bool {
-    let config = app.san().config();
+fn needs_group(ops: &SanOps, schedule: &Schedule) -> bool {
+    let config = ops.san().config();
     let is_rbd = |name: &String| config.device(name).is_some_and(|it| it.backing.is_rbd());
-    let records = app.schedules().records.lock();
+    let records = ops.schedules().records.lock();
     let was_shared = records
         .get(&schedule.name)
         .is_some_and(|it| it.shared.is_some());
-    is_member(app) && (was_shared || schedule.devices.iter().any(is_rbd))
+    is_member(ops) && (was_shared || schedule.devices.iter().any(is_rbd))
 }
 
 /// Whether this host starts the schedule when it is due.
-pub(crate) fn runs_here(app: &App, schedule: &Schedule) -> bool {
-    match app.group_view() {
-        None => !needs_group(app, schedule),
+pub(crate) fn runs_here(ops: &SanOps, schedule: &Schedule) -> bool {
+    match ops.group_view() {
+        None => !needs_group(ops, schedule),
         Some(view) if view.schedule(&schedule.name).is_none() => true,
-        Some(view) => view.runs(&schedule.name, &app.usable_gateways()),
+        Some(view) => view.runs(&schedule.name, &ops.usable_gateways()),
     }
 }
 
-fn contested_until(app: &App, schedule: &Schedule) -> Option<Timestamp> {
-    match app.group_view() {
+fn contested_until(ops: &SanOps, schedule: &Schedule) -> Option<Timestamp> {
+    match ops.group_view() {
         Some(view) => view.contested_until(schedule),
-        None => needs_group(app, schedule).then_some(Timestamp::MAX),
+        None => needs_group(ops, schedule).then_some(Timestamp::MAX),
     }
 }
 
 /// Decides by name or ID, and time, whether this schedule made a snapshot or backup that has its label.
 pub(crate) fn ownership(
-    app: &App,
+    ops: &SanOps,
     schedule: &Schedule,
 ) -> impl Fn(&String, Timestamp) -> bool + use<> {
-    let until = contested_until(app, schedule);
-    let records = app.schedules().records.lock();
+    let until = contested_until(ops, schedule);
+    let records = ops.schedules().records.lock();
     let made = records
         .get(&schedule.name)
         .map(|it| BTreeSet::from_iter(it.made.clone()))
@@ -65,9 +64,9 @@ pub(crate) fn ownership(
 }
 
 /// Remembers new snapshots or backups if their label does not identify the schedule.
-pub(crate) fn record_made(app: &App, schedule: &Schedule, names: Vec<String>) {
-    if contested_until(app, schedule).is_some()
-        && let Some(Record { made, .. }) = app.schedules().records.lock().get_mut(&schedule.name)
+pub(crate) fn record_made(ops: &SanOps, schedule: &Schedule, names: Vec<String>) {
+    if contested_until(ops, schedule).is_some()
+        && let Some(Record { made, .. }) = ops.schedules().records.lock().get_mut(&schedule.name)
     {
         made.extend(names);
         made.drain(..made.len().saturating_sub(limits::SCHEDULE_MADE_MAX));
@@ -75,19 +74,19 @@ pub(crate) fn record_made(app: &App, schedule: &Schedule, names: Vec<String>) {
 }
 
 /// Forgets deleted snapshots or backups, and counts those that retention skips. Call it at the end of a successful run.
-pub(crate) async fn review_made(app: &App, schedule: &Schedule) {
+pub(crate) async fn review_made(ops: &SanOps, schedule: &Schedule) {
     let mut ambiguous = BTreeSet::new();
-    if let Some(until) = contested_until(app, schedule) {
+    if let Some(until) = contested_until(ops, schedule) {
         let counts =
             |label: Option<&String>, created| label == Some(&schedule.name) && created <= until;
-        let mut devices = app.san().devices();
+        let mut devices = ops.san().devices();
         devices.retain(|device| schedule.devices.contains(&device.name));
         // A device that is not ready may list nothing.
         if devices.iter().any(|device| device.naa.is_empty()) {
             return;
         }
         if let Some(repository) = &schedule.repository {
-            let Ok(mut all) = app.backups().list(app, repository).await else {
+            let Ok(mut all) = ops.backups().list(ops, repository).await else {
                 return;
             };
             all.retain(|it| {
@@ -96,7 +95,7 @@ pub(crate) async fn review_made(app: &App, schedule: &Schedule) {
             });
             ambiguous.extend(all.into_iter().map(|it| it.id));
         } else {
-            let mut all = app.snapshots();
+            let mut all = ops.snapshots();
             all.retain(|it| {
                 counts(it.labels.schedule.as_ref(), it.created)
                     && schedule.devices.contains(&it.device)
@@ -104,7 +103,7 @@ pub(crate) async fn review_made(app: &App, schedule: &Schedule) {
             ambiguous.extend(all.into_iter().map(|it| it.name));
         }
     }
-    if let Some(record) = app.schedules().records.lock().get_mut(&schedule.name) {
+    if let Some(record) = ops.schedules().records.lock().get_mut(&schedule.name) {
         record.made.retain(|name| ambiguous.remove(name));
         record.unowned =
             (!ambiguous.is_empty() && !schedule.keep.keeps_all()).then_some(ambiguous.len());
@@ -112,9 +111,9 @@ pub(crate) async fn review_made(app: &App, schedule: &Schedule) {
 }
 
 /// Reports incomplete retention, and shared repositories that are another disk on this gateway.
-pub(crate) fn report_health(app: &App) {
-    let mut checks = app.backups().group_checks(app);
-    for (name, record) in app.schedules().records.lock().iter() {
+pub(crate) fn report_health(ops: &SanOps) {
+    let mut checks = ops.backups().group_checks(ops);
+    for (name, record) in ops.schedules().records.lock().iter() {
         checks.extend(record.unowned.map(|count| {
             let message = format!("schedule {name} does not expire {count} of the snapshots or backups with its name");
             HealthCheck::new(HealthStatus::Warning, "gateway-retention", name, message)
@@ -122,42 +121,42 @@ pub(crate) fn report_health(app: &App) {
                 .remedy("upgrade all gateways, and delete the old snapshots or backups yourself; the next run checks again")
         }));
     }
-    app.health().report("shared-schedules", checks);
+    ops.health().report("shared-schedules", checks);
 }
 
 /// Claims the run of a shared schedule. The caller starts the run before it drops the guard.
 pub(crate) async fn claim<'a>(
-    app: &'a App,
+    ops: &'a SanOps,
     schedule: &Schedule,
     if_due: bool,
-) -> Result<Option<MutexGuard<'a, ()>>, Problem> {
-    if needs_group(app, schedule) {
+) -> Result<Option<MutexGuard<'a, ()>>> {
+    if needs_group(ops, schedule) {
         // A gateway that was removed, or has outdated settings, must not run the schedule.
-        app.alone(|admin| async move { admin.pull_shared().await })
+        ops.alone(|admin| async move { admin.pull_shared().await })
             .await?;
-        if !app.current()?.document.schedules.contains(schedule) {
+        if !ops.current()?.document.schedules.contains(schedule) {
             let what = format!("schedule {} was changed on another gateway", schedule.name);
             return Err(Problem::new(Code::GenerationConflict, what).next("try again"));
         }
     }
-    let Some(view) = app
+    let Some(view) = ops
         .group_view()
         .filter(|view| view.schedule(&schedule.name).is_some())
     else {
         return Ok(None);
     };
-    let turn = app.schedules().exchanging.lock().await;
-    exchange(app, &view, Some((&schedule.name, if_due))).await?;
+    let turn = ops.schedules().exchanging.lock().await;
+    exchange(ops, &view, Some((&schedule.name, if_due))).await?;
     Ok(Some(turn))
 }
 
 /// Returns whether the records are now the group's. The scheduler repeats a failed exchange.
-pub(crate) async fn try_exchange(app: &App) -> bool {
-    let Some(view) = app.group_view() else {
+pub(crate) async fn try_exchange(ops: &SanOps) -> bool {
+    let Some(view) = ops.group_view() else {
         return false;
     };
-    let _turn = app.schedules().exchanging.lock().await;
-    exchange(app, &view, None).await.is_ok()
+    let _turn = ops.schedules().exchanging.lock().await;
+    exchange(ops, &view, None).await.is_ok()
 }
 
 /// One gateway's side of the exchange of one record.
@@ -180,7 +179,7 @@ struct Context {
 
 impl Offer {
     /// The group's new record.
-    fn merged(&self, stored: Option<Record>, context: &Context) -> Result<Option<Record>, Problem> {
+    fn merged(&self, stored: Option<Record>, context: &Context) -> Result<Option<Record>> {
         let (own, me, now) = (&self.own, Some(&context.gateway), context.now);
         let mut record = match stored {
             Some(stored) if stored.claim.as_ref() == me && own.claim.as_ref() == me => own.clone(),
@@ -202,8 +201,8 @@ impl Offer {
         }
         if let Some(if_due) = self.claim {
             let refused = |why: &str| {
-                let what = format!("schedule {} {why}", self.schedule.name);
-                Err(Problem::new(Code::InUse, what).next("wait for the run to end"))
+                Err(problem!(InUse, "schedule {} {why}", self.schedule.name)
+                    .next("wait for the run to end"))
             };
             if let Some(holder) = record.claim.as_ref().filter(|it| context.up.contains(it)) {
                 return refused(&format!("is already running on gateway {holder}"));
@@ -218,13 +217,11 @@ impl Offer {
 }
 
 #[boxed::future]
-async fn exchange(app: &App, view: &View, claim: Option<(&str, bool)>) -> Result<(), Problem> {
-    let (gateways, mut offers) = (
-        app.san().gateways().unwrap_or_default().gateways,
-        Vec::new(),
-    );
-    let usable = app.usable_gateways();
-    for (name, own) in app.schedules().records.lock().iter_mut() {
+async fn exchange(ops: &SanOps, view: &View, claim: Option<(&str, bool)>) -> Result<()> {
+    let gateways = ops.san().gateways().unwrap_or_default().gateways;
+    let mut offers = Vec::new();
+    let usable = ops.usable_gateways();
+    for (name, own) in ops.schedules().records.lock().iter_mut() {
         match view.schedule(name) {
             None => (own.shared, own.claim) = (None, None),
             Some(shared) => offers.push(Offer {
@@ -246,10 +243,10 @@ async fn exchange(app: &App, view: &View, claim: Option<(&str, bool)>) -> Result
             .filter(|it| it.up)
             .map(|it| it.name)
             .collect(),
-        is_suspended: app.is_expiry_suspended(),
+        is_suspended: ops.is_expiry_suspended(),
         now: Timestamp::now(),
     };
-    let exchanged = app.call_shared(move |object| {
+    let exchanged = ops.call_shared(move |object| {
         let mut results = Vec::new();
         object.edit_records("schedules", &mut |records| {
             results.clear();
@@ -273,7 +270,7 @@ async fn exchange(app: &App, view: &View, claim: Option<(&str, bool)>) -> Result
         Ok(results)
     });
     for (name, record) in exchanged.await? {
-        if let Some(own) = app.schedules().records.lock().get_mut(&name) {
+        if let Some(own) = ops.schedules().records.lock().get_mut(&name) {
             *own = Record {
                 task: own.task,
                 retry: own.retry,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::snapshot_export::SnapshotExport;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use aws_lc_rs::digest::{SHA256, digest};
 use changes::Admin;
 use export::limits::{NBD_BITMAPS_MAX, NBD_SHUTDOWN_TIME_MAX};
@@ -52,7 +52,7 @@ impl Exports {
         admin: &Admin,
         snapshot: &SnapshotInfo,
         since: Vec<String>,
-    ) -> Result<SnapshotExport, Problem> {
+    ) -> Result<SnapshotExport> {
         let (device, name) = (&snapshot.device, &snapshot.name);
         let key = (device.clone(), name.clone());
         let refused = |code, why: &str| {
@@ -110,20 +110,18 @@ impl Exports {
             _release: release,
         };
         let server = serve(socket, name.clone(), source).await?;
-        exports.insert(
-            key,
-            Export {
-                view: view.clone(),
-                server,
-                released,
-                lease: opened.lease,
-            },
-        );
+        let export = Export {
+            view: view.clone(),
+            server,
+            released,
+            lease: opened.lease,
+        };
+        exports.insert(key, export);
         Ok(view)
     }
 
     /// Ends an export, and waits until it no longer uses the snapshot.
-    pub(crate) async fn end(&self, device: &str, name: &str) -> Result<(), Problem> {
+    pub(crate) async fn end(&self, device: &str, name: &str) -> Result<()> {
         let mut exports = self.0.lock().await;
         let Some(export) = exports.remove(&(device.to_owned(), name.to_owned())) else {
             let what = format!("snapshot {name} of device {device} is not exported");
@@ -141,7 +139,7 @@ impl Exports {
     }
 }
 
-async fn serve(socket: PathBuf, name: String, source: Source) -> Result<nbd::Handle, Problem> {
+async fn serve(socket: PathBuf, name: String, source: Source) -> Result<nbd::Handle> {
     let limits = nbd::Limits {
         bytes: limits::SNAPSHOT_EXPORT_BYTES_MAX,
         connection_bytes: limits::SNAPSHOT_EXPORT_BYTES_MAX / 2,
@@ -167,16 +165,10 @@ async fn serve(socket: PathBuf, name: String, source: Source) -> Result<nbd::Han
 /// A short path that depends on the checkpoint, so that a client never reconnects to a different snapshot.
 fn socket_path(admin: &Admin, device: &str, checkpoint: &str) -> PathBuf {
     let hash = digest(&SHA256, format!("{device}/{checkpoint}").as_bytes());
-    let id = hash
-        .as_ref()
-        .iter()
-        .take(6)
-        .fold(0_u64, |id, byte| id << 8 | u64::from(*byte));
-    let path = admin
-        .socket_access()
-        .socket()
-        .path()
-        .with_file_name(format!("nbd/{id:012x}"));
+    let start = hash.as_ref().iter().take(6);
+    let id = start.fold(0_u64, |id, byte| id << 8 | u64::from(*byte));
+    let socket = admin.socket_access().socket().path();
+    let path = socket.with_file_name(format!("nbd/{id:012x}"));
     std::path::absolute(&path).unwrap_or(path)
 }
 
@@ -192,7 +184,7 @@ fn uri(socket: &str) -> String {
 }
 
 /// Names of the complete snapshots before `snapshot`, oldest first.
-fn earlier(admin: &Admin, snapshot: &SnapshotInfo) -> Result<Vec<String>, Problem> {
+fn earlier(admin: &Admin, snapshot: &SnapshotInfo) -> Result<Vec<String>> {
     let all = service(admin)?
         .snapshots(&snapshot.device)
         .map_err(|error| problem(&error))?;
@@ -207,14 +199,15 @@ async fn bitmaps(
     admin: &Admin,
     snapshot: &SnapshotInfo,
     mut since: Vec<String>,
-) -> Result<Vec<(String, Changes)>, Problem> {
+) -> Result<Vec<(String, Changes)>> {
     since.sort();
     since.dedup();
     if since.len() > NBD_BITMAPS_MAX {
-        let what = format!("an export can have at most {NBD_BITMAPS_MAX} dirty bitmaps");
-        return Err(
-            Problem::new(Code::InvalidRequest, what).next("name fewer snapshots with --since")
-        );
+        return Err(problem!(
+            InvalidRequest,
+            "an export can have at most {NBD_BITMAPS_MAX} dirty bitmaps"
+        )
+        .next("name fewer snapshots with --since"));
     }
     if since.is_empty() {
         since = earlier(admin, snapshot)?;
@@ -235,7 +228,7 @@ pub(crate) async fn changes(
     admin: &Admin,
     snapshot: &SnapshotInfo,
     since: &str,
-) -> Result<Changes, Problem> {
+) -> Result<Changes> {
     let SnapshotInfo {
         device,
         name,

@@ -4,46 +4,44 @@ pub(crate) mod script;
 
 use std::sync::Arc;
 
-use api::{Code, Problem};
+use api::snapshot::SnapshotEstimate;
+use api::task::{ObjectType, TaskObject};
+use api::{Code, Problem, Result, problem};
 pub(crate) use changes::errors::snapshot as problem;
-use changes::{Admin, AuditEntry, By};
-use events::Draft;
+use changes::{Admin, By};
 use iscsi_target::Service;
 use iscsi_target::snapshot::{NewSnapshot, Progress, SnapshotError};
+use jiff::{SignedDuration, Timestamp};
 use san_config::snapshot::{Consistency, SnapshotInfo};
+use settings::limits::LOCK_DAYS_MAX;
 use tasks::Running;
 use tokio::sync::oneshot;
 
 use self::script::Script;
 
 /// Reports progress to a task, and cancels with it.
-pub(crate) fn progress(running: &Arc<Running>) -> Progress {
-    let running = Arc::clone(running);
+pub(crate) fn progress(running: &Running) -> Progress {
+    let running = running.clone();
     Arc::new(move |done, total| running.progress(done, total))
 }
 
-/// Ends a task that does not change the settings.
-pub(crate) fn finish(admin: &Admin, running: &Running, result: Result<(), Problem>) {
-    running.finish(result.and_then(|()| Ok(admin.current()?.generation.number)));
-}
-
-pub(crate) fn service(admin: &Admin) -> Result<&Service, Problem> {
+pub(crate) fn service(admin: &Admin) -> Result<&Service> {
     admin.san().running().ok_or_else(|| {
-        Problem::new(Code::NotFound, "this host has no devices").next("run the command on the SAN")
+        problem!(NotFound, "this host has no devices").next("run the command on the SAN")
     })
 }
 
 /// Runs an operation of the iSCSI service on that service's runtime.
-pub(crate) async fn call<T, F>(
-    admin: &Admin,
-    operation: impl FnOnce(Service) -> F,
-) -> Result<T, Problem>
+pub(crate) async fn call<T, F>(admin: &Admin, operation: impl FnOnce(Service) -> F) -> Result<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, SnapshotError>> + Send + 'static,
 {
+    admin.step("call the data path").await?;
     let operation = Box::pin(operation(service(admin)?.clone()));
-    admin.ask(operation).await.map_err(|error| problem(&error))
+    let result = admin.ask(operation).await;
+    let _ = admin.step("report the result").await;
+    result.map_err(|error| problem(&error))
 }
 
 /// Checks for lost snapshot files, and measures the free space.
@@ -55,41 +53,10 @@ pub(crate) async fn refresh(admin: &Admin) {
     }
 }
 
-pub(crate) fn find(admin: &Admin, device: &str, name: &str) -> Result<SnapshotInfo, Problem> {
+pub(crate) fn find(admin: &Admin, device: &str, name: &str) -> Result<SnapshotInfo> {
     service(admin)?
         .snapshot(device, name)
         .map_err(|error| problem(&error))
-}
-
-/// Records what the caller did to a device.
-pub(crate) fn audit(admin: &Admin, by: &By, code: &'static str, device: &str, what: String) {
-    let subject = device.to_owned();
-    admin.audit(
-        by,
-        &AuditEntry {
-            code,
-            subject,
-            what,
-        },
-        None,
-    );
-}
-
-/// Records a failure, unless the operation was canceled.
-pub(crate) fn record_failure(
-    admin: &Admin,
-    code: &'static str,
-    subject: &str,
-    what: &str,
-    problem: &Problem,
-) {
-    if problem.code != Code::Cancelled {
-        let mut draft = Draft::error(code, subject, what).cause(&problem.what);
-        if !problem.next_step.is_empty() {
-            draft = draft.next_step(&problem.next_step);
-        }
-        admin.events().record(draft);
-    }
 }
 
 /// Whether a clock jump has suspended expiry. An unknown answer counts as yes.
@@ -111,7 +78,7 @@ impl Creation {
         admin: &Admin,
         new: NewSnapshot,
         script: Option<&str>,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self> {
         let check =
             |service: Service| async move { service.check_snapshot(&new).await.map(|()| new) };
         let new = call(admin, check).await?;
@@ -122,12 +89,7 @@ impl Creation {
         Ok(Self { new, script })
     }
 
-    pub(crate) async fn run(
-        self,
-        admin: &Admin,
-        by: &By,
-        running: &Arc<Running>,
-    ) -> Result<(), Problem> {
+    pub(crate) async fn run(self, admin: &Admin, by: &By, running: &Running) -> Result<()> {
         let Self { mut new, script } = self;
         if let Some(script) = &script
             && script.before(admin, running).await?
@@ -138,7 +100,7 @@ impl Creation {
         let wanted = running.step("saving");
         let create = async move {
             if !wanted {
-                return Err(Problem::new(Code::Cancelled, "the snapshot was canceled"));
+                return Err(problem!(Cancelled, "the snapshot was canceled"));
             }
             call(admin, |service| async move {
                 service.create_snapshot(new, progress, Some(cut)).await
@@ -156,14 +118,14 @@ impl Creation {
         let (created, after) = tokio::join!(create, after);
         for SnapshotInfo { device, name, .. } in created? {
             let what = format!("created snapshot {name} of device {device}");
-            audit(admin, by, "snapshot-created", &device, what);
+            admin.record(by, "snapshot-created", &device, what);
         }
         after.map_err(|problem| problem.detail("the snapshot is complete"))
     }
 }
 
 /// Deletes a snapshot for a retention policy. Every expiry of a snapshot passes this function.
-pub(crate) async fn expire(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<(), Problem> {
+pub(crate) async fn expire(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<()> {
     if is_expiry_suspended(admin).await {
         let what = "old snapshots are kept because the SAN's clock jumped";
         return Err(Problem::new(Code::Refused, what).next(admin.how_to_resume_expiry()));
@@ -171,7 +133,7 @@ pub(crate) async fn expire(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Re
     delete(admin, by, snapshot).await
 }
 
-pub(crate) async fn delete(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<(), Problem> {
+pub(crate) async fn delete(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Result<()> {
     let SnapshotInfo {
         device,
         name,
@@ -194,24 +156,14 @@ pub(crate) async fn delete(admin: &Admin, by: &By, snapshot: SnapshotInfo) -> Re
             .next("wait for the task to end, or end the export with `sanctum snapshot unexport`"),
         _ => problem,
     })?;
-    audit(
-        admin,
-        by,
-        "snapshot-deleted",
-        &subject,
-        format!("deleted {object}"),
-    );
+    let done = format!("deleted {object}");
+    admin.record(by, "snapshot-deleted", &subject, done);
     Ok(())
 }
 
 /// Refuses to delete a device that a schedule uses, or whose snapshots would be lost with it.
-pub(crate) fn check_device_removal(
-    admin: &Admin,
-    device: &str,
-    delete_file: bool,
-) -> Result<(), Problem> {
-    let refused =
-        |why: String| Problem::new(Code::InUse, format!("cannot delete device {device}: {why}"));
+pub(crate) fn check_device_removal(admin: &Admin, device: &str, delete_file: bool) -> Result<()> {
+    let refused = |why: String| problem!(InUse, "cannot delete device {device}: {why}");
     let document = &admin.current()?.document;
     let mut snapshots = admin.snapshots();
     snapshots.retain(|snapshot| snapshot.device == device);
@@ -243,17 +195,59 @@ pub(crate) fn check_device_removal(
             Some(san_config::Backing::Image { .. } | san_config::Backing::Rbd { .. })
         );
     // The snapshots of a disk that cannot be opened cannot be deleted. They stay in the data directory.
-    let is_absent = || {
-        admin
-            .san()
-            .devices()
-            .iter()
-            .any(|live| live.name == device && live.size == 0)
-    };
+    let is_absent = || admin.san().device(device).is_some_and(|it| it.size == 0);
     if snapshots.is_empty() || image_stays || !delete_file && is_absent() {
         return Ok(());
     }
     Err(refused("it has snapshots".to_owned()).next(format!(
         "delete them first with `sanctum snapshot delete {device} --all`"
     )))
+}
+
+/// The objects of a task on the snapshot `name` of some devices.
+pub(crate) fn objects(devices: &[String], name: &str) -> Vec<TaskObject> {
+    let devices = ObjectType::Device.each(devices);
+    devices.chain([ObjectType::Snapshot.named(name)]).collect()
+}
+
+/// Keeps a snapshot from being deleted before `until`.
+pub(crate) async fn lock(
+    admin: &Admin,
+    by: By,
+    device: String,
+    name: String,
+    until: Timestamp,
+) -> Result<SnapshotInfo> {
+    let object = format!("snapshot {name} of device {device} until {until:.0}");
+    let length = until.duration_since(Timestamp::now());
+    if !length.is_positive() || length > SignedDuration::from_hours(24 * i64::from(LOCK_DAYS_MAX)) {
+        let what = format!(
+            "cannot lock {object}: a lock must end in the future, within {LOCK_DAYS_MAX} days"
+        );
+        return Err(Problem::new(Code::InvalidRequest, what).next("check the date"));
+    }
+    // No settings change may delete the device between its check for locks and its commit.
+    let locked = admin.alone(move |admin| async move {
+        admin.expected(&by)?;
+        let lock = call(&admin, |service| async move {
+            service.lock_snapshot(&device, &name, until).await
+        });
+        let locked = lock.await?;
+        let done = format!("locked {object}");
+        admin.record(&by, "snapshot-locked", &locked.device, done);
+        Ok(locked)
+    });
+    locked.await
+}
+
+/// The size and duration of a new snapshot.
+pub(crate) async fn estimate(admin: &Admin, device: String) -> Result<SnapshotEstimate> {
+    let estimate = async move |san: Service| san.estimate_snapshot(&device).await;
+    call(admin, estimate).await
+}
+
+/// Deletes the internal snapshots of an RBD device. Fails if it has others.
+pub(crate) async fn prepare_image_removal(admin: &Admin, device: String) -> Result<()> {
+    let prepare = async move |san: Service| san.prepare_image_removal(&device).await;
+    call(admin, prepare).await
 }

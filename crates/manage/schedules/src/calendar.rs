@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 /// The first run time later than `after`, or `None` at the end of the calendar.
 ///
 /// A time of day that daylight saving time skips runs after the change. One that occurs twice runs once.
-pub fn next_run(
+pub(crate) fn next_run(
     zone: &TimeZone,
     every: Period,
     at: TimeOfDay,

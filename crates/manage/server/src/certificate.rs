@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use changes::Admin;
 use cluster_ops::ClusterHost;
 use events::Draft;
+use host_ops::pacer::Pacer;
 use node::trust::{Fingerprint, ForPeople, TrustError};
 use parking_lot::Mutex;
 use settings::ServiceSettings;
@@ -17,7 +18,6 @@ use tasks::blocking;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::limits;
-use crate::pacer::Pacer;
 
 /// What is shown is made of this, and made anew when it changes.
 #[derive(Clone, Debug, Eq, PartialEq)]

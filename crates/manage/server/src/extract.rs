@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::operations::{self, Found};
 use api::request::Change;
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use auth::Caller;
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -14,9 +14,7 @@ use axum::http::{Method, header};
 use changes::By;
 use serde::de::DeserializeOwned;
 
-use crate::app::App;
-use crate::limits;
-use crate::response::Failed;
+use crate::{App, Failed, limits};
 
 /// A JSON body.
 pub(crate) struct Body<T>(pub(crate) T);
@@ -44,7 +42,7 @@ fn check_announced_length(request: &Request) -> Result<(), Problem> {
         (Some(length), Some(&BodyLimit(limit)))
             if length > limit && headers.contains_key(header::EXPECT) =>
         {
-            let problem = Problem::new(Code::TooLarge, "the request body is too large");
+            let problem = problem!(TooLarge, "the request body is too large");
             Err(problem.detail(format!("the body has {length} bytes; the limit is {limit}")))
         }
         _ => Ok(()),
@@ -58,11 +56,12 @@ async fn body<T: DeserializeOwned>(
 ) -> Result<T, Problem> {
     let arrived = tokio::time::timeout(bound, Json::from_request(request, state));
     let arrived = arrived.await.map_err(|_| {
-        let what = format!(
+        problem!(
+            TimedOut,
             "the request body was not received within {} s",
             bound.as_secs()
-        );
-        Problem::new(Code::TimedOut, what).next("send the request again, without pausing")
+        )
+        .next("send the request again, without pausing")
     })?;
     let Json(body) = arrived.map_err(|rejection: JsonRejection| {
         let code = match rejection.status().as_u16() {
@@ -85,8 +84,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T
         let Path(names) = Path::from_request_parts(parts, state)
             .await
             .map_err(|rejection| {
-                Problem::new(Code::InvalidRequest, "invalid request path")
-                    .detail(rejection.body_text())
+                problem!(InvalidRequest, "invalid request path").detail(rejection.body_text())
             })?;
         Ok(Self(names))
     }
@@ -102,8 +100,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
         let Query(query) = Query::from_request_parts(parts, state)
             .await
             .map_err(|rejection| {
-                Problem::new(Code::InvalidRequest, "invalid query string")
-                    .detail(rejection.body_text())
+                problem!(InvalidRequest, "invalid query string").detail(rejection.body_text())
             })?;
         Ok(Self(query))
     }
@@ -116,27 +113,27 @@ impl FromRequestParts<App> for By {
         let Params(Change { reason, expect }) = Params::from_request_parts(parts, state).await?;
         let most = api::limits::REASON_BYTES_MAX;
         if reason.as_ref().is_some_and(|reason| reason.len() > most) {
-            return Err(Problem::new(
-                Code::InvalidRequest,
-                format!("the reason is longer than {most} bytes"),
-            )
-            .next("give a shorter reason")
-            .into());
+            return Err(
+                problem!(InvalidRequest, "the reason is longer than {most} bytes")
+                    .next("give a shorter reason")
+                    .into(),
+            );
         }
         let expect = match (expect, parts.headers.get(header::IF_MATCH)) {
             (None, Some(tag)) => matched(tag.to_str().unwrap_or_default())?,
             (expect, _) => expect,
         };
         if expect.is_some() && !is_conditional(parts) {
-            let what = "this operation does not support a precondition; nothing was changed";
             let next = "send the request without `If-Match` or `expect`";
+            let what = "this operation does not support a precondition; nothing was changed";
             return Err(Problem::new(Code::InvalidRequest, what).next(next).into());
         }
         // The gate in front of all handlers let the caller in, so there is one.
-        let caller =
-            parts.extensions.get::<Caller>().cloned().ok_or_else(|| {
-                Problem::new(Code::Forbidden, "the caller could not be identified")
-            })?;
+        let caller = parts
+            .extensions
+            .get::<Caller>()
+            .cloned()
+            .ok_or_else(|| problem!(Forbidden, "the caller could not be identified"))?;
         Ok(Self {
             caller,
             expect,
@@ -162,11 +159,8 @@ fn matched(tag: &str) -> Result<Option<u64>, Problem> {
     let number = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
     let generation = number.and_then(|number| number.parse().ok());
     generation.map(Some).ok_or_else(|| {
-        Problem::new(
-            Code::InvalidRequest,
-            format!("invalid If-Match value `{tag}`"),
-        )
-        .next("send the `ETag` header of an earlier response unchanged as `If-Match`")
+        problem!(InvalidRequest, "invalid If-Match value `{tag}`")
+            .next("send the `ETag` header of an earlier response unchanged as `If-Match`")
     })
 }
 

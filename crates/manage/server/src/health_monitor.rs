@@ -1,19 +1,18 @@
 //! Connects the health checks to the service's view of its cluster, snapshots and backups.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::health::{HealthCheck, HealthStatus};
 use changes::Admin;
-use health::{DeviceSnapshots, Protection};
+use host_ops::cluster_view;
+use san_ops::protection;
 
-use crate::app::App;
-use crate::{backups, cluster_view, pools, schedules, vm_backups};
+use crate::App;
 
 /// Evaluates the health checks until the future is dropped.
 #[boxed::future]
 pub async fn follow_health(app: App) {
-    let (monitor, own) = (Arc::clone(app.health()), app.clone());
+    let monitor = Arc::clone(app.health());
     let sources = health::Sources {
         admin: Admin::clone(&app),
         host: app.cluster().clone(),
@@ -23,24 +22,14 @@ pub async fn follow_health(app: App) {
         }),
         cluster_checks: Box::new({
             let app = app.clone();
-            move || {
-                [
-                    app.pool_monitor().checks(),
-                    vm_backups::checks(&app),
-                    former_nodes(&app),
-                ]
-                .concat()
-            }
+            move || [vm_ops::checks(&app.vms), former_nodes(&app)].concat()
         }),
         view: Box::new(move |member| match app.cluster().node() {
             Some(node) => cluster_view::of_node(&app, &node),
             None => cluster_view::of_witness(&app, member),
         }),
     };
-    tokio::join!(
-        Box::pin(health::follow(monitor, sources)),
-        Box::pin(pools::monitor::follow(&own))
-    );
+    health::follow(monitor, sources).await;
 }
 
 fn former_nodes(app: &App) -> Vec<HealthCheck> {
@@ -57,23 +46,4 @@ fn former_nodes(app: &App) -> Vec<HealthCheck> {
     let mut former = node.former_nodes();
     former.extend(app.cluster().rosters().former_nodes(node.cluster()));
     former.iter().map(check).collect()
-}
-
-fn protection(app: &App) -> Protection {
-    let mut devices = BTreeMap::<String, DeviceSnapshots>::new();
-    if let Some(service) = app.san().running() {
-        for snapshot in service.all_snapshots() {
-            let device = devices.entry(snapshot.device.clone()).or_default();
-            device.snapshots.push(snapshot);
-        }
-        for (name, device) in &mut devices {
-            device.space = service.snapshot_space(name);
-        }
-    }
-    Protection {
-        devices,
-        repositories: backups::views(app),
-        unconnected: backups::unconnected(app),
-        schedules: schedules::views(app),
-    }
 }

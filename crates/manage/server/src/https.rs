@@ -22,6 +22,8 @@ use axum::http::{Request, Response, StatusCode, header};
 use axum::response::IntoResponse as _;
 use boxed::JoinSet;
 use events::Draft;
+use host_ops::accounts;
+use host_ops::pacer::Pacer;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -38,12 +40,9 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
-use crate::app::App;
 use crate::listen_addresses::{bind, is_unassigned};
-use crate::pacer::Pacer;
-use crate::peer_api::PeerState;
 use crate::router::{Routers, answer_network_request};
-use crate::{accounts, certificate, limits, peer_api, unread_body};
+use crate::{App, certificate, limits, peer_api, unread_body};
 
 /// What somebody hears who forgot the `s` of `https`.
 const PLAIN: &[u8] =
@@ -105,11 +104,11 @@ impl Listeners {
         let runtime = app.cluster().runtime().clone();
         let mut tasks = JoinSet::new();
         let renewal = Box::pin(certificate::follow(
-            Arc::clone(app.certificate()),
-            (*app).clone(),
+            Arc::clone(&app.certificate),
+            changes::Admin::clone(&app),
             app.cluster().clone(),
         ));
-        let accounts = accounts::follow(app.clone());
+        let accounts = accounts::follow(host_ops::HostOps::clone(&app));
         // One task, because two tasks that wake together also wake a second worker thread.
         tasks.spawn_on(
             async move {
@@ -118,7 +117,7 @@ impl Listeners {
             &api,
         );
         let front = Front {
-            machines: peer_api::router(PeerState::new(&app)),
+            machines: peer_api::router(app.clone()),
             people: Routers::of(&app, assets),
             api,
             open: Arc::default(),
@@ -154,7 +153,7 @@ impl Sockets {
         front.open.write().clone_from(&wanted);
         front
             .app
-            .bound()
+            .bound
             .lock()
             .retain(|address| wanted.contains_key(address));
         self.listeners
@@ -198,7 +197,7 @@ impl Sockets {
         if self.listeners.contains_key(&address) {
             return Ok(());
         }
-        let mut bound = front.app.bound().lock();
+        let mut bound = front.app.bound.lock();
         let listener = bind(address)?;
         bound.insert(address);
         drop(bound);
@@ -372,7 +371,7 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
         }
         return;
     }
-    let config = front.app.certificate().config();
+    let config = front.app.certificate.config();
     let Some(config) = config.filter(|_| !is_machine && front.serves_console(local)) else {
         return;
     };
@@ -393,7 +392,7 @@ async fn serve_machine(stream: TlsStream<TcpStream>, front: &Front, who: &Atomic
     let certificates = connection.peer_certificates().unwrap_or_default();
     let trust = front.app.cluster().trust();
     let caller = trust.caller(connection.server_name(), certificates);
-    if peer_api::is_member(&PeerState::new(&front.app), &caller) {
+    if peer_api::is_member(&front.app, &caller) {
         who.store(MEMBER, Ordering::Relaxed);
     }
     let router = &front.machines;

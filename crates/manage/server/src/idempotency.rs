@@ -1,6 +1,6 @@
 //! Idempotency keys: a POST that is repeated with the same `Idempotency-Key` runs once and gets the same answer.
 
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use auth::Caller;
 use auth::sessions::sum;
 use axum::body::{Body, Bytes, to_bytes};
@@ -9,9 +9,7 @@ use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use crate::app::App;
-use crate::limits;
-use crate::response::Failed;
+use crate::{App, Failed, limits};
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -54,26 +52,23 @@ pub(crate) async fn do_once(
     };
     let number = number_of(key.as_bytes());
     let who = caller.proof.label();
-    let answer = app.repeats().answer(&who, number, work).await;
-    let answer =
-        answer.ok_or_else(|| Problem::new(Code::Internal, "the operation ended unexpectedly"))?;
+    let answer = app.repeats.answer(&who, number, work).await;
+    let answer = answer.ok_or_else(|| problem!(Internal, "the operation ended unexpectedly"))?;
     let answer = unpacked(&asked, &answer)?;
     if !answer.status().is_success() {
         // Nothing was done: a repetition is a new try.
-        app.repeats().forget(&who, number);
+        app.repeats.forget(&who, number);
     }
     Ok(answer)
 }
 
 async fn arrived(body: Body, most: usize) -> Result<Bytes, Problem> {
     let body = to_bytes(body, most);
-    let late = || Problem::new(Code::TimedOut, "the request body was not received in time");
+    let late = || problem!(TimedOut, "the request body was not received in time");
     let body = tokio::time::timeout(limits::BODY_TIME_MAX, body)
         .await
         .map_err(|_| late())?;
-    body.map_err(|error| {
-        Problem::new(Code::TooLarge, "invalid request body").detail(error.to_string())
-    })
+    body.map_err(|error| problem!(TooLarge, "invalid request body").detail(error.to_string()))
 }
 
 /// A key's number.

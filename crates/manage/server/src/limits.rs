@@ -64,12 +64,7 @@ pub(crate) const NEWS_TIME_MAX: Duration = Duration::from_secs(300);
 /// Requests at once on one connection of a browser.
 pub(crate) const STREAMS_MAX: u32 = 32;
 
-/// Time for an image file to be deleted until the answer is that it is not deleted yet. The
-/// deletion goes on.
-pub(crate) const DELETE_TIME_MAX: Duration = Duration::from_secs(20);
-
-/// Time for the last events to reach the disk at a stop.
-pub const EVENTS_SYNC_MAX: Duration = Duration::from_secs(5);
+pub use changes::limits::EVENTS_SYNC_MAX;
 
 /// Pause before the next try where no connection could be accepted.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -100,92 +95,11 @@ pub(crate) const MACHINE_REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at the addresses that other machines reach this host at.
 pub(crate) const LISTENERS_TEND: Duration = Duration::from_millis(500);
 
-/// Runs of tests that began here and are under way.
-pub(crate) const VALIDATIONS_MAX: usize = 4;
-
-/// Reports of tests that are kept.
-pub(crate) const REPORTS_KEPT: usize = 50;
-
 /// How long a member may take to tell its log.
 pub(crate) const LOG_TIME: std::time::Duration = std::time::Duration::from_secs(10);
-
-/// How long an answer waits for the cluster to record who made a change.
-pub(crate) const AUDIT_TIME: Duration = Duration::from_secs(2);
-
-/// How often schedules and free space are checked.
-pub(crate) const SCHEDULE_TICK: Duration = Duration::from_secs(60);
-
-/// How often a gateway exchanges the state of shared schedules and repositories with its group.
-pub(crate) const SHARED_SCHEDULE_TICK: Duration = Duration::from_secs(5);
-
-/// Existing snapshots and backups that a schedule with an ambiguous name remembers as its own. Older ones never expire.
-pub(crate) const SCHEDULE_MADE_MAX: usize = 16_384;
-
-/// Pauses before the retries of a scheduled backup or verification that failed, in minutes.
-pub(crate) const SCHEDULE_RETRY_MINUTES: [i64; 4] = [2, 15, 60, 240];
-
-/// Interval at which the free space of directory repositories is measured.
-pub(crate) const REPOSITORY_SPACE_TICK: Duration = Duration::from_secs(10);
-
-/// Scheduled snapshots that run at once. Scheduled backups have the same limit.
-pub(crate) const SCHEDULE_RUNS_MAX: usize = 2;
-
-/// Limits of each call of a snapshot script.
-pub(crate) const SNAPSHOT_SCRIPT: process::Limits = process::Limits {
-    time: Duration::from_secs(60),
-    output_bytes: 4096,
-    kill_time: Duration::from_secs(2),
-};
-
-/// NBD exports of snapshots at once.
-pub(crate) const SNAPSHOT_EXPORTS_MAX: usize = 16;
-
-/// Bytes that all clients of one snapshot export can have in flight.
-pub(crate) const SNAPSHOT_EXPORT_BYTES_MAX: usize = 64 << 20;
-
-/// Changed extents in one response.
-pub(crate) const CHANGED_EXTENTS_MAX: usize = 4096;
-
-/// How often a SAN reports the progress of a VM snapshot to the node.
-pub(crate) const VM_SNAPSHOT_POLL: Duration = Duration::from_millis(500);
-
-/// The interval at which a gateway reads the hosts of its group from Ceph, and the time that it waits for them.
-pub(crate) const GATEWAY_HOSTS_POLL: Duration = Duration::from_secs(2);
-
-/// Timeout for connecting to Ceph, and for creating or inspecting an RBD image.
-pub(crate) const CEPH_CALL_TIME_MAX: Duration = Duration::from_secs(15);
-
-/// Time for a gateway or a new RBD device to become ready.
-pub(crate) const GATEWAY_READY_TIME_MAX: Duration = Duration::from_secs(20);
-
-/// Time that a joining host waits for the eviction of a dead gateway with the same name.
-pub(crate) const GATEWAY_EVICTION_WAIT: Duration = Duration::from_secs(8);
-
-/// Time that a new device waits for another client to unlock its existing RBD image.
-pub(crate) const RBD_UNLOCK_TIME_MAX: Duration = Duration::from_secs(3);
-
-/// Time for all gateways to close a deleted device's image. Ceph forgets a dead client after 30 s.
-pub(crate) const RBD_CLOSE_TIME_MAX: Duration = Duration::from_secs(40);
-
-/// Time that a request waits for the deletion of an RBD image, which then continues in the background.
-pub(crate) const RBD_DELETE_TIME_MAX: Duration = Duration::from_secs(70);
-
-/// Uploads that a node holds at once.
-pub(crate) const UPLOADS_MAX: usize = 256;
-
-/// An upload is deleted after this time without a request that uses it.
-pub(crate) const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(3600);
 
 /// Time for one chunk of an upload to arrive.
 pub(crate) const UPLOAD_CHUNK_TIME_MAX: Duration = Duration::from_secs(100);
 
-/// Bytes that uploads leave free, because their file system usually holds the cluster database.
-pub(crate) const UPLOAD_FREE_BYTES_MIN: u64 = 1 << 30;
-
-/// The file name of an upload, in bytes.
-pub(crate) const UPLOAD_FILE_NAME_BYTES_MAX: usize = 255;
-
-/// How long a request between hosts may take if it freezes a guest.
-pub(crate) const FREEZE_REQUEST_TIME_MAX: Duration = Duration::from_secs(720);
-
-const _: () = assert!(FREEZE_REQUEST_TIME_MAX.as_secs() > node::limits::FREEZE_SECONDS_MAX as u64);
+/// How long a support bundle waits for its parts.
+pub(crate) const SUPPORT_BUNDLE_TIME: Duration = Duration::from_secs(40);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 
-use api::{Code, Problem};
+use api::{Result, problem};
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
@@ -55,7 +55,7 @@ pub(crate) fn is_unassigned(address: SocketAddr) -> bool {
 }
 
 /// Refuses addresses that cannot be bound.
-pub(crate) fn check(bound: &Bound, addresses: &[SocketAddr]) -> Result<(), Problem> {
+pub(crate) fn check(bound: &Bound, addresses: &[SocketAddr]) -> Result<()> {
     let bound = bound.lock();
     // Skip wildcards and excess addresses: settings validation reports them.
     for &address in addresses.iter().take(settings::limits::LISTEN_MAX) {
@@ -68,7 +68,7 @@ pub(crate) fn check(bound: &Bound, addresses: &[SocketAddr]) -> Result<(), Probl
                 ErrorKind::PermissionDenied => "choose a port above 1023",
                 _ => "choose an address of this host (`ip address` lists them)",
             };
-            Problem::new(Code::Refused, format!("cannot listen on {address}: {error}")).next(next)
+            problem!(Refused, "cannot listen on {address}: {error}").next(next)
         })?;
     }
     Ok(())

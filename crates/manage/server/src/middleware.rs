@@ -2,7 +2,7 @@
 
 use api::operations::{self, Found, Operation};
 use api::people::UserRole;
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use auth::Caller;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, header};
@@ -11,9 +11,8 @@ use axum::response::{IntoResponse, Response};
 use changes::Admin;
 use events::Draft;
 
-use crate::limits;
 use crate::reauth::Authorization;
-use crate::response::Failed;
+use crate::{Failed, limits};
 
 /// A change goes on to its end when whoever asked for it has gone: half of one helps nobody.
 pub(crate) async fn run_to_completion(request: Request, next: Next) -> Result<Response, Failed> {
@@ -90,22 +89,16 @@ fn failure(path: &str, attempt: &str, answer: &Response) -> Draft {
 }
 
 pub(crate) async fn unknown_path(request: Request) -> Failed {
-    Problem::new(
-        Code::NotFound,
-        format!("API path {} does not exist", request.uri().path()),
-    )
-    .next("check that the client and the service are the same version")
-    .into()
+    problem!(NotFound, "API path {} does not exist", request.uri().path())
+        .next("check that the client and the service are the same version")
+        .into()
 }
 
 /// A path that can only be asked for in other ways.
 fn otherwise(request: &Request, methods: &[operations::Method]) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    let problem = Problem::new(
-        Code::MethodNotAllowed,
-        format!("{path} does not support {method}"),
-    )
-    .next("check that the client and the service are the same version");
+    let problem = problem!(MethodNotAllowed, "{path} does not support {method}")
+        .next("check that the client and the service are the same version");
     let known: Vec<&str> = methods.iter().map(|method| method.name()).collect();
     ([(header::ALLOW, known.join(", "))], Failed(problem)).into_response()
 }
@@ -140,21 +133,17 @@ pub(crate) async fn authorize(request: Request, next: Next) -> Result<Response, 
         }
         Some(role) => {
             let (role, needed) = (role.name(), needed.name());
-            Problem::new(
-                Code::Forbidden,
-                format!(
-                    "permission denied: {name} is {role}, and this operation requires {needed}"
-                ),
+            problem!(
+                Forbidden,
+                "permission denied: {name} is {role}, and this operation requires {needed}"
             )
             .next("ask an administrator of this host")
         }
         None => {
             tracing::warn!(user = name, "access to the management socket denied");
-            Problem::new(
-                Code::Forbidden,
-                format!("permission denied: {name} has no access to the management socket"),
-            )
-            .next("use sudo, or join the group that is set in service.api_group")
+            let what = format!("permission denied: {name} has no access to the management socket");
+            Problem::new(Code::Forbidden, what)
+                .next("use sudo, or join the group that is set in service.api_group")
         }
     };
     Err(problem.into())
@@ -231,12 +220,10 @@ pub(crate) async fn in_time(request: Request, next: Next) -> Result<Response, Fa
     tokio::time::timeout(api::limits::REQUEST_TIME_MAX, next.run(request))
         .await
         .map_err(|_| {
-            Problem::new(
-                Code::TimedOut,
-                format!(
-                    "the operation did not finish within {} s",
-                    api::limits::REQUEST_TIME_MAX.as_secs()
-                ),
+            problem!(
+                TimedOut,
+                "the operation did not finish within {} s",
+                api::limits::REQUEST_TIME_MAX.as_secs()
             )
             .next("it may still succeed; check `sanctum settings history` before you try again")
             .into()
@@ -259,7 +246,7 @@ mod tests {
         let cancel = phrase("POST", "/cluster/machines/vm1/stay");
         assert_eq!(cancel, "cancel the migration of VM vm1");
 
-        let problem = Problem::new(Code::InUse, "the role is running").next("stop it");
+        let problem = problem!(InUse, "the role is running").next("stop it");
         let answer = Failed(problem).into_response();
         let events = events::Store::in_memory(events::Options::default());
         events.record(failure(

@@ -1,13 +1,12 @@
 //! Pagination of lists.
 
 use api::request::Page;
-use axum::Json;
 use axum::http::{HeaderName, header};
 use axum::response::AppendHeaders;
 use serde::Serialize;
 
 /// A part of a list; a link (RFC 8288) leads to the next one, where there is one.
-pub(crate) type Part<T> = (AppendHeaders<Option<(HeaderName, String)>>, Json<Vec<T>>);
+pub(crate) type Part<T> = (AppendHeaders<Option<(HeaderName, String)>>, Vec<T>);
 
 /// The part that was asked for; `name` is what a thing is asked for by. What was removed meanwhile begins anew.
 pub(crate) fn part<T: Serialize>(
@@ -30,7 +29,7 @@ pub(crate) fn part<T: Serialize>(
             format!("<?after={last}&limit={limit}>; rel=\"next\""),
         )
     });
-    (AppendHeaders(next), Json(all))
+    (AppendHeaders(next), all)
 }
 
 /// A name as it stands in a query string.
@@ -53,7 +52,7 @@ mod tests {
             after: after.map(str::to_owned),
             limit,
         };
-        let (AppendHeaders(link), Json(part)) = part(all, &page, String::clone);
+        let (AppendHeaders(link), part) = part(all, &page, String::clone);
         (part, link.map(|(_, link)| link))
     }
 

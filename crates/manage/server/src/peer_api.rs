@@ -1,17 +1,14 @@
 //! The API between cluster hosts. Callers authenticate with a certificate or a one-time token.
 
 mod activity;
-pub(crate) mod disk_grant;
-mod history;
 pub(crate) mod membership;
-mod vm_backups;
+mod routes;
+mod senders;
 mod vm_console;
-mod vm_snapshot;
-
-mod pools;
 
 use std::net::SocketAddr;
 
+use api::cluster::ClusterView;
 use api::{Code, Problem};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
@@ -19,87 +16,143 @@ use axum::http::HeaderMap;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
-use cluster_ops::ClusterHost;
+use axum::{Extension, Router};
+use host_ops::{cluster_tasks, cluster_view, validator};
 use node::links::NUMBER;
-use node::member::{Member, MessageRefused};
-use node::trust::{Caller, Fingerprint, Purpose, Refused};
-use node::wire::{AskGuest, HeardOf, Introduction, Join, Joined, TOKEN};
-use serde::de::DeserializeOwned;
+use node::member::MessageRefused;
+use node::route::{self, PREFIX};
+use node::trust::{Caller, Purpose, Refused};
+use node::wire::{Introduction, Join, Joined, TOKEN};
+use san_ops::SanOps;
+use san_ops::peers::{backups, disk_grant, snapshots, volumes};
 use tokio::time::timeout;
 
-use crate::app::App;
+use self::routes::{Call, Routes};
+pub(crate) use self::senders::is_member;
+use self::senders::{host, member, of_node, refuse, refused};
 use crate::middleware::run_to_completion;
-use crate::response::Failed;
-use crate::{cluster_view, limits};
+use crate::{App, Failed, limits};
 
-type Answer<T> = Result<Json<T>, Failed>;
-
-/// What requests of machines see.
-#[derive(Clone, Debug)]
-pub(crate) struct PeerState {
-    clustered: ClusterHost,
-    app: App,
-}
-
-impl PeerState {
-    pub(crate) fn new(app: &App) -> Self {
-        Self {
-            clustered: app.cluster().clone(),
-            app: app.clone(),
-        }
-    }
-}
-
-/// What other machines may ask. Each request has its [`Caller`].
-pub(crate) fn router(machine: PeerState) -> Router {
-    let below = Router::new()
-        .route("/hello", post(hello))
-        .route("/join", post(join))
-        .route("/witness", post(witness))
-        .route("/disk", post(disk_grant::disk))
-        .route("/gateway", post(disk_grant::gateway))
-        .route("/validation", post(test))
-        .route("/clusters/{cluster}/activity", post(activity::activity))
-        .route("/clusters/{cluster}/roster", post(membership::roster))
-        .route("/clusters/{cluster}/addresses", post(membership::addresses))
-        .route("/clusters/{cluster}/message", post(message))
-        .route("/clusters/{cluster}/advance", post(disk_grant::advance))
-        .route("/clusters/{cluster}/portals", post(disk_grant::portals))
-        .route("/clusters/{cluster}/leave", post(leave))
-        .route("/clusters/{cluster}/reach", post(reach))
-        .route("/clusters/{cluster}/login", post(login))
-        .route("/clusters/{cluster}/inspect", post(inspect))
-        .route("/clusters/{cluster}/heard", post(heard))
-        .route("/clusters/{cluster}/health", post(host_health))
-        .route("/clusters/{cluster}/guest", post(guest))
-        .route("/clusters/{cluster}/vm-history", post(history::of_vm))
-        .route("/clusters/{cluster}/vm-freeze", post(vm_snapshot::freeze))
-        .route("/clusters/{cluster}/vm-snapshot", post(vm_snapshot::step))
-        .route("/clusters/{cluster}/log", post(log))
-        .route("/clusters/{cluster}/status", post(status))
-        .route("/clusters/{cluster}/validation", post(test_member))
-        .route(
-            "/clusters/{cluster}/machines/{epoch}",
-            get(vm_console::give),
-        )
-        .route("/clusters/{cluster}/screens/{epoch}", get(vm_console::give))
-        .merge(pools::routes())
-        .merge(vm_backups::routes())
+/// The routes. Each request has its [`Caller`] as an extension.
+pub(crate) fn router(app: App) -> Router {
+    let below = |rest: &str| format!("{PREFIX}/clusters/{{cluster}}/{rest}");
+    cluster_routes(management_routes(Routes::default()))
+        .0
+        .route(&below("message"), post(message))
+        .route(&below("machines/{epoch}"), get(vm_console::give))
+        .route(&below("screens/{epoch}"), get(vm_console::give))
         .layer(DefaultBodyLimit::max(
             node::consensus::limits::MESSAGE_BYTES_MAX,
-        ));
-    Router::new()
-        .nest("/api/v1/machine", below)
+        ))
         .layer(middleware::from_fn(run_to_completion))
         .layer(middleware::from_fn(in_time))
-        .with_state(machine)
+        .with_state(app)
+}
+
+fn cluster_routes(routes: Routes) -> Routes {
+    routes
+        .on(route::HELLO, hello)
+        .on(route::JOIN, join)
+        .on(route::WITNESS, witness)
+        .on(route::GRANT_DISK, |call, grant| async move {
+            disk_grant::disk(&call.app, grant, &|use_up| {
+                call.token(Purpose::Disk, use_up)
+            })
+            .await
+        })
+        .on(route::GRANT_POOL, |call, grant| async move {
+            volumes::grant(&call.app, grant, &|use_up| {
+                call.token(Purpose::Pool, use_up)
+            })
+            .await
+        })
+        .on(route::GATEWAY, |call, invitation| async move {
+            disk_grant::gateway(&call.app, invitation).await
+        })
+        .on(route::ACTIVITY, activity::activity)
+        .on(route::ROSTER, membership::roster)
+        .on(route::ADDRESSES, membership::addresses)
+        .on(route::ADVANCE, |call, signed| async move {
+            if call.app.cluster().rosters().is_former(&call.caller) {
+                return Err(refused(
+                    "only members of the cluster may change the owner of a cluster disk",
+                ));
+            }
+            disk_grant::advance(&call.app, signed).await
+        })
+        .on(route::PORTALS, |call, known| async move {
+            disk_grant::portals(&call.app, &known)
+        })
+        .on(route::LEAVE, leave)
+        .on(route::REACH, reach)
+        .on(route::LOGIN, |call, disk| async move {
+            Ok(call.node()?.logs_in(&disk).await)
+        })
+        .on(route::INSPECT, |call, request| async move {
+            Ok(call.node()?.inspect_local(&request).await)
+        })
+        .on(route::HEARD, |call, host| async move {
+            Ok(of_node(&call.app, &call.caller, &call.cluster)?.heard_of(&host))
+        })
+        .on(route::GUEST, |call, request| async move {
+            Ok(call.node()?.answer_for_guest(request).await)
+        })
+}
+
+fn management_routes(routes: Routes) -> Routes {
+    routes
+        .on(::peer_api::VALIDATE_GUEST, |call, request| async move {
+            call.token(Purpose::Validate, true)?;
+            validator::perform(&call.app.validator, request).await
+        })
+        .on(::peer_api::VALIDATE, |call, request| async move {
+            validator::perform(&call.app.validator, request).await
+        })
+        .on(::peer_api::STATUS, status)
+        .on(::peer_api::LOG, |call, seconds| async move {
+            call.app.read_log(seconds).await
+        })
+        .on(::peer_api::TASKS, |call, ()| async move {
+            Ok(cluster_tasks::summaries(&call.app))
+        })
+        .on(::peer_api::TASK, |call, (id, after)| async move {
+            Ok(call.app.tasks().wait(id, after).await)
+        })
+        .on(::peer_api::CANCEL_TASK, |call, id| async move {
+            Ok(call.app.tasks().cancel(id))
+        })
+        .on(::peer_api::VOLUMES, |call, signed| async move {
+            Ok(volumes::serve(call.san(), call.cluster, signed).await)
+        })
+        .on(::peer_api::BACKUPS, |call, signed| async move {
+            call.once(backups::serve(call.san(), call.cluster.clone(), signed))
+                .await
+        })
+        .on(::peer_api::SNAPSHOT, |call, (group, step)| async move {
+            let work = snapshots::serve(call.san(), call.cluster.clone(), group, step);
+            call.once(work).await
+        })
+        .on(::peer_api::FREEZE_SNAPSHOT, |call, group| async move {
+            let work = vm_ops::freeze_snapshot(vm_ops::Node::new(call.node()?), group);
+            call.once(work).await
+        })
+        .on(::peer_api::FREEZE_BACKUP, |call, backup| async move {
+            let work = vm_ops::freeze_backup(vm_ops::Node::new(call.node()?), backup);
+            call.once(work).await
+        })
+        .on(health::HOST_REPORT, |call, ()| async move {
+            Ok(call.app.health().host_report())
+        })
+        .on(monitoring::history::VM_HISTORY, |call, query| async move {
+            let history = call.app.usage.of_local_vm(&query.uuid, query.range);
+            Ok(history.points)
+        })
 }
 
 async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {
     let is_member = matches!(request.extensions().get(), Some(Caller::Member { .. }));
     let bound = match is_member && request.uri().path().ends_with("-freeze") {
-        true => limits::FREEZE_REQUEST_TIME_MAX,
+        true => ::peer_api::FREEZE_TIME_MAX,
         false => limits::MACHINE_REQUEST_TIME_MAX,
     };
     timeout(bound, next.run(request)).await.map_err(|_| {
@@ -110,188 +163,85 @@ async fn in_time(request: Request, next: Next) -> Result<Response, Failed> {
     })
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "errors are mapped with it")]
-fn refused(what: impl ToString) -> Failed {
-    Problem::new(Code::Forbidden, what.to_string())
-        .next("list the cluster's members with `sanctum cluster status`")
-        .into()
-}
+impl Call {
+    fn san(&self) -> SanOps {
+        SanOps::clone(&self.app)
+    }
 
-/// Who has shown a certificate.
-fn host(caller: &Caller) -> Result<Fingerprint, Failed> {
-    match caller {
-        Caller::Host(host) | Caller::Member { host, .. } => Ok(*host),
-        Caller::Nobody => Err(refused("this request requires a host certificate")),
+    /// This host's node of the sender's cluster.
+    fn node(&self) -> Result<node::node::Node, Problem> {
+        let node = self.app.cluster().node();
+        let node = node.filter(|node| node.cluster() == self.cluster);
+        node.ok_or_else(|| refused("this host is not a node of that cluster"))
+    }
+
+    fn secret(&self) -> Option<&str> {
+        self.headers.get(TOKEN)?.to_str().ok()
+    }
+
+    /// Checks the sender's token, and uses it up if `use_up`.
+    fn token(&self, purpose: Purpose, use_up: bool) -> Result<(), Problem> {
+        let (host, tokens) = (host(&self.caller)?, self.app.cluster().tokens());
+        let secret = self
+            .secret()
+            .ok_or_else(|| refused("this request requires a host token"))?;
+        let checked = match use_up {
+            true => tokens.consume(purpose, secret, host, node::now()),
+            false => tokens.check(purpose, secret, host, node::now()),
+        };
+        checked.map_err(|refusal| refuse(&self.app, host, refusal))
     }
 }
 
-/// A member of a cluster that this host belongs to.
-fn member(
-    machine: &PeerState,
-    caller: &Caller,
-    cluster: &str,
-) -> Result<(Member, Fingerprint), Failed> {
-    let Caller::Member {
-        cluster: shown,
-        host,
-        ..
-    } = caller
-    else {
-        return Err(refused("only members of the cluster may send this request"));
-    };
-    if shown != cluster {
-        return Err(refused("the certificate belongs to another cluster"));
-    }
-    let node = machine
-        .clustered
-        .node()
-        .filter(|node| node.cluster() == cluster);
-    let member = node.map(|node| node.member().clone());
-    let member = member.or_else(|| machine.clustered.witness().member(cluster));
-    let member = member.ok_or_else(|| refused("this host is not a member of that cluster"))?;
-    Ok((member, *host))
-}
-
-/// Whether the caller is a current member of its cluster. A host without a vote relies on the leader's reports.
-pub(crate) fn is_member(machine: &PeerState, caller: &Caller) -> bool {
-    let Caller::Member { cluster, .. } = caller else {
-        return false;
-    };
-    let Ok((member, host)) = member(machine, caller, cluster) else {
-        return !machine.clustered.rosters().is_former(caller);
-    };
-    let host = host.to_string();
-    member.voter().look(|state| {
-        let mut helpers = state.helpers.values();
-        // A witness that a restored cluster does not use still has the old database.
-        state.is_node(&host) && !machine.clustered.rosters().is_former(caller)
-            || helpers.any(|helper| helper.host == host)
-    })
-}
-
-/// The same, for what only nodes may ask of one another and of the witness.
-fn of_node(machine: &PeerState, caller: &Caller, cluster: &str) -> Result<Member, Failed> {
-    let (member, host) = member(machine, caller, cluster)?;
-    let is_node = member
-        .voter()
-        .look(|state| state.is_node(&host.to_string()));
-    match is_node {
-        true => Ok(member),
-        false => Err(refused("only nodes of the cluster may send this request")),
+async fn hello(call: Call, (): ()) -> Result<Introduction, Problem> {
+    let (sender, own) = (host(&call.caller)?, call.app.cluster());
+    match own.tokens().check(
+        Purpose::Validate,
+        call.secret().unwrap_or_default(),
+        sender,
+        node::now(),
+    ) {
+        Ok(()) | Err(Refused::Purpose { .. }) => Ok(own.introduction()),
+        Err(refusal) => Err(refuse(&call.app, sender, refusal)),
     }
 }
 
-/// The secret of a token that opens this host for a purpose.
-fn with_token(
-    machine: &PeerState,
-    caller: &Caller,
-    headers: &HeaderMap,
-    purpose: Purpose,
-    use_up: bool,
-) -> Result<(), Failed> {
-    let host = host(caller)?;
-    let secret = headers.get(TOKEN).and_then(|token| token.to_str().ok());
-    let secret = secret.ok_or_else(|| refused("this request requires a host token"))?;
-    let tokens = machine.clustered.tokens();
-    let opened = match use_up {
-        true => tokens.consume(purpose, secret, host, node::now()),
-        false => tokens.check(purpose, secret, host, node::now()),
-    };
-    opened.map_err(|refusal| refuse(machine, host, refusal))
-}
-
-/// Somebody came with a token that opens nothing: people are told, for it may be a thief.
-fn refuse(machine: &PeerState, host: Fingerprint, refusal: Refused) -> Failed {
-    tracing::warn!(%host, %refusal, "host token rejected");
-    let draft = events::Draft::warning("token-refused", &host.to_string(), &refusal.to_string());
-    machine.app.events().record(draft);
-    let problem = Problem::new(Code::Forbidden, refusal.to_string());
-    problem
-        .next("tokens are created with `sanctum host token --for PURPOSE`")
-        .into()
-}
-
-fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failed> {
-    serde_json::from_slice(body).map_err(|error| {
-        Problem::new(
-            Code::InvalidRequest,
-            "cannot decode the request; the sender may run another release",
-        )
-        .detail(error.to_string())
-        .next("run the same release on all hosts")
-        .into()
-    })
-}
-
-async fn hello(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
-) -> Answer<Introduction> {
-    let host = host(&caller)?;
-    let secret = headers
-        .get(TOKEN)
-        .and_then(|token| token.to_str().ok())
-        .unwrap_or_default();
-    let tokens = machine.clustered.tokens();
-    match tokens.check(Purpose::Validate, secret, host, node::now()) {
-        // One for another purpose opens the door, too.
-        Ok(()) | Err(Refused::Purpose { .. }) => Ok(Json(machine.clustered.introduction())),
-        Err(refusal) => Err(refuse(&machine, host, refusal)),
-    }
-}
-
-async fn join(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Answer<Joined> {
-    let invitation: Join = parsed(&body)?;
-    with_token(&machine, &caller, &headers, Purpose::Join, true)?;
+async fn join(call: Call, invitation: Join) -> Result<Joined, Problem> {
+    call.token(Purpose::Join, true)?;
     let name = invitation.name.clone();
-    let joined = machine.clustered.join(invitation).await;
-    let joined = joined.map_err(|error| {
+    let joined = call.app.cluster().join(invitation).await.map_err(|error| {
         Problem::new(Code::Refused, error.to_string())
             .next("check the host's cluster membership with `sanctum host show`")
     })?;
     let message = format!("This host joined cluster {name}");
-    machine
-        .app
+    call.app
         .events()
         .record(events::Draft::info("cluster-joined", &name, &message));
-    Ok(Json(joined))
+    Ok(joined)
 }
 
-async fn witness(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Answer<Joined> {
-    let invitation: Join = parsed(&body)?;
-    with_token(&machine, &caller, &headers, Purpose::Witness, true)?;
+async fn witness(call: Call, invitation: Join) -> Result<Joined, Problem> {
+    call.token(Purpose::Witness, true)?;
     let name = invitation.name.clone();
-    let joined = machine.clustered.witness().join(invitation).await;
+    let joined = call.app.cluster().witness().join(invitation).await;
     let joined = joined.map_err(|error| {
         Problem::new(Code::Refused, error.to_string()).next("see the service log on that host")
     })?;
     let message = format!("This host is now the witness of cluster {name}");
-    machine
-        .app
+    call.app
         .events()
         .record(events::Draft::info("witness-joined", &name, &message));
-    Ok(Json(joined))
+    Ok(joined)
 }
 
 async fn message(
-    State(machine): State<PeerState>,
+    State(app): State<App>,
     Extension(caller): Extension<Caller>,
     Path(cluster): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failed> {
-    let (member, host) = member(&machine, &caller, &cluster)?;
+    let (member, host) = member(&app, &caller, &cluster)?;
     let number = headers
         .get(NUMBER)
         .and_then(|number| number.to_str().ok()?.parse().ok());
@@ -303,190 +253,52 @@ async fn message(
             if refusal == MessageRefused::Stranger {
                 tracing::warn!(%host, cluster, "rejected a message from a host that is not a cluster member");
             }
-            Err(refused(refusal))
+            Err(refused(refusal).into())
         }
     }
 }
 
-/// One question of tests that somebody runs with a token.
-async fn test(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Answer<validation::Answer> {
-    with_token(&machine, &caller, &headers, Purpose::Validate, true)?;
-    perform(&machine, &body).await
-}
-
-/// One question of tests that another node runs.
-async fn test_member(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<validation::Answer> {
-    of_node(&machine, &caller, &cluster)?;
-    perform(&machine, &body).await
-}
-
-async fn perform(machine: &PeerState, body: &[u8]) -> Answer<validation::Answer> {
-    let request: validation::Request = parsed(body)?;
-    let performer = &machine.app.validator().performer;
-    performer.set_about(crate::validator::about(machine.app.validator())?);
-    let answer = performer.perform(request).await;
-    let answer = answer.map_err(|trouble| {
-        Problem::new(Code::Refused, trouble.to_string()).next("see the validation report")
-    })?;
-    Ok(Json(answer))
-}
-
-/// The health checks and file systems of this host.
-async fn host_health(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-) -> Answer<health::HostReport> {
-    if !is_member(&machine, &caller) {
-        return Err(refused("only members of a cluster may send this request"));
-    }
-    Ok(Json(machine.app.health().host_report()))
-}
-
-/// When this member heard another one last.
-async fn heard(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<HeardOf> {
-    let member = of_node(&machine, &caller, &cluster)?;
-    Ok(Json(member.heard_of(&parsed(&body)?)))
-}
-
-/// Asks a virtual machine of this node something.
-async fn guest(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Result<Response, Failed> {
-    of_node(&machine, &caller, &cluster)?;
-    let asked: AskGuest = parsed(&body)?;
-    let node = machine.clustered.node();
-    let node = node.filter(|node| node.cluster() == cluster);
-    let node = node.ok_or_else(|| refused("this host is not a node of that cluster"))?;
-    let answer = node.answer_for_guest(asked).await;
-    Ok(Bytes::from_owner(answer).into_response())
-}
-
-/// Whether this host reaches a SAN that another node does not reach.
-async fn reach(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<bool> {
-    let member = of_node(&machine, &caller, &cluster)?;
-    let portals: Vec<SocketAddr> = parsed(&body)?;
-    let known = member.voter().look(|state| {
+async fn reach(call: Call, portals: Vec<SocketAddr>) -> Result<bool, Problem> {
+    // Of many portals, the sender asks about the first ones.
+    let member = of_node(&call.app, &call.caller, &call.cluster)?;
+    let is_known = member.voter().look(|state| {
         let mut disks = state.disks.values();
-        // Of many the first are asked about.
         disks.any(|disk| !portals.is_empty() && disk.portals.starts_with(&portals))
     });
-    if !known {
+    if !is_known {
         return Err(refused("the portals do not belong to a SAN of the cluster"));
     }
-    Ok(Json(node::reach::reaches(&portals).await))
+    Ok(node::reach::reaches(&portals).await)
 }
 
-/// Whether this node can log in to a cluster disk. The disk's owner asks when it has no working path.
-async fn login(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<bool> {
-    of_node(&machine, &caller, &cluster)?;
-    let disk: String = parsed(&body)?;
-    let node = machine
-        .clustered
-        .node()
-        .ok_or_else(|| refused("this host is not a node"))?;
-    Ok(Json(node.logs_in(&disk).await))
-}
-
-/// The recent output and block devices of a role's resources on this node.
-async fn inspect(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<node::inspect::Inspected> {
-    of_node(&machine, &caller, &cluster)?;
-    let request = parsed(&body)?;
-    Ok(Json(machine.app.node()?.inspect_local(&request).await))
-}
-
-/// The cluster at a glance, for its nodes, its witness and its SANs: at the cluster's address, too.
-async fn status(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-) -> Answer<api::cluster::ClusterView> {
-    let (member, host) = member(&machine, &caller, &cluster)?;
+async fn status(call: Call, (): ()) -> Result<ClusterView, Problem> {
+    let (member, host) = member(&call.app, &call.caller, &call.cluster)?;
     let host = host.to_string();
-    let is_known = member.voter().look(|state| {
-        let mut helpers = state.helpers.values();
-        state.is_node(&host) || helpers.any(|helper| helper.host == host)
-    });
-    if !is_known {
+    if !member.voter().look(|state| {
+        state.is_node(&host) || state.helpers.values().any(|helper| helper.host == host)
+    }) {
         return Err(refused(
             "the requesting host is no longer a member of the cluster",
         ));
     }
     // A witness may serve several clusters.
-    let node = machine.clustered.node();
-    let node = node.filter(|node| node.cluster() == cluster);
-    Ok(Json(match node {
-        Some(node) => cluster_view::of_node(&machine.app, &node),
-        None => cluster_view::of_witness(&machine.app, &member),
-    }))
+    Ok(match call.node() {
+        Ok(node) => cluster_view::of_node(&call.app, &node),
+        Err(_) => cluster_view::of_witness(&call.app, &member),
+    })
 }
 
-/// What this service wrote into its log within so many seconds.
-async fn log(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<Vec<String>> {
-    of_node(&machine, &caller, &cluster)?;
-    let seconds: u64 = parsed(&body)?;
-    Ok(Json(machine.app.read_log(seconds).await?))
-}
-
-/// The cluster has put this host out.
-async fn leave(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-) -> Answer<()> {
-    of_node(&machine, &caller, &cluster)?;
-    let node = machine
-        .clustered
-        .node()
-        .filter(|node| node.cluster() == cluster);
-    let left = match node {
-        Some(_) => machine.clustered.leave().await,
-        None => machine.clustered.witness().leave(&cluster).await,
+async fn leave(call: Call, (): ()) -> Result<(), Problem> {
+    let left = match call.node().is_ok() {
+        true => call.app.cluster().leave().await,
+        false => call.app.cluster().witness().leave(&call.cluster).await,
     };
     left.map_err(|error| {
         Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
     })?;
     let message = "This host was removed from its cluster";
-    machine
-        .app
+    call.app
         .events()
-        .record(events::Draft::info("cluster-left", &cluster, message));
-    Ok(Json(()))
+        .record(events::Draft::info("cluster-left", &call.cluster, message));
+    Ok(())
 }

@@ -10,8 +10,7 @@ use axum::http::{Extensions, HeaderMap};
 use changes::Admin;
 use tokio::time::sleep;
 
-use crate::limits;
-use crate::response::Failed;
+use crate::{Failed, limits};
 
 /// Somebody, with all that lets them in: it is not to be shown.
 pub(crate) struct Authorization {

@@ -3,9 +3,8 @@
 use api::Problem;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-
 use cluster_ops::Error;
-pub use pool_ops::cluster_problem;
+pub use host_ops::cluster_problem;
 
 /// A problem as an answer.
 #[derive(Debug)]
@@ -26,11 +25,8 @@ impl IntoResponse for Failed {
     }
 }
 
-/// What a handler gives.
-pub(crate) type Answer<T> = Result<Json<T>, Failed>;
-
 impl From<Error> for Failed {
     fn from(error: Error) -> Self {
-        Self(cluster_problem(&error))
+        Self(cluster_problem(error))
     }
 }

@@ -13,14 +13,12 @@ use axum::response::{IntoResponse, Response};
 use changes::Admin;
 use tower::ServiceExt as _;
 
-use crate::app::App;
 use crate::middleware::{add_headers, asked, authorize, in_time, reauthorize, unknown_path};
-use crate::response::Failed;
-use crate::{console, handlers, idempotency};
+use crate::{App, Failed, console, handlers, idempotency};
 
 /// The management API. The caller's identity must be in the request's extensions.
 pub(crate) fn router(app: App) -> Router {
-    Router::new()
+    let api = Router::new()
         .nest(api::PREFIX, handlers::routes(&app).into_router())
         .fallback(unknown_path)
         .layer(map_request_with_state(app.clone(), after_node_restart))
@@ -29,7 +27,9 @@ pub(crate) fn router(app: App) -> Router {
         .layer(from_fn_with_state(Admin::clone(&app), reauthorize))
         .layer(from_fn_with_state(Admin::clone(&app), add_headers))
         .layer(from_fn(authorize))
-        .with_state(app)
+        .with_state(app);
+    // A support bundle sends further requests.
+    api.clone().layer(axum::Extension(api))
 }
 
 async fn after_node_restart(app: axum::extract::State<App>, request: Request) -> Request {

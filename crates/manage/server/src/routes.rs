@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use api::operations::{Method, Operation};
+use api::operations::{Method, Operation, Row};
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::handler::Handler;
 use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use axum::{Extension, Router};
 use boxed::BoxFuture;
 
-use crate::app::App;
+use crate::App;
 use crate::extract::BodyLimit;
+use crate::handler::Handler;
 
 /// A handler of any type, so that axum's services around it are compiled once.
 type Erased = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
@@ -25,11 +25,32 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// Serves `operation` with `handler`. Panics if the operation has a handler already.
-    pub(crate) fn on<T: 'static>(
+    /// Serves `row` with `handler`, whose types must be those of the row. Panics if the row has a handler already.
+    pub(crate) fn on<P, Q, B, A, Sources, H>(
         self,
-        operation: Operation,
-        handler: impl Handler<T, App>,
+        Row { operation, .. }: Row<P, Q, B, (A,)>,
+        handler: H,
+    ) -> Self
+    where
+        H: Handler<P, Q, B, A, Sources>,
+    {
+        const {
+            assert!(
+                H::READS_BODY || size_of::<B>() == 0,
+                "the handler ignores the body"
+            )
+        };
+        self.bind(
+            &operation,
+            Arc::new(move |request, app| handler.call(request, app)),
+        )
+    }
+
+    /// Serves a row that declares no types, such as a stream or a WebSocket.
+    pub(crate) fn on_raw<T: 'static>(
+        self,
+        Row { operation, .. }: Row<fn(), (), (), ()>,
+        handler: impl axum::handler::Handler<T, App>,
     ) -> Self {
         self.bind(
             &operation,

@@ -16,9 +16,8 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tower::ServiceExt as _;
 
-use crate::app::App;
-use crate::limits;
 use crate::router::router;
+use crate::{App, limits};
 
 /// Serves requests until `stop` is set; then lets those at work end, within a bound.
 #[boxed::future]

@@ -170,6 +170,13 @@ impl San {
         self.running().map(Service::devices).unwrap_or_default()
     }
 
+    /// The device with this name.
+    pub fn device(&self, name: &str) -> Option<DeviceInfo> {
+        self.devices()
+            .into_iter()
+            .find(|device| device.name == name)
+    }
+
     /// Portals, in the order of the configuration.
     pub fn portals(&self) -> Vec<PortalInfo> {
         self.running().map(Service::portals).unwrap_or_default()

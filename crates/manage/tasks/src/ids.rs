@@ -1,17 +1,12 @@
 //! Random identifiers.
 
-use api::Problem;
+use api::Result;
 
 /// A random UUID.
-pub fn new_uuid() -> Result<String, Problem> {
+pub fn new_uuid() -> Result<String> {
     let mut bytes = [0; 16];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|error| tasks::internal(&error))?;
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|error| crate::runtime::internal(&error))?;
     Ok(uuid(u128::from_be_bytes(bytes)))
-}
-
-/// The ID of a new volume or intent.
-pub(crate) fn new_id() -> Result<String, Problem> {
-    Ok(new_uuid()?.replace('-', ""))
 }
 
 /// Formats a number as a version 4 UUID (RFC 9562, 5.4).

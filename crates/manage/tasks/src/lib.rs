@@ -1,14 +1,17 @@
-//! Background work of the management plane: numbered tasks, blocking calls, run times of schedules, and retention.
+//! Background work of the management plane: the task runner with its stored records, blocking calls and timers.
 
 #![forbid(unsafe_code)]
 
-pub mod calendar;
+mod ids;
 mod limits;
 mod registry;
-pub mod retention;
+mod running;
 mod runtime;
+mod store;
 mod ticks;
 
-pub use registry::{Running, Tasks};
+pub use ids::new_uuid;
+pub use registry::{NewTask, Tasks, interrupted};
+pub use running::Running;
 pub use runtime::{blocking, internal, now};
 pub use ticks::ticks;

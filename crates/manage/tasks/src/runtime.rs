@@ -3,17 +3,15 @@
 use std::error::Error;
 use std::time::Instant;
 
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 
 /// Runs `work` to completion on a blocking thread, so that it does not delay requests.
 ///
 /// The number of such threads is not limited here. Use it for work that only computes, or whose concurrency is
 /// limited elsewhere. `Admin::look` in `changes` is the variant with a limit and a timeout.
-pub async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Problem> {
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     boxed::spawn_blocking(work).await.map_err(|_| {
-        Problem::new(Code::Internal, "the operation ended unexpectedly").next("see the service log")
+        problem!(Internal, "the operation ended unexpectedly").next("see the service log")
     })
 }
 

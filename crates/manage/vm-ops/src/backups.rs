@@ -6,16 +6,13 @@
 pub(crate) mod backup;
 pub(crate) mod catalog;
 mod definition;
-mod health;
+pub(crate) mod health;
 mod limits;
-mod remote;
+
 pub(crate) mod restore;
 pub(crate) mod rollback;
-pub(crate) mod san;
-mod scheduled_run;
+
+pub(crate) mod scheduled_run;
 pub(crate) mod scheduler;
 pub(crate) mod schedules;
 pub(crate) mod snapshots;
-
-pub(crate) use self::health::checks;
-pub use self::scheduler::follow;

@@ -2,32 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use api::Problem;
+use api::Result;
 use cluster::Command;
 use cluster::events::{Code, Note};
 use cluster::model::{Epoch, Life};
 use cluster::pool::{Intent, PoolCommand};
-use cluster_ops::members::look;
 use futures_util::future::join_all;
-use node::node::Node;
-use node::pool::Request;
+use peer_api::volumes::Volumes;
 use tokio::time::timeout;
 
 use crate::database::ask;
-use crate::limits;
 use crate::operation::is_active;
-use crate::san::{ROUTE, call};
-
-pub(crate) fn is_leader(node: &Node) -> bool {
-    let voter = node.member().voter();
-    voter.state().leader == Some(voter.id())
-}
+use crate::{Node, San, limits, look};
 
 /// Cleans up after a task that began at the epoch `since`, so that its user finds no locks or leftovers.
 ///
 /// Returns why a deletion is still pending. The leader repeats it.
 #[boxed::future]
-pub async fn clean_up(node: &Node, since: Epoch) -> Option<String> {
+pub(crate) async fn clean_up(node: &Node, since: Epoch) -> Option<String> {
     let work = Box::pin(async {
         discard_abandoned(node).await;
         delete_discarded(node, since).await
@@ -39,7 +31,7 @@ pub async fn clean_up(node: &Node, since: Epoch) -> Option<String> {
 
 /// Discards this node's intents that no task works on. The leader also discards those of nodes that are down.
 pub(crate) async fn discard_abandoned(node: &Node) {
-    let (own, leads) = (node.id(), is_leader(node));
+    let (own, leads) = (node.id(), node.leads());
     let abandoned = look(node, |state| {
         let is_down = |intent: &Intent| {
             state
@@ -65,13 +57,7 @@ pub(crate) async fn discard_abandoned(node: &Node) {
         commands
     });
     if !abandoned.is_empty()
-        && let Err(error) = ask(
-            node,
-            Command::Each {
-                commands: abandoned,
-            },
-        )
-        .await
+        && let Err(error) = ask(node, Command::each(abandoned)).await
     {
         tracing::debug!(%error, "cannot discard abandoned tasks");
     }
@@ -90,37 +76,18 @@ pub(crate) async fn delete_discarded(node: &Node, since: Epoch) -> Option<String
         }
         state.epoch
     });
-    let results = join_all(
-        pools
-            .into_iter()
-            .map(|(pool, volumes)| delete(node, pool, volumes, epoch)),
-    )
-    .await;
+    let delete = |(pool, volumes)| delete(node, pool, volumes, epoch);
+    let results = join_all(pools.into_iter().map(delete)).await;
     results
         .into_iter()
         .find_map(Result::err)
         .map(|problem| problem.what)
 }
 
-async fn delete(
-    node: &Node,
-    pool: String,
-    volumes: Vec<String>,
-    epoch: Epoch,
-) -> Result<(), Problem> {
+async fn delete(node: &Node, pool: String, volumes: Vec<String>, epoch: Epoch) -> Result<()> {
     let mut result = Ok(());
     for id in volumes {
-        match call(
-            node,
-            &pool,
-            ROUTE,
-            &Request::Delete {
-                id: id.clone(),
-                epoch: epoch.0,
-            },
-        )
-        .await
-        {
+        match San::of(node, &pool).delete(id.clone(), epoch.0).await {
             Ok(()) => ask(node, PoolCommand::Deleted(id).into()).await?,
             Err(problem) if problem.code == api::Code::Busy => return Err(problem),
             Err(problem) => result = Err(problem),

@@ -3,8 +3,7 @@
 mod clone;
 mod cloud_init;
 mod draft;
-mod task;
 
 pub(crate) use clone::clone_vm;
-pub(crate) use draft::{Draft, await_reports};
-pub(crate) use task::spawn;
+pub(crate) use draft::Draft;
+pub use draft::await_reports;

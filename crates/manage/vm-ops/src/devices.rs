@@ -2,28 +2,25 @@
 
 mod disks;
 
-use std::sync::Arc;
-
 use api::machine::NewCard;
 use api::vm_devices::{SetVmCdrom, SetVmNic};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::devices::{Edit, Phase, Step};
 use cluster::machine::{Card, HARDWARE, Machine};
 use cluster::model::{Kind, Role};
 use cluster::{Command, Standing};
-use cluster_ops::members::look;
+use host_ops::cluster_view;
 use node::limits::{DEVICE_RETRY, DEVICE_STALL_TIME};
-use node::node::Node;
 use tasks::Running;
 use tokio::time::{Instant, timeout};
 
-use crate::cluster_view;
 use crate::role_definition::{role, unknown_vm};
+use crate::{Node, database, goal, look};
 
 /// A VM as it was when a task began.
 pub(crate) struct Vm {
     node: Node,
-    running: Arc<Running>,
+    running: Running,
     name: String,
     standing: Standing,
     machine: Machine,
@@ -34,14 +31,11 @@ pub(crate) struct Vm {
 }
 
 impl Vm {
-    pub(crate) fn find(node: Node, name: String, running: Arc<Running>) -> Result<Self, Problem> {
+    pub(crate) fn find(node: Node, name: String, running: Running) -> Result<Self> {
         let found = look(&node, |state| {
             let standing = state.roles.get(&name)?;
-            Some((
-                standing.clone(),
-                standing.role.machine()?.clone(),
-                state.changes,
-            ))
+            let machine = standing.role.machine()?.clone();
+            Some((standing.clone(), machine, state.changes))
         });
         let (standing, machine, changes) = found.ok_or_else(|| unknown_vm(&name))?;
         Ok(Self {
@@ -51,11 +45,11 @@ impl Vm {
             standing,
             machine,
             changes,
-            id: pool_ops::new_uuid()?,
+            id: tasks::new_uuid()?,
         })
     }
 
-    pub(crate) async fn add_nic(self, new: NewCard) -> Result<String, Problem> {
+    pub(crate) async fn add_nic(self, new: NewCard) -> Result<String> {
         let number = self
             .free_number(|machine, number| machine.cards.iter().any(|card| card.number == number));
         // The guest has a driver for the model that it already uses.
@@ -71,16 +65,13 @@ impl Vm {
             vlan: new.vlan,
         };
         let role = self.wanted_with(|machine| machine.cards.push(card.clone()))?;
-        let card = role
-            .machine()
-            .and_then(|machine| machine.cards.last())
-            .cloned()
-            .unwrap_or(card);
+        let added = role.machine().and_then(|machine| machine.cards.last());
+        let card = added.cloned().unwrap_or(card);
         let done = format!("added NIC {number} ({}) to VM {}", card.address, self.name);
         self.change(Edit::AddNic(card)).await.map(|()| done)
     }
 
-    pub(crate) async fn set_nic(self, nic: String, set: SetVmNic) -> Result<String, Problem> {
+    pub(crate) async fn set_nic(self, nic: String, set: SetVmNic) -> Result<String> {
         let mut card = self.nic(&nic)?;
         card.bridge = set.bridge.unwrap_or(card.bridge);
         card.vlan = set.vlan.or(card.vlan).filter(|tag| *tag != 0);
@@ -95,15 +86,12 @@ impl Vm {
         self.change(Edit::SetNic(card)).await.map(|()| done)
     }
 
-    pub(crate) async fn remove_nic(self, nic: String) -> Result<String, Problem> {
+    pub(crate) async fn remove_nic(self, nic: String) -> Result<String> {
         self.change(Edit::RemoveNic(self.nic(&nic)?)).await?;
         Ok(format!("removed NIC {nic} from VM {}", self.name))
     }
 
-    pub(crate) async fn set_cdrom(
-        self,
-        SetVmCdrom { number, disk }: SetVmCdrom,
-    ) -> Result<String, Problem> {
+    pub(crate) async fn set_cdrom(self, SetVmCdrom { number, disk }: SetVmCdrom) -> Result<String> {
         let number = match (number, Vec::from_iter(self.machine.cdroms()).as_slice()) {
             (Some(number), _) | (None, &[number]) => number,
             (None, []) => self.free_drive(),
@@ -127,16 +115,14 @@ impl Vm {
             self.change(Edit::SetDisc(number, disk)).await?;
         } else if self.standing.at.is_some() {
             // The guest may have ejected the disc.
-            let inserted = self
-                .node
-                .guest(&self.name, &cluster::guest::Ask::Insert { number })
-                .await;
-            inserted.map_err(|error| Problem::new(Code::Refused, error.to_string()))?;
+            self.node
+                .guest(&self.name, cluster::guest::Ask::Insert { number })
+                .await?;
         }
         Ok(done)
     }
 
-    pub(crate) async fn upgrade(self) -> Result<String, Problem> {
+    pub(crate) async fn upgrade(self) -> Result<String> {
         let name = &self.name;
         if self.machine.hardware == Some(HARDWARE) {
             return Ok(format!(
@@ -153,14 +139,9 @@ impl Vm {
             name: name.clone(),
             role,
         });
-        pool_ops::ask(
-            &self.node,
-            Command::Given {
-                changes: self.changes,
-                command,
-            },
-        )
-        .await?;
+        let changes = self.changes;
+        let command = Command::Given { changes, command };
+        goal::complete(&self.node, command, &self.running).await?;
         Ok(format!(
             "upgraded VM {name} to hardware revision {HARDWARE} from its next start; its NICs keep their MAC addresses, \
              but may get new names in the guest"
@@ -168,7 +149,7 @@ impl Vm {
     }
 
     /// The wanted definition after an edit, with generated MAC addresses.
-    fn wanted_with(&self, edit: impl Fn(&mut Machine)) -> Result<Role, Problem> {
+    fn wanted_with(&self, edit: impl Fn(&mut Machine)) -> Result<Role> {
         look(&self.node, |state| {
             let mut text = cluster_view::text(state, &self.standing.wanted());
             for resource in text.resources.values_mut() {
@@ -180,7 +161,7 @@ impl Vm {
         })
     }
 
-    fn nic(&self, nic: &str) -> Result<Card, Problem> {
+    fn nic(&self, nic: &str) -> Result<Card> {
         let digits = |address: &str| address.replace([':', '-', '.'], "").to_lowercase();
         let mut cards = self.machine.cards.iter();
         let card = cards.find(|card| {
@@ -191,7 +172,7 @@ impl Vm {
     }
 
     fn lacks(&self, device: &str) -> Problem {
-        Problem::new(Code::NotFound, format!("VM {} has no {device}", self.name)).next(format!(
+        problem!(NotFound, "VM {} has no {device}", self.name).next(format!(
             "list its hardware with `sanctum vm show {}`",
             self.name
         ))
@@ -201,11 +182,8 @@ impl Vm {
     fn free_number(&self, is_used: impl Fn(&Machine, u8) -> bool) -> u8 {
         let wanted = self.standing.wanted();
         let is_free = |number: &u8| {
-            !wanted
-                .machine()
-                .into_iter()
-                .chain([&self.machine])
-                .any(|machine| is_used(machine, *number))
+            let mut both = wanted.machine().into_iter().chain([&self.machine]);
+            !both.any(|machine| is_used(machine, *number))
         };
         (0..u8::MAX).find(is_free).unwrap_or(u8::MAX)
     }
@@ -216,8 +194,8 @@ impl Vm {
         })
     }
 
-    fn check(&self, edit: &Edit) -> Result<(), Problem> {
-        look(&self.node, |state| state.check_edit(&self.name, edit)).map_err(pool_ops::refusal)
+    fn check(&self, edit: &Edit) -> Result<()> {
+        look(&self.node, |state| state.check_edit(&self.name, edit)).map_err(database::refusal)
     }
 
     fn command(&self, step: Step) -> Command {
@@ -228,30 +206,41 @@ impl Vm {
         }
     }
 
-    async fn change(&self, edit: Edit) -> Result<(), Problem> {
-        pool_ops::ask(&self.node, self.command(Step::Begin(edit))).await?;
+    async fn change(&self, edit: Edit) -> Result<()> {
+        let begin = self.command(Step::Begin(edit));
+        goal::complete(&self.node, begin, &self.running).await?;
+        self.follow().await
+    }
+
+    /// Follows the change of an interrupted task.
+    pub(crate) async fn resume(mut self, id: &str) -> Result<()> {
+        id.clone_into(&mut self.id);
+        if let Some(Edit::MoveDisk { old_name, .. }) =
+            self.standing.device_change.as_ref().map(|it| &it.edit)
+        {
+            let kept = format!("after a move, the old copy may remain as cluster disk {old_name}");
+            self.running.warn(vec![kept]);
+        }
         self.follow().await
     }
 
     /// Waits for the end of the change. A change to a stopped VM leaves no record, and is already complete.
-    async fn follow(&self) -> Result<(), Problem> {
+    async fn follow(&self) -> Result<()> {
         let unknown = |why: &str| {
-            Problem::new(
-                Code::TimedOut,
-                format!(
-                    "the result of the change to VM {} is not known: {why}",
-                    self.name
-                ),
+            problem!(
+                TimedOut,
+                "the result of the change to VM {} is not known: {why}",
+                self.name
             )
             .next("check `sanctum cluster events` and the log of the VM's node")
         };
-        let voter = self.node.member().voter();
-        let (mut updates, mut last, mut since) = (voter.watch(), None, Instant::now());
-        voter
-            .read()
+        let (mut last, mut since) = (None, Instant::now());
+        self.node
+            .catch_up()
             .await
-            .map_err(|error| unknown(&error.to_string()))?;
+            .map_err(|problem| unknown(&problem.what))?;
         while since.elapsed() < DEVICE_STALL_TIME {
+            let changed = self.node.changed();
             let change = look(&self.node, |state| {
                 state.roles.get(&self.name)?.device_change.clone()
             });
@@ -267,7 +256,7 @@ impl Vm {
                 {
                     // This is refused if the switch was committed first.
                     let _ =
-                        pool_ops::ask(&self.node, self.command(Step::Abort(CANCELED.to_owned())))
+                        database::ask(&self.node, self.command(Step::Abort(CANCELED.to_owned())))
                             .await;
                 }
                 _ => {}
@@ -277,7 +266,7 @@ impl Vm {
                 self.running.step(&change.edit.to_string());
                 self.running.progress(change.progress.0, change.progress.1);
             }
-            if matches!(timeout(DEVICE_RETRY, updates.changed()).await, Ok(Err(_))) {
+            if timeout(DEVICE_RETRY, changed).await == Ok(false) {
                 return Err(unknown("this node is stopping"));
             }
         }

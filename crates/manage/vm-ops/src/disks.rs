@@ -1,20 +1,27 @@
 //! Grows pool disks, and adopts or deletes orphans.
 
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::Command;
 use cluster::pool::{Lock, PoolCommand};
-use cluster_ops::members::look;
-use node::node::Node;
-use node::pool::{Request, Status, VolumeStatus};
+use node::pool::VolumeStatus;
+use peer_api::volumes::Volumes;
+use tasks::Running;
 
-use crate::database::{ask, catch_up, free_name, refusal, volume_of};
-use crate::ids::new_id;
-use crate::san::{PendingDisk, ROUTE, call};
+use crate::database::{ask, free_name, refusal, volume_of};
+use crate::goal::Goal;
+use crate::operation::new_id;
+use crate::san::{PendingDisk, San};
+use crate::{Node, goal, look};
 
-/// Enlarges a pool disk to `size` bytes.
+/// Enlarges a pool disk to `size` bytes. With `running`, that completes the task.
 #[boxed::future]
-pub async fn grow(node: &Node, disk: &str, size: u64) -> Result<(), Problem> {
-    catch_up(node).await?;
+pub(crate) async fn grow(
+    node: &Node,
+    disk: &str,
+    size: u64,
+    running: Option<&Running>,
+) -> Result<()> {
+    node.catch_up().await?;
     let (volume, task) = look(node, |state| {
         let holder = state
             .role_of_disk(disk)
@@ -26,11 +33,8 @@ pub async fn grow(node: &Node, disk: &str, size: u64) -> Result<(), Problem> {
     });
     let (volume, size) = (volume?, size.div_ceil(512).saturating_mul(512));
     if let Some(task) = task {
-        return Err(Problem::new(
-            Code::InUse,
-            format!("cannot resize disk {disk} during the task \"{task}\""),
-        )
-        .next("wait for that task"));
+        let what = format!("cannot resize disk {disk} during the task \"{task}\"");
+        return Err(Problem::new(Code::InUse, what).next("wait for that task"));
     }
     if size < volume.size {
         let what = format!(
@@ -39,45 +43,36 @@ pub async fn grow(node: &Node, disk: &str, size: u64) -> Result<(), Problem> {
         );
         return Err(Problem::new(Code::InvalidRequest, what).next("give the new total size"));
     }
-    let () = call(
-        node,
-        &volume.pool,
-        ROUTE,
-        &Request::Grow {
-            id: volume.id.clone(),
-            size,
-        },
-    )
-    .await?;
-    ask(node, PoolCommand::Grown(volume.id, size).into()).await
+    San::of(node, &volume.pool)
+        .grow(volume.id.clone(), size)
+        .await?;
+    let grown = PoolCommand::Grown(volume.id, size);
+    goal::commit(node, grown.into(), None, running).await
 }
 
 /// A volume that only the SAN knows, or an image that the SAN does not serve.
-async fn orphan(node: &Node, pool: &str, id: &str) -> Result<VolumeStatus, Problem> {
-    let status: Status = call(node, pool, ROUTE, &Request::Status).await?;
-    catch_up(node).await?;
+async fn orphan(node: &Node, pool: &str, id: &str) -> Result<VolumeStatus> {
+    let status = San::of(node, pool).status().await?;
+    node.catch_up().await?;
     let found = status.volumes.into_iter().find(|volume| volume.id == id);
-    found
-        .filter(|volume| !volume.served || !look(node, |state| state.knows_volume(id)))
-        .ok_or_else(|| {
-            Problem::new(
-                Code::NotFound,
-                format!("pool {pool} has no orphan with ID {id}"),
-            )
-            .next(format!(
-                "list the orphans with `sanctum cluster pool show {pool}`"
-            ))
-        })
+    let found =
+        found.filter(|volume| !volume.served || !look(node, |state| state.knows_volume(id)));
+    found.ok_or_else(|| {
+        problem!(NotFound, "pool {pool} has no orphan with ID {id}").next(format!(
+            "list the orphans with `sanctum cluster pool show {pool}`"
+        ))
+    })
 }
 
 /// Makes an orphan a cluster disk, or has the SAN serve a missing disk again. Returns the disk's name.
 #[boxed::future]
-pub async fn adopt(
+pub(crate) async fn adopt(
     node: &Node,
     pool: &str,
     id: &str,
     name: Option<String>,
-) -> Result<String, Problem> {
+    running: &Running,
+) -> Result<String> {
     let volume = orphan(node, pool, id).await?;
     let known = look(node, |state| {
         let mut disks = state.disks.iter();
@@ -92,31 +87,32 @@ pub async fn adopt(
     };
     let name = name.unwrap_or_else(|| look(node, |state| free_name(state, stem)));
     look(node, |state| state.check_new_disk(&name)).map_err(refusal)?;
-    let granted = call(node, pool, ROUTE, &Request::Adopt { id: id.to_owned() }).await?;
+    let granted = San::of(node, pool).adopt(id.to_owned()).await?;
     // No intent is needed: after a failure the volume must remain an orphan.
     let mut pending = PendingDisk::new(node, name, pool, volume.id, granted)?;
     pending.set_iso(volume.sealed);
     if let Some((name, disk)) = known {
         if disk.is_iso() {
-            let () = call(node, pool, ROUTE, &Request::Seal { id: id.to_owned() }).await?;
+            San::of(node, pool).seal(id.to_owned()).await?;
         }
         (pending.name, pending.disk.volume, pending.disk.format) = (name, disk.volume, disk.format);
     }
-    ask(
-        node,
-        Command::Each {
-            commands: pending.commands(),
-        },
-    )
-    .await?;
+    goal::complete(node, Command::each(pending.commands()), running).await?;
     node.find_gateways(&pending.name).await;
     Ok(pending.name)
 }
 
 /// Marks an orphan for deletion.
 #[boxed::future]
-pub async fn delete_orphan(node: &Node, pool: &str, id: &str) -> Result<(), Problem> {
+pub(crate) async fn delete_orphan(
+    node: &Node,
+    pool: &str,
+    id: &str,
+    running: &Running,
+) -> Result<()> {
     let (volume, intent) = (orphan(node, pool, id).await?, new_id()?);
+    let goal = Goal::NoOrphan(pool.to_owned(), id.to_owned());
+    running.set_goal(&goal).await;
     let changes = [
         PoolCommand::Begin {
             id: intent.clone(),
@@ -127,11 +123,5 @@ pub async fn delete_orphan(node: &Node, pool: &str, id: &str) -> Result<(), Prob
         PoolCommand::Reserve(intent.clone(), [(volume.id, pool.to_owned())].into()),
         PoolCommand::Discard(intent),
     ];
-    ask(
-        node,
-        Command::Each {
-            commands: changes.map(Command::from).into(),
-        },
-    )
-    .await
+    ask(node, Command::each(changes.map(Command::from))).await
 }

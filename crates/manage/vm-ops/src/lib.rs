@@ -1,21 +1,49 @@
-//! A cluster's operations on pool disks. [`cluster::pool`] explains why they are safe against crashes.
+//! A cluster's operations on VMs and pool disks. Start at [`VmOps`] and [`requests`].
+//!
+//! Operations reach the cluster database, other hosts, disks and the clock only through the traits of [`host`].
+//! [`cluster::pool`] explains why they are safe against crashes.
 
 #![forbid(unsafe_code)]
 
+mod backups;
 mod cleanup;
+mod create;
 mod database;
+mod devices;
+mod disk_copy;
 mod disks;
-mod ids;
-pub mod limits;
+mod goal;
+pub mod host;
+mod images;
+mod limits;
 mod monitor;
 mod operation;
+mod outcome;
+pub mod requests;
+pub mod role_definition;
 mod san;
+mod service;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+pub mod uploads;
 
-pub use cleanup::clean_up;
-pub use cluster::pool::Lock;
-pub use database::{ask, choose, cluster_problem, free_name, refusal, volume_of};
-pub use disks::{adopt, delete_orphan, grow};
-pub use ids::new_uuid;
-pub use monitor::{Monitor, view};
-pub use operation::{NewDisk, Operation};
-pub use san::{call, call_at};
+pub use backups::backup::freeze_and_cut as freeze_backup;
+pub use backups::health::checks;
+pub use create::await_reports;
+pub use host::Node;
+use host::look;
+use operation::Operation;
+pub use outcome::resume_tasks;
+use san::San;
+pub use service::VmOps;
+pub use snapshot::freeze_and_cut as freeze_snapshot;
+
+/// Runs the VM schedules, surveys the pools and cleans up abandoned operations, until the future is dropped.
+#[boxed::future]
+pub async fn follow(ops: VmOps, host: cluster_ops::ClusterHost) {
+    tokio::join!(
+        backups::scheduler::follow(ops.clone()),
+        ops.monitor.follow(&host)
+    );
+}

@@ -5,21 +5,20 @@ use std::collections::BTreeSet;
 use api::cluster_pools::{ClusterPool, PoolDisk, PoolDiskState};
 use api::health::HealthStatus::{Critical, Warning};
 use api::health::{CheckScope, HealthCheck};
-use api::{Code, Problem};
+use api::{Result, problem};
 use cluster::State;
 use cluster::model::Epoch;
 use cluster_ops::ClusterHost;
-use cluster_ops::members::look;
 use futures_util::future::join_all;
-use node::node::Node;
-use node::pool::{Request, Status};
+use node::pool::Status;
 use parking_lot::Mutex;
+use peer_api::volumes::Volumes;
 use tokio::time::timeout;
 
-use crate::cleanup::{delete_discarded, discard_abandoned, is_leader};
-use crate::database::{self, catch_up};
-use crate::limits;
-use crate::san::{ROUTE, call};
+use crate::cleanup::{delete_discarded, discard_abandoned};
+use crate::database::{self};
+use crate::san::San;
+use crate::{Node, limits, look};
 
 /// The disks and intents of a pool in the cluster database.
 fn known(state: &State, pool: &str) -> Vec<PoolDisk> {
@@ -50,12 +49,12 @@ fn known(state: &State, pool: &str) -> Vec<PoolDisk> {
 
 /// A pool with its disks and orphans. If the SAN does not respond, the view has only what the cluster knows.
 #[boxed::future]
-pub async fn view(node: &Node, name: &str) -> Result<ClusterPool, Problem> {
+pub(crate) async fn view(node: &Node, name: &str) -> Result<ClusterPool> {
     let pool = database::pool(node, name)?;
     let before = look(node, |state| known(state, name));
     let ask = Box::pin(async {
-        let status: Status = call(node, name, ROUTE, &Request::Status).await?;
-        catch_up(node).await.map(|()| status)
+        let status: Status = San::of(node, name).status().await?;
+        node.catch_up().await.map(|()| status)
     });
     let status = timeout(limits::STATUS_TIME, ask).await;
     let mut view = ClusterPool {
@@ -65,12 +64,7 @@ pub async fn view(node: &Node, name: &str) -> Result<ClusterPool, Problem> {
         disks: look(node, |state| known(state, name)),
         ..ClusterPool::default()
     };
-    match status.unwrap_or_else(|_| {
-        Err(Problem::new(
-            Code::TimedOut,
-            "the SAN did not respond in time",
-        ))
-    }) {
+    match status.unwrap_or_else(|_| Err(problem!(TimedOut, "the SAN did not respond in time"))) {
         Ok(status) => merge(&mut view, &before, status),
         Err(problem) => view.error = Some(problem.what),
     }
@@ -85,13 +79,8 @@ fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
             .find(|disk| disk.id == id)
             .map(|disk| disk.state)
     };
-    let present = BTreeSet::from_iter(
-        status
-            .volumes
-            .iter()
-            .filter(|volume| volume.served)
-            .map(|volume| &volume.id),
-    );
+    let served = status.volumes.iter().filter(|volume| volume.served);
+    let present = BTreeSet::from_iter(served.map(|volume| &volume.id));
     for disk in &mut view.disks {
         if !present.contains(&disk.id)
             && disk.state == PoolDiskState::Ready
@@ -127,21 +116,21 @@ fn merge(view: &mut ClusterPool, before: &[PoolDisk], status: Status) {
 
 /// The last survey of the pools, for the health checks.
 #[derive(Debug, Default)]
-pub struct Monitor {
+pub(crate) struct Monitor {
     pools: Mutex<Vec<ClusterPool>>,
 }
 
 impl Monitor {
     /// Surveys the pools and finishes abandoned operations, until the future is dropped.
     #[boxed::future]
-    pub async fn follow(&self, host: &ClusterHost) {
+    pub(crate) async fn follow(&self, host: &ClusterHost) {
         // Separate loops, so that an unreachable SAN does not keep a role locked.
         tokio::join!(
             repeat(host, limits::SWEEP, |node| async move {
                 discard_abandoned(&node).await
             }),
             repeat(host, limits::SWEEP, |node| async move {
-                if is_leader(&node)
+                if node.leads()
                     && let Some(error) = delete_discarded(&node, Epoch::default()).await
                 {
                     tracing::debug!(%error, "cannot delete a discarded disk yet");
@@ -156,14 +145,10 @@ impl Monitor {
 
     /// Asks the SANs for all pools.
     #[boxed::future]
-    pub async fn survey(&self, node: &Node) -> Vec<ClusterPool> {
+    pub(crate) async fn survey(&self, node: &Node) -> Vec<ClusterPool> {
         let names = look(node, |state| Vec::from_iter(state.pools.keys().cloned()));
-        let pools = Vec::from_iter(
-            join_all(names.iter().map(|name| view(node, name)))
-                .await
-                .into_iter()
-                .flatten(),
-        );
+        let views = join_all(names.iter().map(|name| view(node, name))).await;
+        let pools = Vec::from_iter(views.into_iter().flatten());
         let (mut last, mut next) = (self.pools.lock(), pools.clone());
         // Without a response, the last known orphans stay reported.
         for pool in next.iter_mut().filter(|pool| pool.error.is_some()) {
@@ -176,53 +161,36 @@ impl Monitor {
     }
 
     /// The failing health checks.
-    pub fn checks(&self) -> Vec<HealthCheck> {
+    pub(crate) fn checks(&self) -> Vec<HealthCheck> {
         let mut checks = Vec::new();
         for pool in self.pools.lock().iter() {
             let name = &pool.name;
             let disks = |state| pool.disks.iter().filter(move |disk| disk.state == state);
             if let Some(error) = &pool.error {
-                let check = HealthCheck::new(
-                    Warning,
-                    "pool-unreachable",
-                    name,
-                    format!("the cluster cannot create or delete disks in pool {name}"),
-                );
-                checks.push(
-                    check
-                        .cause(error)
-                        .remedy("check the SAN, and `sanctum pool list` on it"),
-                );
+                let message = format!("the cluster cannot create or delete disks in pool {name}");
+                let check = HealthCheck::new(Warning, "pool-unreachable", name, message);
+                let remedy = "check the SAN, and `sanctum pool list` on it";
+                checks.push(check.cause(error).remedy(remedy));
             }
             if let count @ 1.. = disks(PoolDiskState::Orphan).count() {
-                let check = HealthCheck::new(
-                    Warning,
-                    "pool-orphans",
-                    name,
-                    format!("pool {name} has disks that the cluster does not use: {count}"),
-                );
+                let message =
+                    format!("pool {name} has disks that the cluster does not use: {count}");
+                let check = HealthCheck::new(Warning, "pool-orphans", name, message);
                 checks.push(check.cause("disks were removed from the cluster, or the cluster was restored or replaced")
                     .remedy(format!("list them with `sanctum cluster pool show {name}`, then adopt or delete them. After a cluster restore, \
                          an orphan DISK-new can be the current copy of a moved disk")));
             }
             for PoolDisk { name: disk, .. } in disks(PoolDiskState::Missing) {
-                let check = HealthCheck::new(
-                    Critical,
-                    "pool-disk-missing",
-                    disk,
-                    format!("disk {disk} is missing from pool {name}"),
-                );
+                let message = format!("disk {disk} is missing from pool {name}");
+                let check = HealthCheck::new(Critical, "pool-disk-missing", disk, message);
                 checks.push(check.cause("the SAN's settings or the cluster were restored from a backup")
                     .remedy(format!("if the SAN still has its image, run `sanctum cluster pool adopt {name} {disk}`; otherwise see docs/recovery.md")));
             }
         }
+        for check in &mut checks {
+            check.scope = CheckScope::Cluster;
+        }
         checks
-            .into_iter()
-            .map(|check| HealthCheck {
-                scope: CheckScope::Cluster,
-                ..check
-            })
-            .collect()
     }
 }
 
@@ -238,7 +206,7 @@ async fn repeat<F: Future<Output = ()>>(
         match host.node() {
             // A pass holds the node, so it ends when the node restarts or leaves.
             Some(node) => tokio::select! {
-                () = Box::pin(pass(node)) => {}
+                () = Box::pin(pass(Node::new(node))) => {}
                 _ = changes.changed() => {}
             },
             None => drop(timeout(limits::SURVEY, changes.changed()).await),

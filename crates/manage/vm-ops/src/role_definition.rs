@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use api::cluster::{Resource, RoleText};
 use api::machine::NewMachine;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use aws_lc_rs::rand;
 use cluster::limits::SATA_PORTS;
 use cluster::machine::{Bus, Card, Drive, Mac, Machine};
@@ -13,23 +13,17 @@ use cluster::model::{Kind, NodeId, Role, Wish};
 use cluster::room::BASELINE;
 use cluster::{Standing, State as Database};
 use cluster_ops::members;
+use host_ops::cluster_problem;
 use node::member::AskError;
-
-use crate::response::cluster_problem;
 
 /// What a machine is called in its role.
 const MACHINE: &str = "machine";
 /// What addresses of network cards begin with that no maker has given out; it is QEMU's.
 const OURS: [u8; 3] = [0x52, 0x54, 0x00];
 
-/// A role as the database has it, with nodes by number.
-pub(crate) fn role(
-    state: &Database,
-    name: &str,
-    text: RoleText,
-    wish: Wish,
-) -> Result<Role, Problem> {
-    let ids = |names: &[String]| -> Result<Vec<NodeId>, Problem> {
+/// The role of the database for a definition: nodes by ID, and generated MAC addresses.
+pub fn role(state: &Database, name: &str, text: RoleText, wish: Wish) -> Result<Role> {
+    let ids = |names: &[String]| -> Result<Vec<NodeId>> {
         names.iter().map(|name| node_named(state, name)).collect()
     };
     let mut role = Role {
@@ -47,12 +41,12 @@ pub(crate) fn role(
     check_addresses(state, &role)?;
     give_addresses(state, name, &mut role.resources)?;
     let settled = state.settle(name, &mut role);
-    settled.map_err(|refusal| cluster_problem(&AskError::from(refusal).into()))?;
+    settled.map_err(|refusal| cluster_problem(AskError::from(refusal)))?;
     Ok(role)
 }
 
 /// Refuses addresses that a role can never take.
-fn check_addresses(state: &Database, role: &Role) -> Result<(), Problem> {
+fn check_addresses(state: &Database, role: &Role) -> Result<()> {
     for resource in role.resources.values() {
         let Kind::Address { address, prefix } = resource.kind else {
             continue;
@@ -75,17 +69,18 @@ fn check_addresses(state: &Database, role: &Role) -> Result<(), Problem> {
     Ok(())
 }
 
-pub(crate) fn node_named(state: &Database, name: &str) -> Result<NodeId, Problem> {
-    members::node_named(state, name).map_err(|error| cluster_problem(&error))
+/// The ID of a node.
+pub fn node_named(state: &Database, name: &str) -> Result<NodeId> {
+    members::node_named(state, name).map_err(cluster_problem)
 }
 
-pub(crate) fn unknown_vm(name: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("VM {name} does not exist"))
-        .next("check the name with `sanctum vm list`")
+/// The problem that a VM does not exist.
+pub fn unknown_vm(name: &str) -> Problem {
+    problem!(NotFound, "VM {name} does not exist").next("check the name with `sanctum vm list`")
 }
 
-/// The role of a machine with nothing but its disks: such a one moves while it runs.
-pub(crate) fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
+/// The definition of a role with only a VM and its disks.
+pub fn role_of(new: NewMachine) -> Result<RoleText> {
     let mut role = new.role;
     let mut add = |name: &str, disk: String| {
         let disk = Resource::new(Kind::Disk { disk });
@@ -114,7 +109,7 @@ pub(crate) fn role_of(new: NewMachine) -> Result<RoleText, Problem> {
         vlan: card.vlan,
     });
     let machine = Machine {
-        identity: pool_ops::new_uuid()?,
+        identity: tasks::new_uuid()?,
         kind: new.kind.unwrap_or_else(|| BASELINE.to_owned()),
         processors: new.processors,
         model: new.model.unwrap_or_else(|| BASELINE.to_owned()),
@@ -162,17 +157,14 @@ fn give_addresses(
     state: &Database,
     name: &str,
     resources: &mut BTreeMap<String, Resource>,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let now = |standing: &Standing| standing.role.machine().cloned();
     let later = |standing: &Standing| standing.wanted().machine().cloned();
     let known = state.roles.get(name).and_then(later);
     let all = state.roles.values();
     let all = all.flat_map(|standing| [now(standing), later(standing)]);
-    let mut taken: BTreeSet<Mac> = all
-        .flatten()
-        .flat_map(|machine| machine.cards)
-        .map(|card| card.address)
-        .collect();
+    let cards = all.flatten().flat_map(|machine| machine.cards);
+    let mut taken: BTreeSet<Mac> = cards.map(|card| card.address).collect();
     for resource in resources.values_mut() {
         let Kind::Machine { machine } = &mut resource.kind else {
             continue;
@@ -190,14 +182,14 @@ fn give_addresses(
     Ok(())
 }
 
-fn chance<const N: usize>() -> Result<[u8; N], Problem> {
+fn chance<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     rand::fill(&mut bytes).map_err(|error| tasks::internal(&error))?;
     Ok(bytes)
 }
 
 /// An address that no card of another machine has.
-fn address(taken: &mut BTreeSet<Mac>) -> Result<Mac, Problem> {
+fn address(taken: &mut BTreeSet<Mac>) -> Result<Mac> {
     let [a, b, c] = OURS;
     loop {
         let [d, e, f] = chance()?;

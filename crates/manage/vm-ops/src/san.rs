@@ -1,92 +1,114 @@
 //! Signed calls to the SAN of a pool, and the cluster disks that result.
 
-use api::{Code, Problem};
+use api::task::{Task, TaskState};
+use api::{Code, Problem, Result};
+use boxed::BoxFuture;
 use cluster::Command;
 use cluster::model::{Account, Disk};
 use cluster::pool::{Pool, Volume};
-use cluster_ops::members::look;
-use node::links::{CallError, Place};
-use node::node::Node;
+use node::links::CallError;
 use node::pool::{Granted, SignedCall};
+use node::route::Route;
 use node::wire::Sealed;
+use peer_api::backups::{self, Backups, PoolHost, task_ref};
+use peer_api::{Encoded, Transport, volumes};
 use scsi::epoch::Hex;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use tasks::Running;
+use tokio::sync::OnceCell;
 
-use crate::database;
+use crate::{Node, database, limits};
 
-/// The route of [`node::pool::Request`].
-pub(crate) const ROUTE: &str = "pool";
-
-/// Calls the SAN of a pool, or one of its working gateways.
-pub async fn call<A: DeserializeOwned>(
-    node: &Node,
-    pool: &str,
-    route: &str,
-    request: &(impl Serialize + Sync),
-) -> Result<A, Problem> {
-    call_at(node, pool, &working_san(node, pool).await?, route, request).await
+/// One host of a pool, with the methods of [`volumes::Volumes`] and [`Backups`].
+#[derive(Clone, Debug)]
+pub(crate) struct San {
+    node: Node,
+    pub(crate) pool: String,
+    /// Chosen at the first request, because tasks are local to a gateway.
+    host: OnceCell<String>,
 }
 
-pub(crate) async fn working_san(node: &Node, pool: &str) -> Result<String, Problem> {
-    let sans = database::pool(node, pool)?.sans;
-    if sans.len() > 1
-        && let Some(san) = node.working_gateway(&sans).await
-    {
-        return Ok(san);
+impl Transport<volumes::Request> for San {
+    fn send(&self, request: volumes::Request) -> BoxFuture<'_, Encoded> {
+        Box::pin(async move { self.call(peer_api::VOLUMES, &request).await })
     }
-    Ok(sans.into_iter().next().unwrap_or_default())
 }
 
-/// Calls one SAN of a pool. The code of the error is [`Code::Busy`] if the SAN did not respond.
-pub async fn call_at<A: DeserializeOwned>(
-    node: &Node,
-    pool: &str,
-    san: &str,
-    route: &str,
-    request: &(impl Serialize + Sync),
-) -> Result<A, Problem> {
-    let remote = database::pool(node, pool)?.remote;
-    let place = look(node, |state| {
-        state
-            .helpers
-            .get(san)
-            .and_then(|san| Place::of(&san.host, &san.addresses))
-    });
-    let place = place.ok_or_else(|| {
-        Problem::new(
-            Code::Refused,
-            format!("the cluster has no address for SAN {san}"),
-        )
-    })?;
-    let request = serde_json::to_string(request).map_err(|error| tasks::internal(&error))?;
-    let text = SignedCall::to_be_signed(node.cluster(), route, &remote, &request);
-    let call = SignedCall {
-        pool: remote,
-        request,
-        signature: Hex(node.keyring().sign(text.as_bytes())),
-    };
-    let path = format!("/api/v1/machine/clusters/{}/{route}", node.cluster());
-    let answer = Box::pin(node.member().links().call(
-        &place,
-        &path,
-        &call,
-        node::limits::CALL_TIME_MAX,
-    ))
-    .await;
-    answer.map_err(|error| {
-        let code = match error {
-            CallError::Refused { .. } => Code::Refused,
-            _ => Code::Busy,
+impl Transport<backups::Request> for San {
+    fn send(&self, request: backups::Request) -> BoxFuture<'_, Encoded> {
+        Box::pin(async move { self.call(peer_api::BACKUPS, &request).await })
+    }
+}
+
+impl San {
+    pub(crate) fn at(node: &Node, host: PoolHost) -> Self {
+        Self {
+            host: OnceCell::from(host.san),
+            ..Self::of(node, &host.pool)
+        }
+    }
+
+    /// The pool's SAN, or one of its working gateways.
+    pub(crate) fn of(node: &Node, pool: &str) -> Self {
+        let (node, pool, host) = (node.clone(), pool.to_owned(), OnceCell::new());
+        Self { node, pool, host }
+    }
+
+    /// Waits for the end of the task that a request has started, also during a short outage of the SAN.
+    #[boxed::future]
+    pub(crate) async fn wait(&self, started: Result<Task>, running: &Running) -> Result<Task> {
+        let (mut task, mut answered) = (started?, tokio::time::Instant::now());
+        while task.state == TaskState::Running {
+            let cancel = running.is_cancelled();
+            match self.follow(task_ref(&task), cancel).await {
+                Err(problem)
+                    if problem.code == Code::Busy
+                        && !cancel
+                        && answered.elapsed() < limits::SAN_OUTAGE_MAX =>
+                {
+                    tokio::time::sleep(limits::RETRY).await;
+                }
+                answer => (task, answered) = (answer?, tokio::time::Instant::now()),
+            }
+            running.progress(task.done, task.total);
+        }
+        task.problem.take().map_or(Ok(task), Err)
+    }
+
+    /// The code of the error is [`Code::Busy`] if the SAN did not respond.
+    async fn call(
+        &self,
+        route: &Route<SignedCall, Encoded>,
+        request: &(impl Serialize + Sync),
+    ) -> Encoded {
+        let Self { node, pool, host } = self;
+        let Pool { remote, sans } = database::pool(node, pool)?;
+        let san = host.get_or_init(|| node.choose_san(&sans)).await;
+        let place = node.place_of_san(san)?;
+        let request = serde_json::to_string(request).map_err(|error| tasks::internal(&error))?;
+        let text = SignedCall::to_be_signed(node.cluster(), route.name, &remote, &request);
+        let call = SignedCall {
+            pool: remote,
+            request,
+            signature: Hex(node.keyring().sign(text.as_bytes())),
         };
-        Problem::new(
-            code,
-            format!("pool {pool} on {san} is unavailable: {error}"),
-        )
-        .next(format!(
-            "check `sanctum status` and `sanctum pool list` on {san}"
-        ))
-    })?
+        let answer = node
+            .call(place, route, &call, node::limits::CALL_TIME_MAX)
+            .await;
+        answer.map_err(|error| {
+            let code = match error {
+                CallError::Refused { .. } => Code::Refused,
+                _ => Code::Busy,
+            };
+            Problem::new(
+                code,
+                format!("pool {pool} on {san} is unavailable: {error}"),
+            )
+            .next(format!(
+                "check `sanctum status` and `sanctum pool list` on {san}"
+            ))
+        })?
+    }
 }
 
 /// A disk that is not in the database yet.
@@ -105,7 +127,7 @@ impl PendingDisk {
         pool: &str,
         id: String,
         granted: Granted,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self> {
         let sans = database::pool(node, pool)?.sans;
         let mut secrets = Vec::new();
         let mut account = |name: String, user: Option<String>, secret: Option<Sealed>| {

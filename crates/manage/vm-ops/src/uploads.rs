@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::vm_images::{NewUpload, Upload};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::sync::watch;
@@ -23,7 +23,7 @@ use crate::limits;
 
 /// The uploads by ID. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Uploads(Arc<Mutex<BTreeMap<String, Entry>>>);
+pub struct Uploads(Arc<Mutex<BTreeMap<String, Entry>>>);
 
 #[derive(Debug)]
 struct Entry {
@@ -36,16 +36,18 @@ struct Entry {
 
 /// Where the data of an upload is.
 #[derive(Debug)]
-pub(crate) enum Content {
+pub enum Content {
+    /// A file of this node.
     Stored(Arc<File>),
     /// The socket on which a local client's descriptor arrives.
     Expected(NamedTempFile<UnixDatagram>),
+    /// The file of a local client.
     Local(Arc<File>),
 }
 
 impl Content {
     /// An empty file in `directory`. Blocks.
-    pub(crate) fn stored(directory: &Path) -> io::Result<Self> {
+    pub fn stored(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let file = tempfile::tempfile_in(directory)?;
         // Only a process with the descriptor can reach the file, and qemu-img has to open it again.
@@ -54,7 +56,7 @@ impl Content {
     }
 
     /// A socket in `directory` for one local user.
-    pub(crate) fn expected(directory: &Path, uid: u32) -> io::Result<Self> {
+    pub fn expected(directory: &Path, uid: u32) -> io::Result<Self> {
         let socket = tempfile::Builder::new()
             .prefix("file-")
             .make_in(directory, |path| UnixDatagram::bind(path))?;
@@ -65,12 +67,10 @@ impl Content {
     }
 }
 
-pub(crate) fn storage_problem(error: &io::Error) -> Problem {
-    Problem::new(
-        Code::Refused,
-        format!("cannot store the upload on this node: {error}"),
-    )
-    .next("check the uploads directory in the node's data directory")
+/// The problem that an upload cannot be stored.
+pub fn storage_problem(error: &io::Error) -> Problem {
+    problem!(Refused, "cannot store the upload on this node: {error}")
+        .next("check the uploads directory in the node's data directory")
 }
 
 fn invalid(what: String, next_step: &str) -> Problem {
@@ -78,7 +78,7 @@ fn invalid(what: String, next_step: &str) -> Problem {
 }
 
 /// The bytes that uploads may still take on a file's file system.
-fn free_space(file: &File) -> Result<u64, Problem> {
+fn free_space(file: &File) -> Result<u64> {
     let status = rustix::fs::fstatvfs(file).map_err(|error| storage_problem(&error.into()))?;
     Ok(status
         .f_bavail
@@ -100,12 +100,7 @@ fn no_space(upload: &Upload, free: u64) -> Problem {
 
 impl Uploads {
     /// Starts an upload. Blocks.
-    pub(crate) fn add(
-        &self,
-        user: &str,
-        new: NewUpload,
-        content: Content,
-    ) -> Result<Upload, Problem> {
+    pub fn add(&self, user: &str, new: NewUpload, content: Content) -> Result<Upload> {
         let NewUpload { name, size, .. } = new;
         if !(1..=limits::UPLOAD_FILE_NAME_BYTES_MAX).contains(&name.len())
             || name.contains(|c: char| c == '/' || c.is_control())
@@ -116,7 +111,7 @@ impl Uploads {
             ));
         }
         let mut upload = Upload {
-            id: pool_ops::new_uuid()?,
+            id: tasks::new_uuid()?,
             name,
             size,
             received: 0,
@@ -131,28 +126,24 @@ impl Uploads {
         };
         let mut all = self.0.lock();
         if all.len() >= limits::UPLOADS_MAX {
-            let what = format!("this node already holds {} uploads", all.len());
-            return Err(Problem::new(Code::Busy, what)
-                .next("try again later; unused uploads expire after an hour"));
+            return Err(
+                problem!(Busy, "this node already holds {} uploads", all.len())
+                    .next("try again later; unused uploads expire after an hour"),
+            );
         }
-        let free = free.saturating_sub(
-            all.values()
-                .map(|entry| entry.upload.size - entry.upload.received)
-                .sum(),
-        );
+        let pending = all.values().map(|it| it.upload.size - it.upload.received);
+        let free = free.saturating_sub(pending.sum());
         if size - upload.received > free {
             return Err(no_space(&upload, free));
         }
         let (used, uses) = watch::channel(());
-        all.insert(
-            upload.id.clone(),
-            Entry {
-                user: user.to_owned(),
-                upload: upload.clone(),
-                content,
-                used,
-            },
-        );
+        let entry = Entry {
+            user: user.to_owned(),
+            upload: upload.clone(),
+            content,
+            used,
+        };
+        all.insert(upload.id.clone(), entry);
         boxed::spawn(self.clone().expire(upload.id.clone(), uses));
         Ok(upload)
     }
@@ -170,29 +161,28 @@ impl Uploads {
         boxed::spawn_blocking(move || drop(removed));
     }
 
-    pub(crate) fn remove(&self, user: &str, id: String) -> Result<(), Problem> {
+    /// Deletes a user's upload.
+    pub fn remove(&self, user: &str, id: String) -> Result<()> {
         self.with(user, &id, |_| Ok(()))
             .map(|()| self.forget(&[id]))
     }
 
-    pub(crate) fn list(&self, user: &str) -> Vec<Upload> {
-        self.0
-            .lock()
-            .values()
-            .filter(|entry| entry.user == user)
-            .map(|entry| entry.upload.clone())
-            .collect()
+    /// A user's uploads.
+    pub fn list(&self, user: &str) -> Vec<Upload> {
+        let all = self.0.lock();
+        let own = all.values().filter(|entry| entry.user == user);
+        own.map(|entry| entry.upload.clone()).collect()
     }
 
     fn with<T>(
         &self,
         user: &str,
         id: &str,
-        work: impl FnOnce(&mut Entry) -> Result<T, Problem>,
-    ) -> Result<T, Problem> {
+        work: impl FnOnce(&mut Entry) -> Result<T>,
+    ) -> Result<T> {
         let mut all = self.0.lock();
         let entry = all.get_mut(id).filter(|entry| entry.user == user).ok_or_else(|| {
-            Problem::new(Code::NotFound, format!("upload {id} does not exist on this node"))
+            problem!(NotFound, "upload {id} does not exist on this node")
                 .next("upload the file again; uploads expire after an hour without use, and when the service restarts")
         })?;
         entry.used.send_replace(());
@@ -210,13 +200,7 @@ impl Uploads {
     }
 
     /// Stores a chunk. Data that has already arrived is kept. Blocks.
-    pub(crate) fn write(
-        &self,
-        user: &str,
-        id: &str,
-        offset: u64,
-        chunk: &[u8],
-    ) -> Result<Upload, Problem> {
+    pub fn write(&self, user: &str, id: &str, offset: u64, chunk: &[u8]) -> Result<Upload> {
         static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
         let end = offset.saturating_add(chunk.len() as u64);
         let (file, upload) = self.with(user, id, |entry| match (&entry.content, &entry.upload) {
@@ -266,7 +250,7 @@ impl Uploads {
     }
 
     /// A complete upload, for reading.
-    pub(crate) fn input(&self, user: &str, id: &str) -> Result<Input, Problem> {
+    pub(crate) fn input(&self, user: &str, id: &str) -> Result<Input> {
         self.with(
             user,
             id,
@@ -288,7 +272,7 @@ impl Uploads {
         )
     }
 
-    pub(crate) fn inputs(&self, user: &str, ids: &[String]) -> Result<Vec<Input>, Problem> {
+    pub(crate) fn inputs(&self, user: &str, ids: &[String]) -> Result<Vec<Input>> {
         let max = vm_image::limits::FILES_MAX;
         if !(1..=max).contains(&ids.len()) {
             return Err(invalid(
@@ -300,7 +284,7 @@ impl Uploads {
     }
 
     /// A local client's file, for writing.
-    pub(crate) fn output(&self, user: &str, id: &str) -> Result<Arc<File>, Problem> {
+    pub(crate) fn output(&self, user: &str, id: &str) -> Result<Arc<File>> {
         self.with(user, id, |entry| match &entry.content {
             Content::Local(file) => Ok(Arc::clone(file)),
             _ => Err(invalid(

@@ -10,6 +10,7 @@
 
 pub mod address;
 pub mod de;
+pub mod shell;
 pub mod size;
 
 use std::borrow::Cow;

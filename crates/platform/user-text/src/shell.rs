@@ -1,12 +1,12 @@
 //! Splits command lines into words, and quotes words for shells.
 
 /// Whether a character has no special meaning in a POSIX shell, zsh or fish.
-pub(crate) fn is_plain(c: char) -> bool {
+pub fn is_plain(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_./:@+-".contains(c)
 }
 
 /// Quotes text as one word of a POSIX shell.
-pub(crate) fn posix(text: &str) -> String {
+pub fn posix(text: &str) -> String {
     match !text.is_empty() && text.chars().all(is_plain) {
         true => text.to_owned(),
         false => format!("'{}'", text.replace('\'', r"'\''")),
@@ -14,7 +14,7 @@ pub(crate) fn posix(text: &str) -> String {
 }
 
 /// Quotes text as a PowerShell string. PowerShell also ends a string at the typographic quotes U+2018 to U+201B.
-pub(crate) fn powershell(text: &str) -> String {
+pub fn powershell(text: &str) -> String {
     let mut quoted = String::from('\'');
     for c in text.chars() {
         if matches!(c, '\'' | '\u{2018}'..='\u{201b}') {
@@ -26,7 +26,7 @@ pub(crate) fn powershell(text: &str) -> String {
 }
 
 /// Splits a line, which may be unfinished, into words and removes their quoting. Nothing is expanded.
-pub(crate) fn words(line: &str) -> Vec<String> {
+pub fn words(line: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut chars = line.chars();
     while let Some(c) = chars.next() {

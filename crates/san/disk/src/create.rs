@@ -13,6 +13,7 @@
 //! than the settings say or not locked, which opening tells.
 
 pub(crate) mod copy;
+pub(crate) mod observer;
 pub(crate) mod writer;
 
 use std::io::ErrorKind;
@@ -93,6 +94,9 @@ fn begin_file<'a>(path: &'a Path, size: u64, document: &Path) -> Result<Pending<
         }
     }
     let pending = Pending::start(path)?;
+    if pending.named {
+        observer::notify(path, &pending.file);
+    }
     let file = pending.file.as_fd();
     rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
         .map_err(failed(path, "locking the file"))?;
@@ -355,6 +359,7 @@ impl<'a> Pending<'a> {
 
     fn finish(mut self) -> Result<FileId, DeviceError> {
         let path = self.path;
+        observer::notify(path, &self.file);
         if !self.named {
             let unnamed = format!("/proc/self/fd/{}", self.file.as_raw_fd());
             match rustix::fs::linkat(CWD, unnamed, CWD, path, AtFlags::SYMLINK_FOLLOW) {

@@ -108,6 +108,7 @@ mod write_watch;
 
 pub use beside::{Beside, BesideError, BesideStore, document_of_image, lasting_name};
 pub use create::copy::copy_image;
+pub use create::observer::ImageObserver;
 pub use create::writer::{ImageWriter, clone_image, recreate_image, write_image};
 pub use create::{create_image, remove_image};
 pub use delay::{Delay, Latency};

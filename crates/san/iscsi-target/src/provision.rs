@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 use disk::beside::{Copies, KeyRecord, Pin};
 use disk::{BesideStore, DeviceError, Key, Kind};
-pub use disk::{FileId, check_raw, check_signature};
+pub use disk::{FileId, ImageObserver, check_raw, check_signature};
 pub use lun::ImageFault;
 pub use lun::store::COPY_BEHIND;
 use zeroize::Zeroizing;

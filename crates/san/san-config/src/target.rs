@@ -206,6 +206,35 @@ pub struct AccessRule {
     pub authentication: Option<Authentication>,
 }
 
+impl AccessRule {
+    /// Allows `initiator` from everywhere. With `account`, it must log in as that CHAP user.
+    pub fn allow(
+        initiator: String,
+        luns: Option<Vec<LunMapping>>,
+        account: Option<String>,
+    ) -> Self {
+        let authentication = account.map(|account| Authentication {
+            accounts: vec![account],
+            ..Authentication::default()
+        });
+        Self {
+            initiator,
+            network: None,
+            portal: None,
+            action: Action::Allow,
+            luns,
+            authentication,
+        }
+    }
+}
+
+impl LunMapping {
+    /// Presents a LUN under its own number.
+    pub const fn same(lun: u16) -> Self {
+        Self { seen: lun, lun }
+    }
+}
+
 /// The whole rule in one line, such as `allow * from 10.0.0.0/24`.
 impl fmt::Display for AccessRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

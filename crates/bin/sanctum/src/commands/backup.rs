@@ -12,6 +12,7 @@ use api::backup::{
 use api::view::Task;
 use api::{Code, Problem};
 use clap::{Args, Subcommand};
+use user_text::shell;
 
 use crate::cli::Context;
 use crate::commands::device::create::absolute;
@@ -21,7 +22,7 @@ use crate::commands::{count, nothing_done};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::prompt::{self, Consent};
-use crate::{progress, shell, size};
+use crate::{progress, size};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

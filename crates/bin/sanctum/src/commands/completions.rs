@@ -9,9 +9,10 @@ use std::ffi::OsString;
 
 use clap::Args;
 use clap_complete::{CompletionCandidate, Shell};
+use user_text::shell;
 
 use crate::failure::Failure;
-use crate::{cli, output, shell};
+use crate::{cli, output};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \

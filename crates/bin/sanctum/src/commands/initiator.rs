@@ -13,8 +13,7 @@ use api::initiator::{
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use crate::cli::Context;
-use crate::commands::portal;
-use crate::commands::{count, listed, yes_no};
+use crate::commands::{count, listed, portal, yes_no};
 use crate::failure::Failure;
 use crate::{output, prompt, size};
 
@@ -357,7 +356,7 @@ impl Portal {
                 context.output.done(&applied, &sentence)
             }
             Self::Remove { address } => {
-                let applied = client.remove_discovery_portal(&address.to_string()).await?;
+                let applied = client.remove_discovery_portal(address).await?;
                 let sentence = format!("discovery portal {address} removed");
                 context.output.done(&applied, &sentence)
             }

@@ -1,9 +1,6 @@
 //! `sanctum lun`: devices exposed under a target.
 
-mod connect;
 mod create;
-mod existing;
-mod steps;
 
 use api::request::{LunChange, NewLun};
 use clap::{ArgAction, Subcommand};
@@ -25,8 +22,8 @@ pub(crate) enum Command {
     },
     /// Create a LUN for the given initiators and show how to connect
     ///
-    /// Creates an image device, a target, access rules and, with --chap, a CHAP account. If a step fails or you
-    /// press Ctrl-C, the earlier steps are undone.
+    /// Creates an image device, a target, access rules and, with --chap, a CHAP account. It creates all of them or
+    /// none, also after Ctrl-C, a lost connection or a crash.
     #[command(after_help = "Examples:\n  \
         sanctum lun create data --size 100G --initiator iqn.1991-05.com.microsoft:server1 --chap\n  \
         sanctum lun create vms --size 2T --initiator iqn.2026-11.lan:a --initiator iqn.2026-11.lan:b\n  \

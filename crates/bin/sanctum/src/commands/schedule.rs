@@ -212,21 +212,7 @@ impl Command {
                 let expiring = client
                     .preview_schedule(&schedule, &keep.applied_to(view.schedule.keep))
                     .await?;
-                if expiring.is_empty() {
-                    return output.done(&expiring, "the retention policy would delete nothing now");
-                }
-                let rows = expiring.iter().map(|one| {
-                    vec![
-                        one.device.clone(),
-                        one.name.clone(),
-                        local_time(one.created),
-                    ]
-                });
-                output.list(
-                    &expiring,
-                    &["device", "would delete", "created"],
-                    rows.collect(),
-                )
+                show_expiring(context, &expiring, "device")
             }
             Self::Run { schedule } => {
                 let task = progress::follow(client, client.run_schedule(&schedule).await?).await?;
@@ -403,4 +389,29 @@ fn show(context: &Context, view: &ScheduleView) -> Result<(), Failure> {
         ]);
     }
     context.output.one(view, fields)
+}
+
+/// Prints what a retention policy would delete. `subject` is the title of the first column.
+pub(crate) fn show_expiring(
+    context: &Context,
+    expiring: &Vec<api::schedule::Expiring>,
+    subject: &str,
+) -> Result<(), Failure> {
+    if expiring.is_empty() {
+        return context
+            .output
+            .done(expiring, "the retention policy would delete nothing now");
+    }
+    let rows = expiring.iter().map(|one| {
+        vec![
+            one.device.clone(),
+            one.name.clone(),
+            local_time(one.created),
+        ]
+    });
+    context.output.list(
+        expiring,
+        &[subject, "would delete", "created"],
+        rows.collect(),
+    )
 }

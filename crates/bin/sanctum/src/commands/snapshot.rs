@@ -11,6 +11,7 @@ use api::snapshot::{
 };
 use api::{Code, Problem};
 use clap::{Args, Subcommand};
+use user_text::shell;
 
 use crate::cli::Context;
 use crate::commands::cluster::vm;
@@ -19,7 +20,7 @@ use crate::commands::{capacity, duration, nothing_done};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::prompt::{self, Consent};
-use crate::{progress, shell, size};
+use crate::{progress, size};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -1,22 +1,24 @@
 //! `sanctum support-bundle`: diagnostic information in one archive, without secrets.
 
-mod redact;
 mod sources;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
 use api::{Code, Place, Problem};
 use atomic_file::AtomicFile;
 use clap::Args;
+use doctor::support::bundle::{SUMMARY, render};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
+use serde_json::json;
+use tokio::time::timeout;
 
-use self::redact::Redactor;
-use self::sources::{Content, FILE_BYTES_MAX, Parts};
 use crate::cli::Context;
 use crate::failure::Failure;
+use crate::limits::SUPPORT_BUNDLE_TIME;
 use crate::progress;
 
 #[derive(Args, Debug)]
@@ -41,18 +43,17 @@ impl SupportBundle {
             let problem = Problem::new(Code::AlreadyExists, format!("{shown} already exists"));
             return Err(problem.next("choose another file name").into());
         }
-        if matches!(context.client.place(), Place::Host(_)) {
-            // Only its service can report on a remote host.
-            context.client.status().await?;
-        }
         let bar = progress::spinner("collecting diagnostic information");
-        let mut parts = sources::from_service(&context.client).await;
-        if let Place::Socket(socket) = context.client.place() {
-            sources::add_local(&mut parts, socket, self.data_dir).await;
-        }
+        let collected = collect(&context.client, self.data_dir).await;
         bar.finish_and_clear();
-        let has_service = sources::json(&parts, "status.json").is_some();
-        let files = render(parts, now);
+        let mut files = collected?;
+        let has_service = files.contains_key("status.json");
+        let summary = format!(
+            "sanctum {}\ncreated {now:.0}\n\n{}",
+            env!("CARGO_PKG_VERSION"),
+            files.remove(SUMMARY).unwrap_or_default()
+        );
+        let files = Vec::from_iter([(SUMMARY.to_owned(), summary)].into_iter().chain(files));
         let write = || {
             let archive = pack(&stem, now, &files)?;
             AtomicFile::new(&file)
@@ -68,7 +69,7 @@ impl SupportBundle {
             );
         }
         let names: Vec<_> = files.iter().map(|(name, _)| name).collect();
-        let result = serde_json::json!({"file": shown.to_string(), "contents": names});
+        let result = json!({"file": shown.to_string(), "contents": names});
         let sentence = format!(
             "support bundle saved to {shown}\nSecrets are left out, but names and addresses are not. Review the \
              bundle before you share it."
@@ -77,37 +78,35 @@ impl SupportBundle {
     }
 }
 
-/// The names and redacted texts of the bundle's files.
-fn render(parts: Parts, now: Timestamp) -> Vec<(String, String)> {
-    let cluster = sources::json(&parts, "cluster.json");
-    // Only administrators see the log, and only they see the values of role parameters.
-    let is_administrator = matches!(parts.get("service.log"), Some(Ok(_)));
-    let is_node =
-        sources::json(&parts, "status.json").is_none_or(|status| status["role"] == "node");
-    let redactor = Redactor::new(cluster, is_administrator && (cluster.is_some() || !is_node));
-    let mut summary = format!(
-        "sanctum {}\ncreated {now:.0}\n\n",
-        env!("CARGO_PKG_VERSION")
+/// The files of the service, and on its own host also those that need no service.
+async fn collect(
+    client: &api::Client,
+    data_dir: Option<PathBuf>,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let Place::Socket(socket) = client.place() else {
+        return Ok(client.support_bundle().await?);
+    };
+    let (files, cluster) = tokio::join!(
+        timeout(SUPPORT_BUNDLE_TIME, client.support_bundle()),
+        timeout(SUPPORT_BUNDLE_TIME, client.cluster())
     );
-    let mut files = Vec::new();
-    for (name, part) in parts {
-        let mut text = match part {
-            Ok(Content::Json(value)) => format!("{:#}\n", redactor.json(value)),
-            Ok(Content::Toml(text)) => redactor.toml(&text),
-            Ok(Content::Text(text)) => redactor.text(&text) + "\n",
-            Err(reason) => {
-                summary += &format!("{name}: not collected: {}\n", redactor.text(&reason));
-                continue;
-            }
-        };
-        if text.len() > FILE_BYTES_MAX {
-            text.drain(..text.ceil_char_boundary(text.len() - FILE_BYTES_MAX));
-            summary += &format!("{name}: only the last {FILE_BYTES_MAX} bytes\n");
-        }
-        files.push((name, text));
-    }
-    files.insert(0, ("summary.txt".to_owned(), summary));
-    files
+    let late = Failure::from(Problem::new(Code::TimedOut, "timed out"));
+    let files = files.map_or(Err(late), |files| files.map_err(Failure::from));
+    let status = files
+        .as_ref()
+        .ok()
+        .and_then(|files| files.get("status.json")?.parse().ok())
+        .unwrap_or_default();
+    let mut parts = sources::collect(&status, socket, data_dir).await;
+    let mut files = files.unwrap_or_else(|failure| {
+        parts.insert("status.json".to_owned(), Err(failure.problem.what));
+        BTreeMap::new()
+    });
+    // Only administrators see the log.
+    let has_log = files.contains_key("service.log");
+    let cluster = cluster.ok().and_then(Result::ok).map(|view| json!(view));
+    render(parts, &status, cluster.as_ref(), has_log, &mut files);
+    Ok(files)
 }
 
 fn pack(directory: &str, now: Timestamp, files: &[(String, String)]) -> io::Result<Vec<u8>> {

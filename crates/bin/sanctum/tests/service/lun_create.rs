@@ -196,29 +196,21 @@ fn a_new_initiator_of_an_existing_target_sees_only_its_luns() {
 }
 
 #[test]
-fn ctrl_c_undoes_the_earlier_steps() {
-    let (reached, at_device) = sync_channel(1);
+fn ctrl_c_during_the_request_cancels_its_task() {
+    let (reached, requested) = sync_channel(1);
     let (resume, resumed) = sync_channel(1);
     let task = |state: &str| json!({"id": 1, "what": "add device", "state": state, "done": 0, "total": 0, "version": 1});
     let fake = Fake::new(move |request, _| {
         let answer = match request {
-            "GET /discovery" => json!({}),
-            "GET /portals" => {
-                json!([{"name": "storage", "address": "10.0.2.10", "listening": true, "connections": 0}])
-            }
-            "POST /chap" => {
-                json!({"secret": "data", "file": "/x", "generated": false, "generation": 2})
-            }
-            "POST /devices" => {
+            "POST /luns" => {
                 reached.send(()).unwrap();
                 let () = resumed.recv().unwrap();
-                task("running")
+                let connection = json!({"portals": [], "warnings": [], "linux": [], "windows": [], "esxi": [], "sanctum": []});
+                json!({"task": task("running"), "lun": 0, "initiators": [], "warnings": [], "connection": connection})
             }
-            // The device is finished before the request to cancel it arrives.
-            "DELETE /tasks/1" => task("done"),
-            _ if request.starts_with("GET /tasks") => task("done"),
-            _ if request.starts_with("GET") => json!([]),
-            _ => json!({"generation": 3}),
+            "DELETE /tasks/1" => task("cancelled"),
+            _ if request.starts_with("GET /tasks") => task("running"),
+            _ => json!([]),
         };
         (200, answer)
     });
@@ -231,20 +223,12 @@ fn ctrl_c_undoes_the_earlier_steps() {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped()),
     );
-    at_device
+    requested
         .recv_timeout(std::time::Duration::from_secs(60))
         .unwrap();
     process.signal(Signal::INT);
     resume.send(()).unwrap();
     process.finish().fails(1, &["canceled"]);
-    let asked: Vec<String> = fake
-        .asked()
-        .into_iter()
-        .map(|(request, _)| request)
-        .collect();
-    let undone = ["DELETE /devices/data?delete_file=true", "DELETE /chap/data"];
-    assert_eq!(asked[asked.len() - 2..], undone);
-    assert!(!asked.contains(&"POST /targets".to_owned()));
 }
 
 #[test]

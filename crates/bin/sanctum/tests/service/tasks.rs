@@ -144,3 +144,100 @@ fn a_stop_in_the_middle_leaves_nothing() {
     assert_eq!(devices == 2, site.dir().join("images/large.img").exists());
     assert_eq!(service.json("status")["attention"], serde_json::json!([]));
 }
+
+#[test]
+fn tasks_are_listed_and_keep_their_outcome_after_a_kill() {
+    let site = Site::new();
+    let service = site.start();
+    service
+        .run("lun create mail --size 16M --network 10.0.0.0/8")
+        .ok();
+    std::fs::write(site.dir().join("images/taken.img"), "").unwrap();
+    service
+        .run("device create image taken --size 16M")
+        .fails(4, &["taken.img"]);
+    let tasks = service.json("task list");
+    service.kill();
+    let service = site.start();
+    assert_eq!(service.json("task list"), tasks);
+    assert_eq!(tasks[0]["kind"], "create");
+    assert_eq!(
+        tasks[0]["objects"][0],
+        serde_json::json!({"type": "device", "name": "mail"})
+    );
+    assert_eq!(service.json("task list --limit 1")[0]["id"], 2);
+    assert_eq!(service.json("task list --running"), serde_json::json!([]));
+    assert!(service.run("task show 2").ok().out.contains("taken.img"));
+    service
+        .run(&format!(
+            "task wait {}:1",
+            tasks[0]["host"].as_str().unwrap()
+        ))
+        .ok();
+    service.run("task wait 2").fails(4, &["taken.img"]);
+    service
+        .run("task cancel 1")
+        .fails(4, &["was not canceled", "completed"]);
+    service.run("task show 3").fails(1, &["does not exist"]);
+    service.run("task show one").fails(2, &["node2:7"]);
+}
+
+#[test]
+fn after_a_kill_a_lun_is_complete_or_absent_as_its_task_says() {
+    let site = Site::new();
+    let mut service = site.start();
+    for id in 1..=5 {
+        let (name, image) = (
+            format!("lun{id}"),
+            site.dir().join(format!("images/lun{id}.img")),
+        );
+        let mut command = service.command(&format!(
+            "lun create {name} --size 16M --network 10.0.0.0/8 --chap"
+        ));
+        let client = Process::spawn(
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped()),
+        );
+        // Each round kills at the first sight of a later stage.
+        let stored = |path: std::path::PathBuf, text: &str| {
+            std::fs::read_to_string(path).is_ok_and(|it| it.contains(text))
+        };
+        let has_stage = || match id % 2 {
+            0 => stored(site.current(), &name),
+            _ => {
+                stored(
+                    site.dir().join(format!("tasks/{id}.json")),
+                    "\"identity\":[",
+                ) || stored(site.current(), &name)
+            }
+        };
+        let bound = std::time::Duration::from_secs(60);
+        #[expect(clippy::disallowed_methods, reason = "a pause would miss the stage")]
+        let started = std::time::Instant::now();
+        while !has_stage() {
+            assert!(started.elapsed() < bound, "the task makes no progress");
+        }
+        service.kill();
+        client.finish();
+        service = site.start();
+        let is_done = service.run(&format!("task wait {id}")).code == Some(0);
+        let exists = |noun: &str| {
+            service
+                .run(&format!("{noun} list"))
+                .ok()
+                .out
+                .contains(&name)
+        };
+        assert_eq!(
+            [
+                exists("device"),
+                exists("target"),
+                exists("chap"),
+                image.exists()
+            ],
+            [is_done; 4]
+        );
+    }
+}

@@ -20,6 +20,7 @@ use crate::home::{Home, Notes};
 use crate::limits;
 use crate::links::{CallError, Links, Place, ask_cluster};
 use crate::member::AskError;
+use crate::route;
 use crate::wire::{Introduction, Sealed};
 
 /// The content of a cluster backup.
@@ -85,9 +86,8 @@ impl ClusterBackup {
                     continue;
                 };
                 let links = Links::new(trust.clone(), cluster.clone(), limits::CONNECT_TIME_MAX);
-                let path = format!("/api/v1/machine/clusters/{cluster}/activity");
                 calls.spawn(async move {
-                    let answer = links.call(&place, &path, &(), limits::CALL_TIME_MAX);
+                    let answer = links.call(&place, route::ACTIVITY, &(), limits::CALL_TIME_MAX);
                     (address, answer.await)
                 });
             }
@@ -98,7 +98,7 @@ impl ClusterBackup {
             calls.spawn(async move {
                 (
                     address,
-                    ask_cluster(&trust, &cluster, address, "activity", &()).await,
+                    ask_cluster(&trust, &cluster, address, route::ACTIVITY, &()).await,
                 )
             });
         }

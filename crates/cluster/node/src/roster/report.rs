@@ -17,6 +17,7 @@ use crate::home::Home;
 use crate::limits;
 use crate::links::{Links, Place, ask_cluster};
 use crate::node::{Inner, Node, NodeError, Options, blocking};
+use crate::route;
 
 /// A host that gets reports.
 #[derive(Deserialize, PartialEq, Serialize)]
@@ -36,16 +37,13 @@ impl Contact {
         limit: Duration,
     ) -> Option<Response> {
         match self {
-            Self::Host(place) => {
-                let path = format!("/api/v1/machine/clusters/{cluster}/roster");
-                links
-                    .call(&place.parse().ok()?, &path, report, limit)
-                    .await
-                    .ok()
-            }
+            Self::Host(place) => links
+                .call(&place.parse().ok()?, route::ROSTER, report, limit)
+                .await
+                .ok(),
             Self::Address(address) => timeout(
                 limit,
-                ask_cluster(trust, cluster, *address, "roster", report),
+                ask_cluster(trust, cluster, *address, route::ROSTER, report),
             )
             .await
             .ok()?

@@ -27,7 +27,7 @@ pub struct Line {
 impl Client {
     /// Connects to the serial line of a virtual machine, wherever it runs. One at a time has it.
     pub async fn serial(&self, role: &str) -> Result<Line, ClientError> {
-        let operation = table::serial();
+        let operation = table::serial().operation;
         let request = self.request(operation.method, &self.url_of(&operation, &[role]))?;
         let key = generate_key();
         let request = request

@@ -4,17 +4,20 @@
 macro_rules! operations {
     ($(
         #[doc = $about:literal]
-        $name:ident $parameters:tt $(body($body:ty))? $(query($query:ty))? $(-> $answer:ty)? = $operation:expr;
+        $name:ident($($parameter:ident: $type:ty),*) $(body($body:ty))? $(query($query:ty))? $(-> $answer:ty)? = $operation:expr;
     )*) => {
-        pub(super) const ALL: &[Operation] = &[$($name()),*];
+        pub(super) const ALL: &[Operation] = &[$($name().operation),*];
+
         $(
             #[doc = $about]
-            pub const fn $name() -> Operation {
-                $operation.about($about)$(.takes::<$body>())?$(.asks::<$query>())?$(.answers::<$answer>())?
+            pub const fn $name() -> $crate::operations::Row<fn($($type),*), ($($query,)?), ($($body,)?), ($($answer,)?)> {
+                let operation = $operation.about($about)$(.takes::<$body>())?$(.asks::<$query>())?$(.answers::<$answer>())?;
+                $crate::operations::Row { operation, types: std::marker::PhantomData }
             }
         )*
+
         impl $crate::Client {
-            $(operations!(@method $about $name $parameters [$($body)?] [$($query)?] $($answer)?);)*
+            $(operations!(@method $about $name ($($parameter: $type),*) [$($body)?] [$($query)?] $($answer)?);)*
         }
     };
     (@method $about:literal $name:ident () [] []) => {};
@@ -28,9 +31,9 @@ macro_rules! operations {
         ) -> Result<$answer, $crate::ClientError> {
             const {
                 let declared: &[&str] = &[$(stringify!($parameter)),*];
-                assert!(declared.len() == self::$name().parameter_count(), "declare one parameter for each name in the path");
+                assert!(declared.len() == self::$name().operation.parameter_count(), "declare one parameter for each name in the path");
             }
-            let operation = self::$name();
+            let operation = self::$name().operation;
             let url = self.url_of(&operation, &[$(&$parameter.to_string()),*]);
             $(let url = $crate::client::with_query::<$query>(url, query);)?
             let request = self.request(operation.method, &url)?;

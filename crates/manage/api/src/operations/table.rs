@@ -53,6 +53,7 @@ use crate::initiator::{
     AttachmentChange, AttachmentView, Connect, Connected, Discover, Discovered, Disk, DiskQuery,
     Initialize, InitiatorView, NewDiscoveryPortal, NewName, Rescanned, Wipe,
 };
+use crate::lun::{Connection, ConnectionQuery, LunCreation, LunSetup};
 use crate::machine::{Ask, EndMachine, Guest, Journey, MachineView, NewMachine};
 use crate::people::UserRole::{Administrator, Operator, Viewer};
 use crate::people::{
@@ -64,6 +65,7 @@ use crate::request::{
     NewDevice, NewLun, NewRule, NewSecret, PerformanceQuery, PolicyText, PortalChange, Rollback,
     SettingsText, TargetChange, TaskQuery, Visitor,
 };
+use crate::task::HostTasks;
 use crate::view::{
     AccountView, Applied, Decision, DeviceView, Difference, Folder, HistoryEntry, InterfaceView,
     IsnsShown, LunAdded, News, NextEvents, Performance, PolicyShown, PortalView, Rates, RuleView,
@@ -128,6 +130,10 @@ operations! {
     change_target(target: &str) body(TargetChange) -> Applied = operate(Patch, "/targets/{target}");
     /// Delete a target; its devices are kept
     remove_target(target: &str) -> Applied = operate(Delete, "/targets/{target}");
+    /// Create a device with its LUN, target, access rules and CHAP account, completely or not at all
+    create_lun() body(LunSetup) -> LunCreation = operate(Post, "/luns");
+    /// Show the commands that connect an initiator to a target
+    connection(target: &str) query(ConnectionQuery) -> Connection = get("/targets/{target}/connection");
     /// Add a device to a target as a LUN
     add_lun(target: &str) body(NewLun) -> LunAdded = operate(Post, "/targets/{target}/luns");
     /// Change a LUN
@@ -224,6 +230,12 @@ operations! {
     task(id: u64) query(TaskQuery) -> Task = get("/tasks/{id}");
     /// Cancel a task
     cancel_task(id: u64) -> Task = operate(Delete, "/tasks/{id}");
+    /// List the tasks of this host and of the other nodes of its cluster
+    cluster_tasks() -> Vec<HostTasks> = get("/hosts/tasks");
+    /// Show a task of this host or of another node, or wait for its progress
+    host_task(host: &str, id: u64) query(TaskQuery) -> Task = get("/hosts/{host}/tasks/{id}");
+    /// Cancel a task of this host or of another node
+    cancel_host_task(host: &str, id: u64) -> Task = operate(Delete, "/hosts/{host}/tasks/{id}");
 
     // Settings
 
@@ -259,7 +271,7 @@ operations! {
     /// Add a discovery portal
     add_discovery_portal() body(NewDiscoveryPortal) -> Applied = operate(Post, "/initiator/portals");
     /// Remove a discovery portal
-    remove_discovery_portal(address: &str) -> Applied = operate(Delete, "/initiator/portals/{address}");
+    remove_discovery_portal(address: std::net::SocketAddr) -> Applied = operate(Delete, "/initiator/portals/{address}");
     /// Discover targets
     discover() body(Discover) -> Discovered = operate(Post, "/initiator/discover");
     /// List attachments

@@ -7,7 +7,23 @@ use settings::Document;
 
 use super::{Admin, AuditEntry, By, Changed};
 
+impl AuditEntry {
+    /// The event `code` about `subject`. `what` follows the user's name.
+    pub fn new(code: &'static str, subject: &str, what: impl Into<String>) -> Self {
+        Self {
+            code,
+            subject: subject.to_owned(),
+            what: what.into(),
+        }
+    }
+}
+
 impl Admin {
+    /// Records what a user did, other than a change of the settings.
+    pub fn record(&self, by: &By, code: &'static str, subject: &str, what: String) {
+        self.audit(by, &AuditEntry::new(code, subject, what), None);
+    }
+
     /// Records a change, and in events of their own what of it did not go well.
     pub(super) fn tell(&self, by: &By, what: &str, changed: &Changed<()>, later: &[String]) {
         // Programs filter events by subject, so it keeps the released word.
@@ -79,6 +95,24 @@ pub fn handed_over<'a>(
         handed.insert(name, secret.expose_secret().as_bytes().to_vec());
     }
     handed
+}
+
+impl Admin {
+    /// Waits until the audit event `deed` is on disk. Secrets are handed out only after that.
+    #[boxed::future]
+    pub async fn sync_audit(&self, deed: &AuditEntry) -> Result<(), Problem> {
+        let events = self.events().clone();
+        // It has a bound of its own.
+        let synced = tasks::blocking(move || events.sync(crate::limits::EVENTS_SYNC_MAX)).await?;
+        let Err(error) = synced else { return Ok(()) };
+        let what = "the secrets were not exported: the audit event could not be written to disk";
+        let next = "check the disk of the data directory and its free space, then export again";
+        let draft = Draft::warning("secrets-not-exported", &deed.subject, what);
+        let draft = draft.cause(&error.to_string()).next_step(next);
+        self.events().record(draft);
+        let problem = Problem::new(api::Code::Refused, what).detail(error.to_string());
+        Err(problem.next(next))
+    }
 }
 
 #[cfg(test)]

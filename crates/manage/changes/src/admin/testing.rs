@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use auth::Caller;
 use auth::socket::Socket;
 use auth::socket_access::SocketAccess;
 use iscsi_target::Options;
@@ -21,7 +20,7 @@ use crate::data_dir::DataDir;
 /// Longer than any wait that ends.
 pub(crate) const BOUND: Duration = Duration::from_secs(60);
 
-/// A service on an empty document, with all that is around it.
+/// A service on the settings in `dir`, or on empty ones.
 pub async fn serving(dir: &Path) -> Admin {
     let events = events::Store::in_memory(events::Options::default());
     serving_with(dir, events).await
@@ -31,17 +30,26 @@ pub async fn serving(dir: &Path) -> Admin {
 pub async fn serving_with(dir: &Path, events: events::Store) -> Admin {
     let data_dir = DataDir::make(dir).unwrap();
     let store = Store::open(dir).unwrap();
-    let plan = store.propose(Document::default(), &|_| Ok(())).unwrap();
-    store.commit(plan, "test", "first").unwrap();
+    if store.load().is_err() {
+        let plan = store.propose(Document::default(), &|_| Ok(())).unwrap();
+        store.commit(plan, "test", "first").unwrap();
+    }
     let options = Options {
         shards: 1,
         pool_bytes_per_shard: 1 << 20,
         ..Options::new(dir)
     };
     let (notices, _) = tokio::sync::mpsc::channel(8);
-    let document = Document::default();
-    let service = San::open(options, &document, iscsi_target::Secrets::new(), notices);
-    let secrets = Secrets::load(dir).unwrap();
+    let (document, secrets) = (
+        store.current().unwrap().document.clone(),
+        Secrets::load(dir).unwrap(),
+    );
+    let service = San::open(
+        options,
+        &document,
+        super::handed_over(secrets.iter()),
+        notices,
+    );
     let attached = Initiator::start(data_dir.attachments(), &document, &secrets, events.clone());
     let parts = Parts {
         attached,
@@ -58,16 +66,7 @@ pub async fn serving_with(dir: &Path, events: events::Store) -> Admin {
 
 /// A local administrator, without a condition or a reason.
 pub fn by() -> By {
-    let caller = Caller {
-        name: "test".to_owned(),
-        role: Some(api::people::UserRole::Administrator),
-        proof: auth::Credential::Here,
-    };
-    By {
-        caller,
-        expect: None,
-        why: None,
-    }
+    By::local("test".to_owned())
 }
 
 /// Holds what a change holds while the disk does not answer it, until told to let go. Where the
@@ -84,4 +83,32 @@ pub fn hang(admin: &Admin) -> SyncSender<()> {
     });
     is_held.recv().unwrap();
     let_go
+}
+
+/// Decides whether the named step of an operation runs, fails, or never returns.
+pub struct Faults(pub Box<dyn Fn(&'static str) -> boxed::BoxFuture<'static, bool> + Send + Sync>);
+
+impl std::fmt::Debug for Faults {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Faults")
+    }
+}
+
+impl Admin {
+    /// Installs the faults of a test.
+    pub fn inject(&self, faults: Faults) {
+        self.0.faults.set(faults).unwrap();
+    }
+
+    /// Marks the start of a step that can fail. Outside tests, this does nothing.
+    #[boxed::future]
+    pub async fn step(&self, name: &'static str) -> Result<(), api::Problem> {
+        match self.0.faults.get() {
+            Some(faults) if !faults.0(name).await => Err(api::Problem::new(
+                api::Code::Internal,
+                format!("cannot {name}"),
+            )),
+            _ => Ok(()),
+        }
+    }
 }

@@ -54,7 +54,10 @@ impl Admin {
         plan: Plan,
         secrets: NewSecrets,
     ) -> Result<Changed<()>, Problem> {
-        Box::pin(self.transact(by, what, plan, secrets, Origin::Local)).await
+        self.step("change the settings").await?;
+        let changed = Box::pin(self.transact(by, what, plan, secrets, Origin::Local)).await;
+        let _ = self.step("report the change").await;
+        changed
     }
 
     /// Stages, prepares, shares, activates and commits.

@@ -3,31 +3,26 @@
 use std::collections::BTreeSet;
 
 use super::{has_quorum, shared_node};
-use crate::app::App;
-use crate::limits;
 use crate::pacer::Pacer;
+use crate::{HostOps, limits};
 
 /// The shared record with the fingerprints of the nodes that have their console on a network.
 const RECORD: &str = "console-state";
 
-fn is_on_a_network(app: &App) -> bool {
-    let current = app.current();
+fn is_on_a_network(ops: &HostOps) -> bool {
+    let current = ops.current();
     current.is_ok_and(|current| {
-        current
-            .document
-            .service
-            .console
-            .iter()
-            .any(|address| !address.ip().is_loopback())
+        let mut addresses = current.document.service.console.iter();
+        addresses.any(|address| !address.ip().is_loopback())
     })
 }
 
 /// Whether the cluster's addresses serve the web console and the API.
-pub(crate) fn is_open(app: &App) -> bool {
-    is_on_a_network(app)
-        || shared_node(app).is_some_and(|node| {
+pub fn is_open(ops: &HostOps) -> bool {
+    is_on_a_network(ops)
+        || shared_node(ops).is_some_and(|node| {
             let (_, mut hosts) = node.record::<BTreeSet<String>>(RECORD).unwrap_or_default();
-            hosts.remove(&app.cluster().trust().fingerprint().to_string());
+            hosts.remove(&ops.cluster().trust().fingerprint().to_string());
             node.member()
                 .voter()
                 .look(|state| state.nodes.values().any(|node| hosts.contains(&node.host)))
@@ -35,14 +30,14 @@ pub(crate) fn is_open(app: &App) -> bool {
 }
 
 /// Keeps this node's entry in the record current.
-pub(super) async fn follow(app: &App) {
-    let mut pacer = Pacer::new(app, app.cluster(), limits::LISTENERS_TEND);
+pub(super) async fn follow(ops: &HostOps) {
+    let mut pacer = Pacer::new(ops, ops.cluster(), limits::CONSOLE_POLL);
     loop {
-        if let Some(node) = shared_node(app).filter(has_quorum)
+        if let Some(node) = shared_node(ops).filter(has_quorum)
             && let Ok((revision, mut hosts)) = node.record::<BTreeSet<String>>(RECORD)
         {
-            let own = app.cluster().trust().fingerprint().to_string();
-            let changed = if is_on_a_network(app) {
+            let own = ops.cluster().trust().fingerprint().to_string();
+            let changed = if is_on_a_network(ops) {
                 hosts.insert(own)
             } else {
                 hosts.remove(&own)

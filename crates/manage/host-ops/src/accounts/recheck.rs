@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 
 use api::health::{HealthCheck, HealthStatus};
-use api::{Code, Problem};
+use api::{Problem, Result, problem};
 use auth::accounts::Accounts;
 use auth::directory::{Directory, UNREADABLE};
 use auth::limits;
 use events::Draft;
 
 use super::{change, service};
-use crate::app::App;
+use crate::HostOps;
 use crate::pacer::Pacer;
 
-pub(super) async fn follow(app: &App) {
+pub(super) async fn follow(ops: &HostOps) {
     let (mut due, mut confirmed) = (tasks::now(), tasks::now());
     let (mut checked, mut failed_before) = (None, false);
-    let mut pacer = Pacer::new(app, app.cluster(), limits::ACCOUNTS_POLL);
+    let mut pacer = Pacer::new(ops, ops.cluster(), limits::ACCOUNTS_POLL);
     loop {
         pacer.wait(checked.is_some()).await;
-        let book = app.auth().book();
+        let book = ops.auth().book();
         let Some(directory) = &book.directory else {
             confirmed = tasks::now();
             if checked.take().is_some() {
-                app.health().report("directory", Vec::new());
+                ops.health().report("directory", Vec::new());
             }
             continue;
         };
@@ -32,7 +32,7 @@ pub(super) async fn follow(app: &App) {
         }
         checked = Some(directory.settings.clone());
         let mut pause = directory.recheck_interval();
-        let failure = match recheck(app, &book, directory).await {
+        let failure = match recheck(ops, &book, directory).await {
             Ok(unreadable) => {
                 confirmed = tasks::now();
                 unreadable
@@ -46,7 +46,7 @@ pub(super) async fn follow(app: &App) {
         due = tasks::now() + pause;
         if confirmed.elapsed() > limits::DIRECTORY_GRACE {
             let linked = book.users.iter().filter(|user| user.directory.is_some());
-            *app.auth().suspended.write() = linked.map(|user| user.name.clone()).collect();
+            *ops.auth().suspended.write() = linked.map(|user| user.name.clone()).collect();
         }
         let lasting = std::mem::replace(&mut failed_before, failure.is_some());
         let check = failure.filter(|_| lasting).map(|problem| HealthCheck {
@@ -58,16 +58,12 @@ pub(super) async fn follow(app: &App) {
             remedy: format!("{}, then run `sanctum directory test`", problem.next_step),
             ..HealthCheck::default()
         });
-        app.health().report("directory", Vec::from_iter(check));
+        ops.health().report("directory", Vec::from_iter(check));
     }
 }
 
 /// Users whose entries cannot be read are only suspended. The result then has the problem to report.
-async fn recheck(
-    app: &App,
-    book: &Accounts,
-    directory: &Directory,
-) -> Result<Option<Problem>, Problem> {
+async fn recheck(ops: &HostOps, book: &Accounts, directory: &Directory) -> Result<Option<Problem>> {
     let ids: Vec<String> = book
         .users
         .iter()
@@ -116,15 +112,14 @@ async fn recheck(
         Ok(drafts)
     };
     // Without quorum or disk space the change fails, and the users are suspended on this host instead.
-    if !is_current && let Ok(drafts) = change(app, service(), update).await {
+    if !is_current && let Ok(drafts) = change(ops, service(), update).await {
         suspended.clear();
         for draft in drafts {
-            app.events().record(draft);
+            ops.events().record(draft);
         }
     }
-    *app.auth().suspended.write() = &suspended | &unreadable;
+    *ops.auth().suspended.write() = &suspended | &unreadable;
     Ok(unreadable.first().map(|name| {
-        Problem::new(Code::Refused, format!("{name}: {UNREADABLE}"))
-            .next("give the service account read access")
+        problem!(Refused, "{name}: {UNREADABLE}").next("give the service account read access")
     }))
 }

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use auth::accounts::{Accounts, ClashKind, Version};
 use auth::{Caller, limits};
 use base64::Engine;
@@ -16,8 +16,7 @@ use node::records::RecordError;
 use serde::{Deserialize, Serialize};
 use tasks::{blocking, internal};
 
-use crate::app::App;
-use crate::response::cluster_problem;
+use crate::{HostOps, cluster_problem};
 
 const NAME: &str = "accounts";
 
@@ -28,12 +27,12 @@ struct Packed {
     gzip: String,
 }
 
-fn json(accounts: &Accounts) -> Result<Vec<u8>, Problem> {
+fn json(accounts: &Accounts) -> Result<Vec<u8>> {
     serde_json::to_vec(accounts).map_err(|error| internal(&error))
 }
 
 impl Packed {
-    fn of(accounts: &Accounts) -> Result<Self, Problem> {
+    fn of(accounts: &Accounts) -> Result<Self> {
         let (plain, mut bytes) = (json(accounts)?, Vec::new());
         if plain.len() > limits::SHARED_ACCOUNTS_BYTES_MAX {
             return Err(too_large());
@@ -59,19 +58,15 @@ impl Packed {
 }
 
 fn too_large() -> Problem {
-    Problem::new(
-        Code::TooLarge,
-        "the users and tokens do not fit into the cluster database",
-    )
-    .next("delete unused users or tokens; see `sanctum user list` and `sanctum token list`")
+    let what = "the users and tokens do not fit into the cluster database";
+    Problem::new(Code::TooLarge, what)
+        .next("delete unused users or tokens; see `sanctum user list` and `sanctum token list`")
 }
 
 pub(super) fn no_quorum() -> Problem {
-    Problem::new(
-        Code::Busy,
-        "cannot change the cluster's users and tokens: this node has no quorum",
-    )
-    .next("restore quorum; see `sanctum cluster status`. Local users can still sign in")
+    let what = "cannot change the cluster's users and tokens: this node has no quorum";
+    Problem::new(Code::Busy, what)
+        .next("restore quorum; see `sanctum cluster status`. Local users can still sign in")
 }
 
 fn version(node: &Node, revision: u64) -> Version {
@@ -90,21 +85,18 @@ pub(super) fn revision(node: &Node) -> u64 {
 }
 
 /// The revision that this host's accounts are an unchanged copy of.
-pub(super) fn adopted(app: &App, node: &Node) -> Option<u64> {
-    let book = app.auth().book();
-    let copied = &book
-        .origin
-        .as_ref()
-        .filter(|origin| !origin.diverged)?
-        .version;
+pub(super) fn adopted(ops: &HostOps, node: &Node) -> Option<u64> {
+    let book = ops.auth().book();
+    let origin = book.origin.as_ref().filter(|origin| !origin.diverged)?;
+    let copied = &origin.version;
     (*copied == version(node, copied.revision)).then_some(copied.revision)
 }
 
-pub(super) fn is_adopted(app: &App, node: &Node) -> bool {
-    adopted(app, node).is_some()
+pub(super) fn is_adopted(ops: &HostOps, node: &Node) -> bool {
+    adopted(ops, node).is_some()
 }
 
-fn read(node: &Node) -> Result<(u64, Accounts), Problem> {
+fn read(node: &Node) -> Result<(u64, Accounts)> {
     let (revision, packed) = node
         .record::<Packed>(NAME)
         .map_err(|error| internal(&error))?;
@@ -115,29 +107,24 @@ fn read(node: &Node) -> Result<(u64, Accounts), Problem> {
 }
 
 /// Adopts the accounts in this node's replica.
-pub(super) fn adopt(app: &App, node: &Node) -> Result<(), Problem> {
+pub(super) fn adopt(ops: &HostOps, node: &Node) -> Result<()> {
     let (revision, accounts) = read(node)?;
-    app.auth().adopt(accounts, version(node, revision));
+    ops.auth().adopt(accounts, version(node, revision));
     Ok(())
 }
 
 /// Writes and adopts the successor of revision `expect`. Returns false if another node was faster.
-async fn write(
-    app: &App,
-    node: &Node,
-    expect: u64,
-    mut accounts: Accounts,
-) -> Result<bool, Problem> {
+async fn write(ops: &HostOps, node: &Node, expect: u64, mut accounts: Accounts) -> Result<bool> {
     accounts.descend_from(node.cluster(), expect + 1);
     let (packed, accounts) = blocking(move || (Packed::of(&accounts), accounts)).await?;
     match node.set_record(NAME, expect, &packed?).await {
-        Ok(()) => app.auth().adopt(accounts, version(node, expect + 1)),
+        Ok(()) => ops.auth().adopt(accounts, version(node, expect + 1)),
         Err(RecordError::Conflict(_)) => return Ok(false),
         Err(RecordError::Ask(
             AskError::Refused(Refusal::TooMany { .. })
             | AskError::Failed(node::consensus::ProposeError::TooLong { .. }),
         )) => return Err(too_large()),
-        Err(RecordError::Ask(error)) => return Err(cluster_problem(&error.into())),
+        Err(RecordError::Ask(error)) => return Err(cluster_problem(error)),
         Err(error) => return Err(internal(&error)),
     }
     Ok(true)
@@ -145,48 +132,42 @@ async fn write(
 
 /// Imports this host's own accounts if it has any, then applies `edit` to the cluster's current accounts.
 pub(super) async fn change<T>(
-    app: &App,
+    ops: &HostOps,
     node: &Node,
     caller: &Caller,
-    edit: &(impl Fn(&mut Accounts) -> Result<T, Problem> + Sync),
-) -> Result<T, Problem> {
+    edit: &(impl Fn(&mut Accounts) -> Result<T> + Sync),
+) -> Result<T> {
     for _ in 0..limits::ACCOUNTS_ATTEMPTS {
-        node.member()
-            .voter()
-            .read()
-            .await
-            .map_err(|_| no_quorum())?;
+        let caught_up = node.member().voter().read().await;
+        caught_up.map_err(|_| no_quorum())?;
         let (revision, mut accounts) = read(node)?;
-        if revision > 0 && app.auth().is_loaded().is_err() {
-            let host = app.clone();
+        if revision > 0 && ops.auth().is_loaded().is_err() {
+            let host = ops.clone();
             blocking(move || host.auth().discard_unreadable()).await??;
             let message = "This node's unreadable users and tokens were replaced with the cluster's; the old files are people/*.damaged";
-            app.events()
+            ops.events()
                 .record(events::Draft::info("accounts-replaced", "users", message));
         }
-        app.auth().is_loaded()?;
+        ops.auth().is_loaded()?;
         let stored = json(&accounts)?;
-        let clashes = accounts.import(node.cluster(), node.name(), &app.auth().book());
+        let clashes = accounts.import(node.cluster(), node.name(), &ops.auth().book());
         if clashes
             .iter()
             .any(|clash| matches!(clash.kind, ClashKind::Directory | ClashKind::Edits))
         {
-            let app = app.clone();
-            blocking(move || app.auth().set_aside()).await??;
+            let ops = ops.clone();
+            blocking(move || ops.auth().set_aside()).await??;
         }
         if json(&accounts)? != stored {
-            write(app, node, revision, accounts).await?;
+            write(ops, node, revision, accounts).await?;
             continue;
         }
-        app.auth().adopt(accounts.clone(), version(node, revision));
-        app.auth().still(caller)?;
+        ops.auth().adopt(accounts.clone(), version(node, revision));
+        ops.auth().still(caller)?;
         let value = edit(&mut accounts)?;
-        if json(&accounts)? == stored || write(app, node, revision, accounts).await? {
+        if json(&accounts)? == stored || write(ops, node, revision, accounts).await? {
             return Ok(value);
         }
     }
-    Err(
-        Problem::new(Code::Busy, "other nodes keep changing the users and tokens")
-            .next("try again"),
-    )
+    Err(problem!(Busy, "other nodes keep changing the users and tokens").next("try again"))
 }

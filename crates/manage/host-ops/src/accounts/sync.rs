@@ -3,74 +3,66 @@
 use std::time::Duration;
 
 use api::health::{CheckScope, HealthCheck, HealthStatus};
-use api::{Code, Problem};
-use auth::accounts::{Accounts, Clash, ClashKind};
+use api::{Code, Problem, Result};
+use auth::accounts::{Clash, ClashKind};
 use auth::limits;
 use events::Draft;
 use node::node::Node;
 use tokio::time::{sleep, timeout};
 
 use super::{has_quorum, record, save, service, shared_node};
-use crate::app::App;
+use crate::HostOps;
 use crate::pacer::Pacer;
 
-pub(super) async fn follow(app: &App) {
-    let mut reported = app.auth().book().clashes.clone();
+pub(super) async fn follow(ops: &HostOps) {
+    let mut reported = ops.auth().book().clashes.clone();
     let mut shared_since = None;
-    let mut pacer = Pacer::new(app, app.cluster(), limits::ACCOUNTS_POLL);
+    let mut pacer = Pacer::new(ops, ops.cluster(), limits::ACCOUNTS_POLL);
     loop {
         let (mut news, mut failure) = (None, None);
-        if let Some(node) = shared_node(app) {
+        if let Some(node) = shared_node(ops) {
             news.insert(node.member().voter().watch()).mark_unchanged();
             let waited = shared_since.get_or_insert_with(tasks::now).elapsed();
             // Lost quorum has its own health check.
-            failure = step(app, &node, waited)
+            failure = step(ops, &node, waited)
                 .await
                 .err()
                 .filter(|problem| [Code::TooLarge, Code::Internal].contains(&problem.code));
         } else {
             shared_since = None;
         }
-        report(app, &mut reported, failure.as_ref());
-        save(app).await;
+        report(ops, &mut reported, failure.as_ref());
+        save(ops).await;
         match (failure, news) {
             (Some(_), _) => sleep(limits::RECHECK_RETRY).await,
             (None, Some(mut news)) if news.has_changed().is_ok() => {
                 let _ = timeout(limits::ACCOUNTS_POLL, news.changed()).await;
             }
-            _ => pacer.wait(app.auth().needs_saving()).await,
+            _ => pacer.wait(ops.auth().needs_saving()).await,
         }
     }
 }
 
-async fn step(app: &App, node: &Node, waited: Duration) -> Result<(), Problem> {
-    let _turn = app.auth().changing.lock().await;
+async fn step(ops: &HostOps, node: &Node, waited: Duration) -> Result<()> {
+    let _turn = ops.auth().changing.lock().await;
     let revision = record::revision(node);
     let first = node
         .member()
         .voter()
         .look(|state| state.nodes.keys().next().copied());
-    match record::adopted(app, node) {
-        Some(adopted) if adopted < revision => record::adopt(app, node),
+    match record::adopted(ops, node) {
+        Some(adopted) if adopted < revision => record::adopt(ops, node),
         // After a restart, the replica can be behind the host's copy.
         Some(_) => Ok(()),
         None if !has_quorum(node) => Ok(()),
         None if revision == 0 && node.id() != first && waited < limits::FIRST_IMPORT_WAIT => Ok(()),
-        None => {
-            Box::pin(record::change(
-                app,
-                node,
-                &service(),
-                &|_: &mut Accounts| Ok(()),
-            ))
-            .await
-        }
+        None => Box::pin(record::change(ops, node, &service(), &|_| Ok(()))).await,
     }
 }
 
-fn report(app: &App, reported: &mut Vec<Clash>, failure: Option<&Problem>) {
-    let book = app.auth().book();
-    let scope = if shared_node(app).is_some() {
+fn report(ops: &HostOps, reported: &mut Vec<Clash>, failure: Option<&Problem>) {
+    let book = ops.auth().book();
+    let scope = if shared_node(ops).is_some() {
         CheckScope::Cluster
     } else {
         CheckScope::Host
@@ -81,7 +73,7 @@ fn report(app: &App, reported: &mut Vec<Clash>, failure: Option<&Problem>) {
         if !reported.contains(clash) {
             // The health check raises the alert, once for the cluster.
             let draft = Draft::info("account-name-clash", &check.subject, &check.message);
-            app.events()
+            ops.events()
                 .record(draft.cause(&check.cause).next_step(&check.remedy));
         }
         checks.push(check);
@@ -96,7 +88,7 @@ fn report(app: &App, reported: &mut Vec<Clash>, failure: Option<&Problem>) {
         remedy: problem.next_step.clone(),
         ..HealthCheck::default()
     }));
-    app.health().report("accounts", checks);
+    ops.health().report("accounts", checks);
 }
 
 fn clash_check(clash: &Clash, scope: CheckScope) -> HealthCheck {

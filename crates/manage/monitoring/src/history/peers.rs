@@ -11,7 +11,12 @@ use serde::{Deserialize, Serialize};
 use super::store::Store;
 use super::{limits, series};
 
-/// A request for another node's part of a VM's history. The response is a list of [`UsagePoint`].
+node::routes! {
+    /// The receiver's part of a VM's history.
+    VM_HISTORY: Node "vm-history" (PeerQuery) -> Vec<UsagePoint>;
+}
+
+/// A request for another node's part of a VM's history.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct PeerQuery {
     /// UUID of the VM. A new VM with the name of a deleted VM does not inherit its history.
@@ -64,8 +69,7 @@ pub async fn of_vm(
 }
 
 async fn fetch(node: &Node, place: Option<Place>, query: &PeerQuery) -> Option<Vec<UsagePoint>> {
-    let path = format!("/api/v1/machine/clusters/{}/vm-history", node.cluster());
     let (links, place) = (node.member().links(), place?);
-    let response = links.call(&place, &path, query, limits::PEER_TIME_MAX);
+    let response = links.call(&place, VM_HISTORY, query, limits::PEER_TIME_MAX);
     response.await.ok()
 }

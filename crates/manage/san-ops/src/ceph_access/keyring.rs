@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret, problem};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -11,11 +11,7 @@ const HEADER_BYTES: usize = 12;
 
 /// Returns the user and the key. `text` is a keyring or a key alone. Without `user`, a keyring's only user is chosen,
 /// and otherwise `default`. Errors never quote the text.
-pub(super) fn find(
-    text: &str,
-    user: Option<&str>,
-    default: &str,
-) -> Result<(String, Secret), Problem> {
+pub(super) fn find(text: &str, user: Option<&str>, default: &str) -> Result<(String, Secret)> {
     let text = user_text::trim(text);
     if is_key(text) {
         return Ok((user.unwrap_or(default).to_owned(), Secret::new(text)));
@@ -33,10 +29,11 @@ pub(super) fn find(
         }
         None => {
             let users = Vec::from_iter(keys.keys().copied()).join(", ");
-            let what = format!("the keyring has no key for client.{user}; its users are: {users}");
-            return Err(
-                Problem::new(Code::InvalidRequest, what).next("choose the user with --ceph-user")
-            );
+            return Err(problem!(
+                InvalidRequest,
+                "the keyring has no key for client.{user}; its users are: {users}"
+            )
+            .next("choose the user with --ceph-user"));
         }
     };
     Err(Problem::new(Code::InvalidRequest, what)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use boxed::JoinHandle;
 use changes::path_probe::PathProbe;
 use changes::removals::Removal;
@@ -21,7 +21,7 @@ pub(super) fn user_of<'a>(
     paths: &PathProbe,
     document: &'a Document,
     path: &Path,
-) -> Result<Option<&'a str>, Problem> {
+) -> Result<Option<&'a str>> {
     // Each path by itself: where one does not answer, that is the one that is told.
     let file = paths.look(path, provision::led_to)?;
     for device in &document.iscsi.devices {
@@ -39,7 +39,7 @@ pub(super) fn user_of<'a>(
 
 /// Begins to remove an image that was made for a device, unless a device in force uses it: another
 /// request can have added it under another name since. When that cannot be told, it may be.
-pub(super) async fn remove_unused(
+pub(crate) async fn remove_unused(
     admin: &Admin,
     name: String,
     path: PathBuf,
@@ -67,8 +67,25 @@ pub(super) async fn remove_unused(
     }
 }
 
+/// Removes the encryption key of a device whose data is deleted, unless another device has it.
+pub(crate) async fn drop_unused_key(
+    admin: &Admin,
+    name: String,
+    key: Option<String>,
+) -> Result<()> {
+    let Some(key) = key else { return Ok(()) };
+    let dropped = admin.alone_at_last(|admin| async move {
+        let all = &admin.current()?.document.iscsi.devices;
+        if all.iter().all(|it| it.encryption.as_ref() != Some(&key)) {
+            admin.drop_key(&name, key).await;
+        }
+        Ok(())
+    });
+    dropped.await
+}
+
 /// Begins a deletion.
-fn begin(admin: &Admin, path: &Path, file: FileId) -> Result<Removal, Problem> {
+fn begin(admin: &Admin, path: &Path, file: FileId) -> Result<Removal> {
     let removals = admin.removals().clone();
     let begin = move |path: &Path| removals.begin(path.to_owned(), file);
     admin.paths().look(path, begin)?
@@ -92,12 +109,9 @@ fn delete_unused(admin: &Admin, name: String, removal: Removal) -> Deleting {
 
 /// The file to delete is the device's own; looks at the disk. Who may write to its directory can
 /// have put another one, or a link to one, in its place.
-pub(super) fn recognised(admin: &Admin, name: &str, path: &Path) -> Result<Removal, Problem> {
+pub(super) fn recognised(admin: &Admin, name: &str, path: &Path) -> Result<Removal> {
     let refused = |why: &str| {
-        Problem::new(
-            Code::Refused,
-            format!("cannot delete device {name} with its file: {why}"),
-        )
+        problem!(Refused, "cannot delete device {name} with its file: {why}")
         .next(format!(
             "delete only the device with `sanctum device delete {name}`, then delete the file manually"
         ))
@@ -136,35 +150,34 @@ pub(super) fn delete(admin: &Admin, by: By, name: String, removal: Removal) -> D
 
 /// The deletion of an image and of what lies beside it, on a thread that may wait for the disk.
 #[derive(Debug)]
-pub(super) struct Deleting {
+pub(crate) struct Deleting {
     /// What is told where it takes too long.
     late: String,
-    work: JoinHandle<Result<(), Problem>>,
+    work: JoinHandle<Result<()>>,
 }
 
 impl Deleting {
     /// What came of it is told once it is over, whether or not anybody waits for it.
     fn begin<F>(late: String, removal: Removal, tell: F) -> Self
     where
-        F: FnOnce(&Path, Result<(), ProvisionError>) -> Result<(), Problem> + Send + 'static,
+        F: FnOnce(&Path, Result<(), ProvisionError>) -> Result<()> + Send + 'static,
     {
         let path = removal.path().to_owned();
         let work = boxed::spawn_blocking(move || tell(&path, removal.finish()));
         Self { late, work }
     }
 
-    pub(super) async fn ended(self) -> Result<(), Problem> {
+    pub(crate) async fn ended(self) -> Result<()> {
         self.ended_within(limits::DELETE_TIME_MAX).await
     }
 
-    async fn ended_within(self, bound: Duration) -> Result<(), Problem> {
+    async fn ended_within(self, bound: Duration) -> Result<()> {
         match timeout(bound, self.work).await {
             Ok(Ok(ended)) => ended,
-            Ok(Err(_)) => Err(Problem::new(
-                Code::Internal,
-                "the deletion of the file ended unexpectedly",
-            )
-            .next("see the service log")),
+            Ok(Err(_)) => Err(
+                problem!(Internal, "the deletion of the file ended unexpectedly")
+                    .next("see the service log"),
+            ),
             Err(_) => {
                 let why = format!("the disk did not respond within {} s", bound.as_secs());
                 Err(Problem::new(Code::TimedOut, self.late).detail(why).next(
@@ -196,9 +209,7 @@ fn not_deleted_event(name: &str, problem: &Problem) -> Draft {
 /// A device is gone, and its file is there still.
 fn not_deleted(name: &str, path: &Path, error: &ProvisionError) -> Problem {
     let path = path.display();
-    let what =
-        format!("device {name} was deleted, but its file {path} could not be deleted completely");
-    Problem::new(Code::Internal, what)
+    problem!(Internal, "device {name} was deleted, but its file {path} could not be deleted completely")
         .detail(error.to_string())
         .causes(error)
         .next(format!(
@@ -208,8 +219,9 @@ fn not_deleted(name: &str, path: &Path, error: &ProvisionError) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use changes::testing::serving;
+
+    use super::*;
 
     #[tokio::test]
     async fn who_waits_for_a_deletion_that_does_not_end_is_told_what_holds() {

@@ -2,17 +2,20 @@
 
 use api::gateway::{CephAccess, NewRbd};
 use api::health::DeviceTask;
-use api::people::UserRole;
 use api::view::{Applied, DeviceState};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use changes::shared::{Shared, membership};
 use changes::{Admin, By, errors, new_key};
 use san_config::{Backing, Device};
 use settings::Document;
+use tasks::Running;
 
-use super::{find, free_name, insert, needs, take};
+use super::deletion::drop_unused_key;
+use super::exposure::Exposure;
+use super::registration::{add_to, set_goal};
+use super::{find, take};
 use crate::ceph_access::{Access, retry};
-use crate::{limits, snapshots};
+use crate::{ceph_access, limits, snapshots};
 
 /// The location of an RBD image.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -39,16 +42,10 @@ impl ImageName {
         admin: &Admin,
         client: &ceph::Client,
         device: &mut Device,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         let (client, Self { pool, image, .. }) = (client.clone(), self.clone());
         let read = move || client.pool(&pool)?.open_image(&image, true)?.id();
-        self.id = Some(
-            admin
-                .call_ceph(limits::CEPH_CALL_TIME_MAX, move || {
-                    read().map_err(errors::ceph)
-                })
-                .await?,
-        );
+        self.id = Some(ceph_access::call(admin, move || read().map_err(errors::ceph)).await?);
         if let Backing::Rbd { id, .. } = &mut device.backing {
             id.clone_from(&self.id);
         }
@@ -64,7 +61,7 @@ impl ImageName {
         &self,
         admin: &Admin,
         client: &ceph::Client,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         if membership(&admin.current()?.document).is_some() {
             let shared = admin
                 .call_shared(|object| Ok(object.read()?.state.settings))
@@ -74,10 +71,7 @@ impl ImageName {
                 .flat_map(Shared::devices)
                 .any(|device| self.backs(device))
             {
-                return Err(Problem::new(
-                    Code::InUse,
-                    "the shared settings contain the device",
-                ));
+                return Err(problem!(InUse, "the shared settings contain the device"));
             }
         }
         self.delete(admin, client).await
@@ -94,15 +88,12 @@ impl ImageName {
     }
 
     /// Deletes the image as soon as all gateways have closed it.
-    async fn delete(&self, admin: &Admin, client: &ceph::Client) -> Result<(), Problem> {
+    async fn delete(&self, admin: &Admin, client: &ceph::Client) -> Result<()> {
         let deleted = retry(Code::InUse, limits::RBD_CLOSE_TIME_MAX, || async {
             // A device that was created meanwhile may not have opened the image yet.
             let devices = &admin.current()?.document.iscsi.devices;
             if let Some(user) = devices.iter().find(|device| self.backs(device)) {
-                return Err(Problem::new(
-                    Code::Refused,
-                    format!("device {} uses it", user.name),
-                ));
+                return Err(problem!(Refused, "device {} uses it", user.name));
             }
             let (client, name) = (client.clone(), self.clone());
             let remove = move || match name.remove(&client) {
@@ -133,10 +124,8 @@ pub(super) async fn remove_with_image(
     by: By,
     name: String,
     image: ImageName,
-) -> Result<Applied, Problem> {
-    needs(
-        &by,
-        UserRole::Administrator,
+) -> Result<Applied> {
+    by.needs_admin(
         "delete an RBD image",
         "delete the device without --delete-file, or ask an administrator",
     )?;
@@ -146,11 +135,9 @@ pub(super) async fn remove_with_image(
         move |document: &mut Document| {
             let device = find(document, &name)?.clone();
             if ImageName::of(&device) != Some(image) {
-                return Err(Problem::new(
-                    Code::GenerationConflict,
-                    format!("device {name} was replaced by another request"),
-                )
-                .next("check the device, then try again"));
+                let what = format!("device {name} was replaced by another request");
+                return Err(Problem::new(Code::GenerationConflict, what)
+                    .next("check the device, then try again"));
             }
             snapshots::check_device_removal(&admin, &name, true)?;
             take(admin.paths(), document, &name, false)?;
@@ -163,10 +150,7 @@ pub(super) async fn remove_with_image(
         .look(|admin| dry_run(&mut admin.current()?.document.clone()))
         .await?;
     let client = admin.ceph_client().await?;
-    snapshots::call(&admin, |service| async move {
-        service.prepare_image_removal(&device).await
-    })
-    .await?;
+    snapshots::prepare_image_removal(&admin, device).await?;
     let changed = admin
         .edit(by, format!("delete device {name} and its RBD image"), edit)
         .await?;
@@ -174,39 +158,19 @@ pub(super) async fn remove_with_image(
         .delete(&admin, &client)
         .await
         .map_err(|problem| problem.detail(format!("device {name} was deleted")))?;
-    let applied = changed.applied();
-    if let Some(key) = changed.value {
-        let dropped = admin.alone_at_last(|admin| async move {
-            let current = admin.current()?;
-            if current
-                .document
-                .iscsi
-                .devices
-                .iter()
-                .all(|device| device.encryption.as_ref() != Some(&key))
-            {
-                admin.drop_key(&name, key).await;
-            }
-            Ok(())
-        });
-        dropped.await?;
-    }
-    Ok(applied)
+    drop_unused_key(&admin, name, changed.value.clone()).await?;
+    Ok(changed.applied())
 }
 
 /// Waits until a gateway serves a new device.
-pub(super) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<(), Problem> {
+pub(super) async fn wait_until_ready(admin: &Admin, name: &str) -> Result<()> {
     let ready = || async {
-        let live = admin
-            .san()
-            .devices()
-            .into_iter()
-            .find(|live| live.name == name);
+        let live = admin.san().device(name);
         let Some(DeviceState::NotReady { reason }) = live.map(|live| live.state) else {
             return Ok(());
         };
-        let what = format!("cannot serve device {name}: {reason}");
-        Err(Problem::new(Code::Busy, what).next("check `sanctum gateway status`, then try again"))
+        Err(problem!(Busy, "cannot serve device {name}: {reason}")
+            .next("check `sanctum gateway status`, then try again"))
     };
     retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, ready).await
 }
@@ -238,6 +202,7 @@ struct Creation {
     /// Size of the image to create; `None` for an existing image.
     size: Option<u64>,
     encrypt: bool,
+    lun: Option<Exposure>,
 }
 
 /// Checks the request against the settings and Ceph, then adds the device in a task.
@@ -247,12 +212,11 @@ pub(super) async fn add(
     device: Device,
     new: &NewRbd,
     encrypt: bool,
-) -> Result<DeviceTask, Problem> {
+    lun: Option<Exposure>,
+) -> Result<DeviceTask> {
     let access = Access::resolve(&admin, &new.ceph, &new.pool)?;
     if new.size.is_none() || new.ceph != CephAccess::default() || access.previous.is_none() {
-        needs(
-            &by,
-            UserRole::Administrator,
+        by.needs_admin(
             "set up Ceph or use an existing RBD image",
             "ask an administrator",
         )?;
@@ -265,11 +229,11 @@ pub(super) async fn add(
         );
         return Err(Problem::new(Code::Refused, what).next("a host uses one Ceph cluster: omit --ceph-conf, --ceph-user and --keyring, or change them with `sanctum gateway set`"));
     }
-    let (planned, added) = (access.clone(), device.clone());
+    let (planned, added, exposed) = (access.clone(), device.clone(), lun.clone());
     let checked = admin.look(move |admin| {
         let mut document = admin.current()?.document.clone();
-        let secrets = planned.store(&mut document)?;
-        insert(&mut document, added)?;
+        let mut secrets = planned.store(&mut document)?;
+        secrets.extend(add_to(admin, &mut document, added, None, exposed.as_ref())?);
         admin
             .check_with(&document, &secrets)
             .map_err(|error| errors::settings_refused(&[format!("iscsi.{error}")]))
@@ -281,9 +245,8 @@ pub(super) async fn add(
         id: None,
         image: new.image.clone().unwrap_or_else(|| device.name.clone()),
     };
-    let (running, task) = admin
-        .tasks()
-        .begin(format!("create device {}", device.name), 0)?;
+    let tasks = admin.tasks().clone();
+    let task = super::creation_task(&by, &device, lun.as_ref());
     let creation = Creation {
         admin,
         by,
@@ -293,8 +256,9 @@ pub(super) async fn add(
         name,
         size: new.size,
         encrypt,
+        lun,
     };
-    boxed::spawn(async move { running.end(Box::pin(creation.run()).await) });
+    let task = tasks.spawn(task, |running| Box::pin(creation.run(running)))?;
     Ok(DeviceTask {
         task,
         warning: None,
@@ -302,8 +266,9 @@ pub(super) async fn add(
 }
 
 impl Creation {
-    /// Returns the settings revision. A failure removes the device and a new image again.
-    async fn run(mut self) -> Result<u64, Problem> {
+    /// A failure removes the device and a new image again.
+    async fn run(mut self, running: Running) -> Result<()> {
+        set_goal(&running, &self.device).await;
         match self.size {
             Some(size) => self.create_image(size).await?,
             // The owner of a device that was just deleted holds the lock for a moment.
@@ -315,8 +280,8 @@ impl Creation {
             }
         }
         let (problem, is_added) = match self.add_device().await {
-            Ok(generation) => match self.serve().await {
-                Ok(()) => return Ok(generation),
+            Ok(()) => match self.serve().await {
+                Ok(()) => return Ok(()),
                 Err(problem) => (problem, true),
             },
             Err(problem) => (problem, false),
@@ -327,28 +292,21 @@ impl Creation {
         })
     }
 
-    async fn serve(&self) -> Result<(), Problem> {
-        if let (
-            None,
-            ImageName {
-                pool, id: Some(id), ..
-            },
-        ) = (self.size, self.name.clone())
-        {
+    async fn serve(&self) -> Result<()> {
+        let ImageName { pool, id, .. } = self.name.clone();
+        if let (None, Some(id)) = (self.size, id) {
             let (client, device) = (self.client.clone(), self.device.name.clone());
             let adopt = move || {
                 let pool = client.pool(&pool).map_err(errors::ceph)?;
                 iscsi_target::Service::adopt_retired(&pool, &id, &device)
                     .map_err(|error| errors::snapshot(&error))
             };
-            self.admin
-                .call_ceph(limits::CEPH_CALL_TIME_MAX, adopt)
-                .await?;
+            ceph_access::call(&self.admin, adopt).await?;
         }
         wait_until_ready(&self.admin, &self.device.name).await
     }
 
-    async fn create_image(&self, size: u64) -> Result<(), Problem> {
+    async fn create_image(&self, size: u64) -> Result<()> {
         let (client, ImageName { pool, image, .. }) = (self.client.clone(), self.name.clone());
         let create = move || {
             client
@@ -356,10 +314,7 @@ impl Creation {
                 .and_then(|pool| pool.create_image(&image, size))
                 .map_err(errors::ceph)
         };
-        let created = self
-            .admin
-            .call_ceph(limits::CEPH_CALL_TIME_MAX, create)
-            .await;
+        let created = ceph_access::call(&self.admin, create).await;
         created.map_err(|problem| match problem.code {
             Code::AlreadyExists => problem
                 .next("omit --size to use the existing image, or choose another name with --image"),
@@ -369,24 +324,21 @@ impl Creation {
     }
 
     /// Returns the device with the size and the encryption key of the existing image.
-    async fn inspect_image(&self) -> Result<Device, Problem> {
-        let (admin, client, name, mut device) = (
-            self.admin.clone(),
-            self.client.clone(),
-            self.name.clone(),
-            self.device.clone(),
-        );
+    async fn inspect_image(&self) -> Result<Device> {
+        let admin = self.admin.clone();
+        let client = self.client.clone();
+        let name = self.name.clone();
+        let mut device = self.device.clone();
         let inspect = move || {
             let pool = client.pool(&name.pool).map_err(errors::ceph)?;
-            let image = pool
-                .open_image(&name.image, false)
-                .map_err(|error| match error {
-                    ceph::Error::NoImage { .. } => errors::ceph(error).next(format!(
-                        "give --size to create the image, or check the name with `rbd ls {}`",
-                        name.pool
-                    )),
-                    _ => errors::ceph(error),
-                })?;
+            let opened = pool.open_image(&name.image, false);
+            let image = opened.map_err(|error| match error {
+                ceph::Error::NoImage { .. } => errors::ceph(error).next(format!(
+                    "give --size to create the image, or check the name with `rbd ls {}`",
+                    name.pool
+                )),
+                _ => errors::ceph(error),
+            })?;
             if let Some(owner) = image.lock_owner().map_err(errors::ceph)? {
                 let image = format!("{}/{}", name.pool, name.image);
                 return Err(errors::ceph(ceph::Error::Locked { image, owner }));
@@ -397,65 +349,53 @@ impl Creation {
             device.encryption = admin.rbd_key_of(&pool, &image.id().map_err(errors::ceph)?)?;
             Ok(device)
         };
-        let device: Device = self
-            .admin
-            .call_ceph(limits::CEPH_CALL_TIME_MAX, inspect)
-            .await?;
+        let device: Device = ceph_access::call(&self.admin, inspect).await?;
         if self.encrypt && device.encryption.is_none() {
-            return Err(Problem::new(
-                Code::Refused,
-                "cannot encrypt an existing RBD image: its data would become unreadable",
-            )
-            .next("create a new image with --size and --encrypt, and copy the data to it"));
+            let what = "cannot encrypt an existing RBD image: its data would become unreadable";
+            return Err(Problem::new(Code::Refused, what)
+                .next("create a new image with --size and --encrypt, and copy the data to it"));
         }
         Ok(device)
     }
 
-    async fn add_device(&mut self) -> Result<u64, Problem> {
+    async fn add_device(&mut self) -> Result<()> {
         self.name
             .identify(&self.admin, &self.client, &mut self.device)
             .await?;
-        let (stored, access, mut device) =
-            (self.admin.clone(), self.access.clone(), self.device.clone());
-        let needs_key = self.encrypt && device.encryption.is_none();
+        let admin = self.admin.clone();
+        let access = self.access.clone();
+        let device = self.device.clone();
+        let lun = self.lun.clone();
+        let key = (self.encrypt && device.encryption.is_none())
+            .then(new_key)
+            .transpose()?;
         let what = format!("create device {}", device.name);
         let edit = move |document: &mut Document| {
             let mut secrets = access.store(document)?;
-            if needs_key {
-                let name = free_name(document, &format!("disk-key.{}", device.name), |name| {
-                    stored.has_secret(name)
-                });
-                secrets.push((name.clone(), new_key()?));
-                device.encryption = Some(name);
-            }
-            Ok((insert(document, device)?, secrets))
+            secrets.extend(add_to(&admin, document, device, key, lun.as_ref())?);
+            Ok(((), secrets))
         };
-        Ok(self
-            .admin
+        self.admin
             .edit_with_secrets(self.by.clone(), what, edit)
-            .await?
-            .generation)
+            .await
+            .map(drop)
     }
 
-    async fn undo(&self, is_added: bool) -> Result<(), Problem> {
+    async fn undo(&self, is_added: bool) -> Result<()> {
         if is_added {
             let (name, is_first) = (self.device.name.clone(), self.access.previous.is_none());
-            let by = By {
-                expect: None,
-                ..self.by.clone()
-            };
-            let removed = self.admin.edit(
-                by,
-                format!("undo the creation of device {name}"),
-                move |document| {
-                    let devices = &mut document.iscsi.devices;
-                    devices.retain(|device| device.name != name);
-                    if is_first && !devices.iter().any(|device| device.backing.is_rbd()) {
-                        document.iscsi.ceph = None;
-                    }
-                    Ok(())
-                },
-            );
+            let by = self.by.unconditional();
+            let lun = self.lun.clone();
+            let what = format!("undo the creation of device {name}");
+            let removed = self.admin.edit(by, what, move |document| {
+                lun.inspect(|lun| lun.undo(document));
+                let devices = &mut document.iscsi.devices;
+                devices.retain(|device| device.name != name);
+                if is_first && !devices.iter().any(|device| device.backing.is_rbd()) {
+                    document.iscsi.ceph = None;
+                }
+                Ok(())
+            });
             removed.await?;
         }
         if self.size.is_none() {

@@ -1,161 +1,141 @@
 //! Restores a backup as a new device or into an existing device.
 
 use api::backup::RestoreBackup;
-use api::people::UserRole;
+use api::task::{ObjectType, TaskKind};
 use api::view::Task;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
-use backup_jobs::{Job, Restore};
+use api::{Code, Problem, Result};
+use backup_jobs::Job;
 use changes::{Admin, By, Changed, errors};
-use iscsi_target::snapshot::Cloned;
+use iscsi_target::Service;
+use iscsi_target::provision::{FileId, ImageObserver};
 use san_config::Device;
 use secrecy::SecretString;
+use tasks::Running;
 
-use super::clone::register;
 use super::deletion::remove_unused;
 use super::rbd::{ImageName, wait_until_ready};
-use super::{foresee, free_name, insert, needs};
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::{backups, limits, snapshots};
+use super::registration::{key_name, register, set_goal};
+use super::{foresee, insert};
+use crate::{SanOps, backups, ceph_access, goal, snapshots};
 
-pub(in crate::handlers) async fn add(
-    State(app): State<App>,
-    Names(repository): Names<String>,
-    by: By,
-    Body(request): Body<RestoreBackup>,
-) -> Answer<Task> {
+/// Restores a backup as a new device, or into an existing device.
+#[boxed::future]
+pub async fn add(ops: SanOps, repository: String, by: By, request: RestoreBackup) -> Result<Task> {
     if request.path.is_some() {
         let next = "omit the path, or ask an administrator";
-        needs(
-            &by,
-            UserRole::Administrator,
-            "choose a file on this host",
-            next,
-        )?;
+        by.needs_admin("choose a file on this host", next)?;
     }
     if request.in_place {
         let next = "restore the backup as a new device, or ask an administrator";
-        needs(
-            &by,
-            UserRole::Administrator,
-            "replace the data of a device",
-            next,
-        )?;
+        by.needs_admin("replace the data of a device", next)?;
     }
-    let what = format!(
-        "restore backup {} from repository {repository}",
-        request.backup
-    );
-    let admin = Admin::clone(&app);
-    let task = backups::start(
-        app,
-        by.clone(),
-        repository,
-        (what, "restore-failed"),
-        move |job| Box::pin(run(admin, by, job, request)),
-    );
-    Ok(Json(task?))
+    let mut what = format!("restore backup {}", request.backup);
+    what.extend(request.name.iter().map(|name| format!(" as {name}")));
+    what += &format!(" from repository {repository}");
+    let admin = Admin::clone(&ops);
+    let device = ObjectType::Device.each(&request.name);
+    let objects = Vec::from_iter(device.chain([ObjectType::Backup.named(&request.backup)]));
+    let task = by.task(TaskKind::Restore, objects, what);
+    backups::start(ops, by.clone(), repository, task, |job, running| {
+        Box::pin(run(admin, by, job, request, running))
+    })
 }
 
-async fn run(admin: Admin, by: By, job: Job, request: RestoreBackup) -> Result<(), Problem> {
+async fn run(
+    admin: Admin,
+    by: By,
+    job: Job,
+    request: RestoreBackup,
+    running: Running,
+) -> Result<()> {
+    // The precondition was checked before the copy, which can take hours.
+    let by = by.unconditional();
+    // A salvage may lose data, so its device alone does not show success.
+    let running = Some(&running).filter(|_| !request.salvage);
     let restore = job.plan_restore(request).await?;
+    let (device, id) = (restore.device.clone(), restore.backup.short_id());
+    let (name, key) = (&restore.device.name, restore.key.clone());
+    let copy = |observer| job.restore(&restore, observer);
     if let Some(old) = restore.replaces.clone() {
-        Box::pin(replace(&admin, by, &job, &restore, old)).await?;
+        let what = format!("restore device {name} from backup {id}");
+        Box::pin(replace(
+            &admin,
+            (by, what),
+            [old, device],
+            key,
+            running,
+            copy,
+        ))
+        .await?;
         return job.report_restore(restore);
     }
-    let device = restore.device.clone();
-    let device = admin
-        .look(move |admin| foresee(admin, &device).map(|()| device))
-        .await?;
-    let file = job.restore(&restore).await?;
-    let what = format!(
-        "create device {} from backup {}",
-        device.name,
-        restore.backup.short_id()
-    );
-    register(
-        &admin,
-        by,
-        what,
-        Cloned { device, file },
-        restore.key.clone(),
-    )
-    .await?;
+    let device = admin.look(move |admin| foresee(admin, &device, None).map(|()| device));
+    let (device, observer) = (device.await?, running.map(|it| goal::new_image(it, name)));
+    let file = copy(observer.unwrap_or_default()).await?;
+    let what = format!("create device {name} from backup {id}");
+    register(&admin, by, what, (device, file, key), None, running).await?;
     job.report_restore(restore)
 }
 
-async fn replace(
+/// Gives a device the new image that `copy` writes.
+pub(crate) async fn replace<F: Future<Output = Result<Option<FileId>>>>(
     admin: &Admin,
-    by: By,
-    job: &Job,
-    restore: &Restore,
-    old: Device,
-) -> Result<(), Problem> {
-    let (mut new, key, mut keys) = (restore.device.clone(), restore.key.clone(), Vec::new());
+    (by, what): (By, String),
+    [old, mut new]: [Device; 2],
+    key: Option<SecretString>,
+    running: Option<&Running>,
+    copy: impl FnOnce(ImageObserver) -> F,
+) -> Result<()> {
+    let (mut keys, name, is_rbd) = (Vec::new(), new.name.clone(), new.backing.is_rbd());
     check(admin, &old, &new, &keys).await?;
-    let image = job
-        .restore(restore)
-        .await?
-        .zip(new.backing.path().map(ToOwned::to_owned));
-    // The precondition was checked before the copy, which can take hours.
-    let (by, name) = (By { expect: None, ..by }, new.name.clone());
-    let what = format!(
-        "restore device {name} from backup {}",
-        restore.backup.short_id()
-    );
+    // An image at the path of a lost one is the device's data at once, so an interruption must not delete it.
+    let is_new_path = new.backing.path() != old.backing.path();
+    let observer = running
+        .filter(|_| is_new_path)
+        .map(|it| goal::new_image(it, &name));
+    let file = copy(observer.unwrap_or_default()).await?;
+    let image = file.zip(new.backing.path().map(ToOwned::to_owned));
+    if let Some(running) = running.filter(|_| !is_new_path && new.backing != old.backing) {
+        set_goal(running, &new).await;
+    }
+    let device = name.clone();
     let replaced = admin.alone_at_last(move |admin| async move {
         if let Some(key) = key {
-            let secret = free_name(
-                &admin.current()?.document,
-                &format!("disk-key.{name}"),
-                |name| admin.has_secret(name),
-            );
+            let secret = key_name(&admin, &admin.current()?.document, &name);
             new.encryption = Some(secret.clone());
             keys.push((secret, key));
         }
         if let Some(image) = ImageName::of(&new) {
-            return Ok((
-                Box::pin(replace_rbd(&admin, &by, &what, [old, new], image, keys)).await,
-                None,
-            ));
+            let changed = replace_rbd(&admin, &by, &what, [old, new], image, keys);
+            return Ok((Box::pin(changed).await, None));
         }
-        Ok(
-            match (
-                admin.replace_device_alone(&by, &what, old, new, keys).await,
-                image,
-            ) {
-                (Err(problem), Some((file, path))) => {
-                    (Err(problem), remove_unused(&admin, name, path, file).await)
-                }
-                (changed, _) => (changed, None),
-            },
-        )
+        let changed = admin.replace_device_alone(&by, &what, old, new, keys).await;
+        Ok(match (changed, image) {
+            (Err(problem), Some((file, path))) => {
+                (Err(problem), remove_unused(&admin, name, path, file).await)
+            }
+            (changed, _) => (changed, None),
+        })
     });
     match replaced.await? {
         (Err(problem), Some(deleting)) => Err(deleting.after(problem).await),
         (changed, _) => changed?.settled().map(drop),
     }?;
-    if restore.device.backing.is_rbd() {
-        wait_until_ready(admin, &restore.device.name).await?;
+    if is_rbd {
+        wait_until_ready(admin, &device).await?;
     }
     Ok(())
 }
 
 type Keys = Vec<(String, SecretString)>;
 
-async fn check(admin: &Admin, old: &Device, new: &Device, keys: &Keys) -> Result<(), Problem> {
+async fn check(admin: &Admin, old: &Device, new: &Device, keys: &Keys) -> Result<()> {
     admin.check_replacement(old, new, keys).await?;
     if old.backing.is_rbd() {
         admin.check_shared_replacement(new).await?;
         let name = old.name.clone();
-        snapshots::call(
-            admin,
-            |san| async move { san.check_rbd_unused(&name).await },
-        )
-        .await?;
+        let check = async move |san: Service| san.check_rbd_unused(&name).await;
+        snapshots::call(admin, check).await?;
     }
     Ok(())
 }
@@ -168,7 +148,7 @@ async fn replace_rbd(
     [old, mut new]: [Device; 2],
     mut image: ImageName,
     keys: Keys,
-) -> Result<Changed<()>, Problem> {
+) -> Result<Changed<()>> {
     let (client, mut is_retired) = (admin.ceph_client().await?, false);
     let replaced = async {
         image.identify(admin, &client, &mut new).await?;
@@ -186,13 +166,9 @@ async fn replace_rbd(
             // The change may have reached Ceph, or another gateway may have restored the device.
             admin.pull_shared().await?;
         }
-        let is_replaced = admin
-            .current()?
-            .document
-            .iscsi
-            .device(&old.name)
-            .and_then(ImageName::of)
-            != ImageName::of(&old);
+        let config = &admin.current()?.document.iscsi;
+        let active = config.device(&old.name).and_then(ImageName::of);
+        let is_replaced = active != ImageName::of(&old);
         if is_retired {
             end_retirement(admin, old, is_replaced).await?;
         }
@@ -216,23 +192,17 @@ async fn replace_rbd(
     }
 }
 
-async fn end_retirement(admin: &Admin, device: Device, is_replaced: bool) -> Result<(), Problem> {
+async fn end_retirement(admin: &Admin, device: Device, is_replaced: bool) -> Result<()> {
     let san = admin.san().running().cloned().ok_or_else(errors::no_ceph)?;
     let end = move || {
         san.end_retirement(&device, is_replaced)
             .map_err(|error| errors::snapshot(&error))
     };
-    admin.call_ceph(limits::CEPH_CALL_TIME_MAX, end).await
+    ceph_access::call(admin, end).await
 }
 
 /// Adds a restored image as a device with its own identity, because the copy may have taken days.
-async fn keep_copy(
-    admin: &Admin,
-    by: &By,
-    restored: Device,
-    name: &str,
-    keys: Keys,
-) -> Result<(), Problem> {
+async fn keep_copy(admin: &Admin, by: &By, restored: Device, name: &str, keys: Keys) -> Result<()> {
     let device = Device {
         name: name.to_owned(),
         serial: None,

@@ -4,24 +4,18 @@ use std::collections::BTreeMap;
 
 use api::gateway::{GatewayToken, JoinGatewayGroup};
 use api::view::Applied;
-use api::{Code, Problem, Secret};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, Secret, problem};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use changes::shared::{Credentials, Member, Object, Shared, membership, private_key_name};
-use changes::{Admin, By, errors};
+use changes::{Admin, AuditEntry, By, errors};
 use san_config::Ceph;
 use san_config::limits::GATEWAYS_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::entry;
 use super::membership::{no_group, refuse_member, set_addresses, wait_until_up};
 use crate::ceph_access::{Access, retry};
-use crate::extract::Body;
-use crate::handlers::settings::traced;
-use crate::limits;
-use crate::response::Answer;
+use crate::{ceph_access, limits};
 
 const TOKEN_PREFIX: &str = "gateway1.";
 
@@ -39,24 +33,24 @@ struct Token {
 impl Token {
     fn parse(text: &str) -> Option<Self> {
         let text: String = user_text::trim(text).split_whitespace().collect();
-        serde_json::from_slice(
-            &URL_SAFE_NO_PAD
-                .decode(text.strip_prefix(TOKEN_PREFIX)?)
-                .ok()?,
-        )
-        .ok()
+        let json = URL_SAFE_NO_PAD.decode(text.strip_prefix(TOKEN_PREFIX)?);
+        serde_json::from_slice(&json.ok()?).ok()
     }
 }
 
-pub(super) async fn token(State(admin): State<Admin>, by: By) -> Answer<GatewayToken> {
+/// Creates a join token for the gateway group.
+#[boxed::future]
+pub async fn token(admin: Admin, by: By) -> Result<GatewayToken> {
     issue(&admin, &by, false).await
 }
 
-pub(super) async fn recovery_key(State(admin): State<Admin>, by: By) -> Answer<GatewayToken> {
+/// Replaces the recovery key and the secret of the gateway group.
+#[boxed::future]
+pub async fn recovery_key(admin: Admin, by: By) -> Result<GatewayToken> {
     issue(&admin, &by, true).await
 }
 
-async fn issue(admin: &Admin, by: &By, is_recovery: bool) -> Answer<GatewayToken> {
+async fn issue(admin: &Admin, by: &By, is_recovery: bool) -> Result<GatewayToken> {
     admin.expected(by)?;
     let Ceph { group, pool, .. } = membership(&admin.current()?.document)
         .ok_or_else(no_group)?
@@ -65,13 +59,10 @@ async fn issue(admin: &Admin, by: &By, is_recovery: bool) -> Answer<GatewayToken
         true => ("gateway-recovery-key-shown", "a new recovery key"),
         false => ("gateway-token-shown", "a join token"),
     };
-    let entry = entry(
-        code,
-        &group,
-        format!("requested {what} for the gateway group"),
-    );
+    let done = format!("requested {what} for the gateway group");
+    let entry = AuditEntry::new(code, &group, done);
     admin.audit(by, &entry, None);
-    traced(admin, &entry).await?;
+    admin.sync_audit(&entry).await?;
     let key = admin.alone(move |admin| async move { admin.new_group_key(is_recovery).await });
     let Credentials {
         secret,
@@ -85,23 +76,21 @@ async fn issue(admin: &Admin, by: &By, is_recovery: bool) -> Answer<GatewayToken
     })
     .map_err(|error| tasks::internal(&error))?;
     let token = Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)));
-    Ok(Json(GatewayToken { token }))
+    Ok(GatewayToken { token })
 }
 
-pub(super) async fn join(
-    State(admin): State<Admin>,
-    by: By,
-    Body(request): Body<JoinGatewayGroup>,
-) -> Answer<Applied> {
+/// Joins a gateway group.
+#[boxed::future]
+pub async fn join(admin: Admin, by: By, request: JoinGatewayGroup) -> Result<Applied> {
     let token = Token::parse(request.token.expose()).ok_or_else(|| {
-        Problem::new(Code::InvalidRequest, "invalid join token")
+        problem!(InvalidRequest, "invalid join token")
             .next("copy the whole output of `sanctum gateway token` from a gateway of the group")
     })?;
     let current = admin.current()?;
     refuse_member(&current.document)?;
     if current.document.iscsi.ceph.is_some() {
-        return Err(Problem::new(Code::Refused, "cannot join the group: this host already uses Ceph on its own")
-            .next("delete its RBD devices (the images are kept), run `sanctum gateway leave`, join, and add the images again").into());
+        return Err(problem!(Refused, "cannot join the group: this host already uses Ceph on its own")
+            .next("delete its RBD devices (the images are kept), run `sanctum gateway leave`, join, and add the images again"));
     }
     let mut access = Access::resolve(&admin, &request.ceph, &token.pool)?;
     access.settings.group = token.group;
@@ -124,7 +113,7 @@ pub(super) async fn join(
     });
     let reserved = retry(Code::GenerationConflict, limits::CEPH_CALL_TIME_MAX, || {
         let (joining, member) = (joining.clone(), member.clone());
-        admin.call_ceph(limits::CEPH_CALL_TIME_MAX, move || joining.reserve(&member))
+        ceph_access::call(&admin, move || joining.reserve(&member))
     });
     let Reservation {
         number,
@@ -138,13 +127,8 @@ pub(super) async fn join(
     let what = format!("join a gateway group as {}", member.name);
     let changed = admin.edit_with_secrets(by, what, move |document| {
         let mut secrets = access.store(document)?;
-        secrets.extend(
-            document
-                .iscsi
-                .ceph
-                .iter()
-                .map(|ceph| (private_key_name(ceph), private_key.expose().into())),
-        );
+        let ceph = document.iscsi.ceph.iter();
+        secrets.extend(ceph.map(|ceph| (private_key_name(ceph), private_key.expose().into())));
         secrets.extend(shared.merge_into(&mut document.iscsi, &|name| stored.secret_of(name))?);
         Ok(((), secrets))
     });
@@ -152,28 +136,20 @@ pub(super) async fn join(
     if changed.is_err() && is_new {
         // If this fails, the next join with this name reuses the entry.
         let release = move || joining.object()?.cancel_join(&member.name);
-        let _ = admin.call_ceph(limits::CEPH_CALL_TIME_MAX, release).await;
+        let _ = ceph_access::call(&admin, release).await;
     }
     let applied = changed?.applied();
     wait_until_up(&admin).await?;
-    Ok(Json(applied))
+    Ok(applied)
 }
 
 /// Refuses the name of a running gateway. A dead gateway keeps its heartbeat record until another gateway evicts it.
 /// If all gateways are dead, the records stay, but the group's object does not change.
-async fn wait_until_down(
-    admin: &Admin,
-    client: &ceph::Client,
-    settings: &Ceph,
-) -> Result<(), Problem> {
+async fn wait_until_down(admin: &Admin, client: &ceph::Client, settings: &Ceph) -> Result<()> {
     let read = || {
-        let (
-            client,
-            Ceph {
-                pool, group, name, ..
-            },
-        ) = (client.clone(), settings.clone());
-        admin.call_ceph(limits::CEPH_CALL_TIME_MAX, move || {
+        let (client, name) = (client.clone(), settings.name.clone());
+        let Ceph { pool, group, .. } = settings.clone();
+        ceph_access::call(admin, move || {
             let pool = client.pool(&pool).map_err(errors::ceph)?;
             let gateways = iscsi_target::gateway_numbers(&pool, &group)
                 .map_err(|error| errors::service(&error))?;
@@ -191,12 +167,10 @@ async fn wait_until_down(
         || async {
             match read().await? {
                 None => Ok(()),
-                Some(_) => Err(Problem::new(
-                    Code::AlreadyExists,
-                    format!(
-                        "cannot join as {}: a gateway with that name is running",
-                        settings.name
-                    ),
+                Some(_) => Err(problem!(
+                    AlreadyExists,
+                    "cannot join as {}: a gateway with that name is running",
+                    settings.name
                 )
                 .next("choose another name with --name")),
             }
@@ -225,26 +199,21 @@ struct Reservation {
 }
 
 impl Joining {
-    fn object(&self) -> Result<Object, Problem> {
-        Object::open(
-            &self.client,
-            &self.access.settings,
-            self.credentials.clone(),
-        )
+    fn object(&self) -> Result<Object> {
+        let credentials = self.credentials.clone();
+        Object::open(&self.client, &self.access.settings, credentials)
     }
 
     /// Reserves a gateway number and reads the shared settings. Blocks.
-    fn reserve(&self, member: &Member) -> Result<Reservation, Problem> {
+    fn reserve(&self, member: &Member) -> Result<Reservation> {
         let Ceph { pool, group, .. } = &self.access.settings;
         let object = self.object()?;
         let seen = object.read()?;
         let mut state = seen.state.clone();
         let shared = state.settings.clone().ok_or_else(|| {
-            Problem::new(
-                Code::NotFound,
-                format!("gateway group {group} does not exist in pool {pool}"),
-            )
-            .next("check that --ceph-conf names the group's Ceph cluster")
+            let what = format!("gateway group {group} does not exist in pool {pool}");
+            Problem::new(Code::NotFound, what)
+                .next("check that --ceph-conf names the group's Ceph cluster")
         })?;
         let pool = self.client.pool(pool).map_err(errors::ceph)?;
         let gateways =
@@ -253,31 +222,23 @@ impl Joining {
             .into_iter()
             .map(|(name, number, _)| (number, name))
             .collect();
-        names.extend(
-            state
-                .members
-                .iter()
-                .map(|(number, member)| (*number, member.name.clone())),
-        );
+        let members = state.members.iter();
+        names.extend(members.map(|(number, member)| (*number, member.name.clone())));
         let find = |name| (1..=GATEWAYS_MAX).find(|number| names.get(number) == name);
         let earlier = find(Some(&member.name));
         let number = earlier.or_else(|| find(None)).ok_or_else(|| {
-            Problem::new(
-                Code::Refused,
-                format!(
-                    "cannot join the group: it has reached the limit of {GATEWAYS_MAX} gateways"
-                ),
+            problem!(
+                Refused,
+                "cannot join the group: it has reached the limit of {GATEWAYS_MAX} gateways"
             )
             .next("remove a gateway with `sanctum gateway remove`")
         })?;
         let new = earlier.is_none().then(|| (number, member.clone()));
         let private_key = state.admit(new, jiff::Timestamp::now())?;
         if !object.write(&seen, &state)? {
-            return Err(Problem::new(
-                Code::GenerationConflict,
-                "another host is joining the group",
-            )
-            .next("try again"));
+            return Err(
+                problem!(GenerationConflict, "another host is joining the group").next("try again"),
+            );
         }
         Ok(Reservation {
             number,

@@ -1,12 +1,10 @@
-//! `/gateway-group`: creates a group, changes this gateway, and leaves the group.
+//! Creates a group, changes this gateway, and leaves the group.
 
 use std::net::SocketAddr;
 
 use api::gateway::{GatewayChange, LeaveGatewayGroup, NewGatewayGroup};
 use api::view::Applied;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use changes::shared::{Shared, membership};
 use changes::{Admin, By, errors};
 use san_config::Config;
@@ -14,15 +12,11 @@ use settings::Document;
 
 use super::{group, report_lost_schedules};
 use crate::ceph_access::{Access, retry};
-use crate::extract::Body;
-use crate::limits;
-use crate::response::Answer;
+use crate::{ceph_access, limits};
 
-pub(super) async fn create(
-    State(admin): State<Admin>,
-    by: By,
-    Body(new): Body<NewGatewayGroup>,
-) -> Answer<Applied> {
+/// Creates a gateway group with this host as its first gateway.
+#[boxed::future]
+pub async fn create(admin: Admin, by: By, new: NewGatewayGroup) -> Result<Applied> {
     refuse_member(&admin.current()?.document)?;
     let mut access = Access::resolve(&admin, &new.ceph, new.pool.as_deref().unwrap_or("rbd"))?;
     let pool = &access.settings.pool;
@@ -30,9 +24,9 @@ pub(super) async fn create(
         let what = format!(
             "cannot change the pool: this host already keeps its gateway state in pool {pool}"
         );
-        return Err(Problem::new(Code::Refused, what)
-            .next("omit --pool; RBD devices can be in any pool")
-            .into());
+        return Err(
+            Problem::new(Code::Refused, what).next("omit --pool; RBD devices can be in any pool")
+        );
     }
     access.settings.name = new.name.unwrap_or(access.settings.name);
     set_addresses(&mut access, new.addresses)?;
@@ -46,7 +40,7 @@ pub(super) async fn create(
         });
     let applied = changed.await?.applied();
     wait_until_up(&admin).await?;
-    Ok(Json(applied))
+    Ok(applied)
 }
 
 fn share_targets(config: &mut Config) {
@@ -60,18 +54,12 @@ fn share_targets(config: &mut Config) {
     }
 }
 
-pub(super) async fn change(
-    State(admin): State<Admin>,
-    by: By,
-    Body(to): Body<GatewayChange>,
-) -> Answer<Applied> {
+/// Changes this gateway's addresses or Ceph credentials.
+#[boxed::future]
+pub async fn change(admin: Admin, by: By, to: GatewayChange) -> Result<Applied> {
     let current = admin.current()?;
-    let ceph = current
-        .document
-        .iscsi
-        .ceph
-        .as_ref()
-        .ok_or_else(errors::no_ceph)?;
+    let ceph = current.document.iscsi.ceph.as_ref();
+    let ceph = ceph.ok_or_else(errors::no_ceph)?;
     let mut access = Access::resolve(&admin, &to.ceph, &ceph.pool)?;
     if !to.addresses.is_empty() {
         membership(&current.document).ok_or_else(no_group)?;
@@ -83,11 +71,11 @@ pub(super) async fn change(
         admin.edit_with_secrets(by, what, move |document| Ok(((), access.store(document)?)));
     let applied = changed.await?.applied();
     wait_until_up(&admin).await?;
-    Ok(Json(applied))
+    Ok(applied)
 }
 
 /// Checks that new credentials work, and lead to the cluster that the host already uses.
-async fn check_cluster(admin: &Admin, access: &Access) -> Result<(), Problem> {
+async fn check_cluster(admin: &Admin, access: &Access) -> Result<()> {
     if access.is_current {
         return Ok(());
     }
@@ -102,22 +90,21 @@ async fn check_cluster(admin: &Admin, access: &Access) -> Result<(), Problem> {
             .map_err(|error| errors::service(&error))?
             .is_empty()
         {
-            return Err(Problem::new(
-                Code::Refused,
-                "this host's gateway group does not exist in that Ceph cluster",
+            return Err(problem!(
+                Refused,
+                "this host's gateway group does not exist in that Ceph cluster"
             )
             .next("check --ceph-conf; to use another cluster, first run `sanctum gateway leave`"));
         }
         Ok(())
     };
-    admin.call_ceph(limits::CEPH_CALL_TIME_MAX, check).await
+    ceph_access::call(admin, check).await
 }
 
-pub(super) async fn leave(
-    State(admin): State<Admin>,
-    by: By,
-    Body(LeaveGatewayGroup { force }): Body<LeaveGatewayGroup>,
-) -> Answer<Applied> {
+/// Leaves the gateway group.
+#[boxed::future]
+pub async fn leave(admin: Admin, by: By, request: LeaveGatewayGroup) -> Result<Applied> {
+    let LeaveGatewayGroup { force } = request;
     let left = admin.alone(move |admin| async move {
         admin.expected(&by)?;
         let group = group(&admin)?;
@@ -132,7 +119,7 @@ pub(super) async fn leave(
         let mut others = group.gateways.iter().filter(|gateway| gateway.name != group.name);
         if !others.any(|gateway| gateway.up && !gateway.drained) {
             if !force && document.iscsi.devices != active.iscsi.devices {
-                return Err(Problem::new(Code::InUse, "cannot leave the group: no other gateway can serve its RBD devices")
+                return Err(problem!(InUse, "cannot leave the group: no other gateway can serve its RBD devices")
                     .next("start or resume another gateway, delete the devices, or use --force"));
             }
             let (document, active) = (document.clone(), active.clone());
@@ -155,44 +142,39 @@ pub(super) async fn leave(
         left.notes.extend(report_lost_schedules(&admin, &group.name, &active.iscsi, unscheduled));
         left.settled()
     });
-    Ok(Json(left.await?.applied()))
+    Ok(left.await?.applied())
 }
 
-pub(super) fn refuse_member(document: &Document) -> Result<(), Problem> {
+pub(super) fn refuse_member(document: &Document) -> Result<()> {
     match membership(document) {
         None => Ok(()),
-        Some(ceph) => Err(Problem::new(
-            Code::AlreadyExists,
-            format!("this host is already gateway {} of a group", ceph.name),
+        Some(ceph) => Err(problem!(
+            AlreadyExists,
+            "this host is already gateway {} of a group",
+            ceph.name
         )
         .next("change it with `sanctum gateway set`, or first run `sanctum gateway leave`")),
     }
 }
 
 pub(super) fn no_group() -> Problem {
-    Problem::new(Code::NotFound, "this host is not in a gateway group")
+    problem!(NotFound, "this host is not in a gateway group")
         .next("create one with `sanctum gateway create`")
 }
 
 /// Sets the addresses of the peer link.
-pub(super) fn set_addresses(
-    access: &mut Access,
-    addresses: Vec<SocketAddr>,
-) -> Result<(), Problem> {
+pub(super) fn set_addresses(access: &mut Access, addresses: Vec<SocketAddr>) -> Result<()> {
     let next = "give an address of this host and a free port with --address";
     if addresses.is_empty() {
-        return Err(Problem::new(
-            Code::InvalidRequest,
-            "a gateway needs an address for its peer link",
-        )
-        .next(next));
+        let what = "a gateway needs an address for its peer link";
+        return Err(Problem::new(Code::InvalidRequest, what).next(next));
     }
     access.settings.addresses = addresses;
     Ok(())
 }
 
 /// Waits until this gateway is a member and has synchronized the shared settings.
-pub(super) async fn wait_until_up(admin: &Admin) -> Result<(), Problem> {
+pub(super) async fn wait_until_up(admin: &Admin) -> Result<()> {
     let up = retry(Code::Busy, limits::GATEWAY_READY_TIME_MAX, || async {
         let group = group(admin)?;
         if !group
@@ -201,10 +183,8 @@ pub(super) async fn wait_until_up(admin: &Admin) -> Result<(), Problem> {
             .any(|gateway| gateway.name == group.name && gateway.up)
         {
             let reason = group.ceph_error.as_deref().unwrap_or("Ceph is slow");
-            return Err(
-                Problem::new(Code::Busy, format!("the gateway has not started: {reason}"))
-                    .next("check `sanctum gateway status`"),
-            );
+            return Err(problem!(Busy, "the gateway has not started: {reason}")
+                .next("check `sanctum gateway status`"));
         }
         admin
             .alone(|admin| async move { admin.pull_shared().await })

@@ -1,202 +1,176 @@
-//! The result of `sanctum lun create`: the new LUN, and the commands that connect an initiator to it.
+//! The commands that connect an initiator to a target.
 
 use std::net::SocketAddr;
 
-use api::{Place, Secret};
-use serde_json::json;
+use api::config::Target;
+use api::lun::{Connection, ConnectionQuery};
+use api::{Result, Secret};
+use changes::Admin;
+use user_text::shell::{posix, powershell};
 
-use super::create::Plan;
-use crate::cli::Context;
-use crate::commands::listed;
-use crate::failure::Failure;
-use crate::output::{self, Format, Output};
-use crate::shell::{posix, powershell};
-use crate::size;
-
-/// Stands for an address that this command cannot know.
+/// Stands for an address that the service cannot know.
 const SOME_ADDRESS: &str = "SAN_ADDRESS";
 
-/// The portals through which initiators reach a target, as `HOST:PORT`.
-#[derive(Debug)]
-pub(super) struct Route(Vec<String>);
+pub(super) fn commands(
+    admin: &Admin,
+    target: &Target,
+    query: &ConnectionQuery,
+    secret: Option<&Secret>,
+) -> Result<Connection> {
+    let (portals, warnings) =
+        portals(admin, target, query.host.as_deref().unwrap_or(SOME_ADDRESS))?;
+    let first = portals
+        .first()
+        .cloned()
+        .unwrap_or_else(|| format!("{SOME_ADDRESS}:3260"));
+    let chap = query
+        .user
+        .as_deref()
+        .map(|user| (user, secret.map_or("THE SECRET", Secret::expose)));
+    // Sanctum's initiator prompts for the secret.
+    let mut sanctum = format!("sanctum initiator connect {}", posix(&target.name));
+    let all = [&first].into_iter().chain(portals.iter().skip(1));
+    sanctum.extend(all.map(|portal| format!(" --portal {}", posix(portal))));
+    sanctum += &format!(" --lun {}", query.lun);
+    sanctum.extend(chap.map(|(user, _)| format!(" --chap-user {}", posix(user))));
+    let [linux, windows, esxi] =
+        [linux, windows, esxi].map(|system| system(&target.name, &first, chap));
+    Ok(Connection {
+        portals,
+        warnings,
+        linux,
+        windows,
+        esxi,
+        sanctum: vec![sanctum],
+    })
+}
 
-impl Route {
-    /// Finds the usable portals, and warns of anything that would keep an initiator from connecting.
-    pub(super) async fn find(context: &Context, plan: &mut Plan) -> Result<Self, Failure> {
-        let views = context.client.portals().await?;
-        let usable = views
-            .iter()
-            .filter(|view| view.listening)
-            .map(|view| &view.portal);
-        let usable =
-            usable.filter(|portal| portal.drain.is_none() && plan.target.answers_on(&portal.name));
-        let addresses =
-            usable.map(|portal| portal.advertise.unwrap_or_else(|| portal.socket_address()));
-        let (local, mut addresses): (Vec<SocketAddr>, Vec<SocketAddr>) =
-            addresses.partition(|address| address.ip().is_loopback());
-        if addresses.is_empty() {
-            let fault = match local.is_empty() {
-                true => "no portal is listening for this target, so initiators cannot connect",
-                false => "the target's only portals are on loopback, so other hosts cannot connect",
-            };
-            plan.warn(format!(
-                "{fault}. Add a portal with `sanctum portal create storage ADDRESS`"
-            ));
-            if context.client.status().await?.role != api::view::ServiceRole::San {
-                plan.warn("this host is not set up as a SAN; to use a SAN, run the command there or add --on HOST".to_owned());
-            }
-            addresses = local;
-        }
-        let host = match context.client.place() {
-            Place::Host(address) => address
-                .rsplit_once(':')
-                .map_or(address.as_str(), |(host, _)| host),
-            Place::Socket(_) => SOME_ADDRESS,
+/// The usable portals, and anything that would keep an initiator from connecting.
+fn portals(admin: &Admin, target: &Target, host: &str) -> Result<(Vec<String>, Vec<String>)> {
+    let document = &admin.current()?.document;
+    let live = admin.san().portals();
+    let mut warnings = Vec::new();
+    let usable = document.iscsi.portals.iter().filter(|portal| {
+        portal.drain.is_none()
+            && target.answers_on(&portal.name)
+            && live.iter().any(|it| it.name == portal.name && it.listening)
+    });
+    let addresses =
+        usable.map(|portal| portal.advertise.unwrap_or_else(|| portal.socket_address()));
+    let (local, mut addresses): (Vec<SocketAddr>, Vec<_>) =
+        addresses.partition(|address| address.ip().is_loopback());
+    if addresses.is_empty() {
+        let fault = match local.is_empty() {
+            true => "no portal is listening for this target, so initiators cannot connect",
+            false => "the target's only portals are on loopback, so other hosts cannot connect",
         };
-        let portals = addresses
-            .iter()
-            .map(|address| match address.ip().is_unspecified() {
-                true => format!("{host}:{}", address.port()),
-                false => address.to_string(),
-            });
-        let route = Self(portals.collect());
-        if route.first().starts_with(SOME_ADDRESS) {
-            plan.warn(format!(
-                "replace {SOME_ADDRESS} in the commands with an IP address of the SAN"
-            ));
+        warnings.push(format!(
+            "{fault}. Add a portal with `sanctum portal create storage ADDRESS`"
+        ));
+        if document.service.role != settings::Role::San {
+            warnings.push("this host is not set up as a SAN; to use a SAN, run the command there or add --on HOST".to_owned());
         }
-        if !context.client.discovery().await?.accounts.is_empty() {
-            let fault = "discovery requires CHAP, which these commands do not configure";
-            plan.warn(format!("{fault}; see `sanctum discovery show`"));
-        }
-        Ok(route)
+        addresses = local;
     }
-
-    fn first(&self) -> String {
-        self.0
-            .first()
-            .cloned()
-            .unwrap_or_else(|| format!("{SOME_ADDRESS}:3260"))
+    let show = |address: &SocketAddr| match address.ip().is_unspecified() {
+        true => format!("{host}:{}", address.port()),
+        false => address.to_string(),
+    };
+    let portals = Vec::from_iter(addresses.iter().map(show));
+    if portals
+        .first()
+        .is_none_or(|portal| portal.starts_with(SOME_ADDRESS))
+    {
+        warnings.push(format!(
+            "replace {SOME_ADDRESS} in the commands with an IP address of the SAN"
+        ));
     }
+    let discovery = document.iscsi.discovery.as_ref();
+    if discovery.is_some_and(|it| !it.accounts.is_empty()) {
+        warnings.push("discovery requires CHAP, which these commands do not configure; see `sanctum discovery show`".to_owned());
+    }
+    Ok((portals, warnings))
 }
 
-/// The generated secret, or a placeholder.
-fn secret(plan: &Plan) -> &str {
-    plan.secret.as_ref().map_or("THE SECRET", Secret::expose)
-}
+/// A CHAP user and its secret.
+type Chap<'a> = Option<(&'a str, &'a str)>;
 
-fn linux(plan: &Plan, route: &Route) -> Vec<String> {
-    let portal = posix(&route.first());
+fn linux(target: &str, portal: &str, chap: Chap<'_>) -> Vec<String> {
     // Without a portal, the commands apply to all portals that discovery found.
-    let node = format!("iscsiadm -m node -T {}", posix(&plan.target.name));
+    let node = format!("iscsiadm -m node -T {}", posix(target));
     let set =
         |name: &str, value: &str| format!("{node} -o update -n node.{name} -v {}", posix(value));
-    let mut lines = vec![format!("iscsiadm -m discovery -t sendtargets -p {portal}")];
-    if let Some(user) = &plan.user {
+    let mut lines = vec![format!(
+        "iscsiadm -m discovery -t sendtargets -p {}",
+        posix(portal)
+    )];
+    if let Some((user, secret)) = chap {
         lines.push(set("session.auth.authmethod", "CHAP"));
         lines.push(set("session.auth.username", user));
-        lines.push(set("session.auth.password", secret(plan)));
+        lines.push(set("session.auth.password", secret));
     }
     lines.extend([set("startup", "automatic"), format!("{node} --login")]);
     lines
 }
 
-fn windows(plan: &Plan, route: &Route) -> Vec<String> {
-    let portal = route.first();
+fn windows(target: &str, portal: &str, chap: Chap<'_>) -> Vec<String> {
     let (address, port) = portal.rsplit_once(':').unwrap_or_default();
     let address = powershell(address.trim_matches(['[', ']']));
-    let chap = plan.user.as_deref().map(|user| {
-        let (user, secret) = (powershell(user), powershell(secret(plan)));
-        format!(" -AuthenticationType ONEWAYCHAP -ChapUsername {user} -ChapSecret {secret}")
+    let target = powershell(target);
+    let chap = chap.map(|(user, secret)| {
+        format!(
+            " -AuthenticationType ONEWAYCHAP -ChapUsername {} -ChapSecret {}",
+            powershell(user),
+            powershell(secret)
+        )
     });
-    let (target, chap) = (powershell(&plan.target.name), chap.unwrap_or_default());
     vec![
         "Start-Service msiscsi; Set-Service msiscsi -StartupType Automatic".to_owned(),
         format!(
             "New-IscsiTargetPortal -TargetPortalAddress {address} -TargetPortalPortNumber {port}"
         ),
-        format!("Connect-IscsiTarget -NodeAddress {target} -IsPersistent $true{chap}"),
+        format!(
+            "Connect-IscsiTarget -NodeAddress {target} -IsPersistent $true{}",
+            chap.unwrap_or_default()
+        ),
     ]
 }
 
-/// Sanctum's initiator prompts for the secret.
-fn sanctum(plan: &Plan, route: &Route) -> Vec<String> {
-    let mut line = format!(
-        "sanctum initiator connect {} --portal {}",
-        posix(&plan.target.name),
-        posix(&route.first())
-    );
-    line.extend(
-        route
-            .0
-            .iter()
-            .skip(1)
-            .map(|portal| format!(" --portal {}", posix(portal))),
-    );
-    line.push_str(&format!(" --lun {}", plan.lun));
-    line.extend(
-        plan.user
-            .as_deref()
-            .map(|user| format!(" --chap-user {}", posix(user))),
-    );
-    vec![line]
+fn esxi(target: &str, portal: &str, chap: Chap<'_>) -> Vec<String> {
+    let mut lines = vec![
+        "esxcli iscsi software set --enabled=true".to_owned(),
+        "A=$(esxcli iscsi adapter list | awk '/iscsi_vmk/ {print $1}')".to_owned(),
+    ];
+    lines.extend(chap.map(|(user, secret)| {
+        let account = format!("--authname={} --secret={}", posix(user), posix(secret));
+        format!("esxcli iscsi adapter auth chap set --adapter=$A --direction=uni --level=preferred {account}")
+    }));
+    let (portal, target) = (posix(portal), posix(target));
+    lines.push(format!("esxcli iscsi adapter discovery statictarget add --adapter=$A --address={portal} --name={target}"));
+    lines.push("esxcli storage core adapter rescan --adapter=$A".to_owned());
+    lines
 }
 
-pub(super) fn show(output: Output, plan: &Plan, route: &Route) -> Result<(), Failure> {
-    let (linux, windows, sanctum) = (
-        linux(plan, route),
-        windows(plan, route),
-        sanctum(plan, route),
-    );
-    let networks: Vec<String> = plan.networks.iter().map(ToString::to_string).collect();
-    if output.format == Format::Json {
-        let result = json!({
-            "target": plan.target.name, "lun": plan.lun, "device": plan.device, "size": plan.size,
-            "portals": route.0, "initiators": plan.initiators, "networks": networks,
-            "chap_user": plan.user, "chap_secret": plan.secret, "warnings": plan.warnings,
-            "commands": { "linux": linux, "windows": windows, "sanctum": sanctum },
-        });
-        return output.one(&result, Vec::new());
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_user_name_and_an_ipv6_portal_stay_one_word() {
+        let lines =
+            super::linux("iqn.2026-01.a:b", "[fd77::1]:3260", Some(("a'; id", "s"))).join("\n");
+        assert!(
+            lines.contains("-p '[fd77::1]:3260'") && lines.contains(r"username -v 'a'\''; id'"),
+            "{lines}"
+        );
+        let lines = super::windows(
+            "iqn.2026-01.a:b",
+            "[fd77::1]:3260",
+            Some(("o’neil'; calc; ‘", "s")),
+        )
+        .join("\n");
+        assert!(
+            lines.contains("-ChapUsername 'o’’neil''; calc; ‘‘' ")
+                && lines.contains("Address 'fd77::1'"),
+            "{lines}"
+        );
     }
-    let mut fields = vec![
-        ("target", plan.target.name.clone()),
-        ("LUN", plan.lun.to_string()),
-        (
-            "device",
-            format!("{} ({})", plan.device, size::show(plan.size)),
-        ),
-        ("portals", listed(&route.0, "none")),
-        ("initiators", plan.initiators.join("\n")),
-        ("networks", listed(&networks, "any")),
-        (
-            "CHAP user",
-            plan.user.clone().unwrap_or_else(|| "none".to_owned()),
-        ),
-    ];
-    if let Some(secret) = &plan.secret {
-        fields.push((
-            "CHAP secret",
-            format!("{} (save it now; it is not shown again)", secret.expose()),
-        ));
-    }
-    if plan.user.is_some() && plan.secret.is_none() {
-        let note = "not shown; put it in place of THE SECRET below";
-        fields.push(("CHAP secret", note.to_owned()));
-    }
-    let mut text = format!("LUN created\n\n{}", output::block(fields));
-    for (title, lines) in [
-        ("Linux (open-iscsi)", linux),
-        ("Windows (PowerShell)", windows),
-        ("a Sanctum host", sanctum),
-    ] {
-        text.push_str(&format!(
-            "\nConnect from {title}:\n  {}\n",
-            lines.join("\n  ")
-        ));
-    }
-    output::text(&output::plain(&text))?;
-    for warning in &plan.warnings {
-        eprintln!("\nwarning: {}", output::plain(warning));
-    }
-    Ok(())
 }

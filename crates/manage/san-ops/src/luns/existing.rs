@@ -1,34 +1,24 @@
-//! `sanctum lun create --target`: the access rules that expose a new LUN of an existing target.
+//! The access rules that expose a new LUN of an existing target.
 //!
 //! No initiator loses access, and an initiator that is new to the target sees only the new LUN.
 
 use api::config::{AccessRule, Action, Authentication, LunMapping, Target};
-use api::{Code, Problem};
+use api::{Code, Problem, Result};
 use wildmatch::WildMatch;
 
-use super::create::Plan;
-use super::steps::Step;
-use crate::failure::Failure;
+use super::plan::Plan;
 
-/// Adds the steps that create the LUN and give the initiators of the `wanted` rules access to it.
-pub(super) fn plan(plan: &mut Plan, wanted: &[AccessRule]) -> Result<(), Failure> {
+/// Chooses the LUN number, and gives the initiators of the `wanted` rules access to it.
+pub(super) fn plan(plan: &mut Plan, wanted: &[AccessRule]) -> Result<()> {
     let target = plan.target.clone();
     let is_taken = |number: u16| {
-        let mut mapped = target
-            .access
-            .iter()
-            .filter_map(|rule| rule.luns.as_ref())
-            .flatten();
+        let mut mapped = target.access.iter().flat_map(|rule| &rule.luns).flatten();
         target.luns.iter().any(|lun| lun.number == number) || mapped.any(|map| map.seen == number)
     };
     plan.lun = (0..u16::MAX)
         .find(|number| !is_taken(*number))
         .unwrap_or(u16::MAX);
-    plan.steps.push(Step::Lun {
-        target: target.name.clone(),
-        number: plan.lun,
-        device: plan.device.clone(),
-    });
+
     let (asked, mut extended) = (plan.user.clone(), Vec::new());
     for rule in wanted {
         let authentication = allow(plan, &target, rule, asked.as_ref(), &mut extended)?;
@@ -68,16 +58,9 @@ fn allow(
     wanted: &AccessRule,
     user: Option<&String>,
     extended: &mut Vec<usize>,
-) -> Result<Authentication, Failure> {
-    let map = LunMapping {
-        seen: plan.lun,
-        lun: plan.lun,
-    };
-    let step = |old: Option<&AccessRule>, new| Step::Rule {
-        target: target.name.clone(),
-        old: old.cloned().map(Box::new),
-        new: Box::new(new),
-    };
+) -> Result<Authentication> {
+    let map = LunMapping::same(plan.lun);
+
     for (position, rule) in (1..)
         .zip(&target.access)
         .filter(|(_, rule)| overlaps(rule, wanted))
@@ -105,7 +88,7 @@ fn allow(
                 let next = format!(
                     "change the rule with `sanctum access set {name} {position}`, or omit --target to create a new target"
                 );
-                return Err(Problem::new(Code::Refused, what).next(next).into());
+                return Err(Problem::new(Code::Refused, what).next(next));
             }
             (Some(obstacle), false) => {
                 let rule = format!("access rule {position} ({rule})");
@@ -115,9 +98,10 @@ fn allow(
             }
             (None, is_covered) => {
                 if rule.luns.is_some() && !extended.contains(&position) {
-                    let mut new = rule.clone();
-                    new.luns.get_or_insert_default().push(map);
-                    plan.steps.push(step(Some(rule), new));
+                    plan.target.access[position - 1]
+                        .luns
+                        .get_or_insert_default()
+                        .push(map);
                     extended.push(position);
                 }
                 if is_covered {
@@ -135,7 +119,7 @@ fn allow(
         authentication: own.clone(),
         ..wanted.clone()
     };
-    plan.steps.push(step(None, new));
+    plan.target.access.push(new);
     Ok(own.unwrap_or_else(|| target.authentication.clone()))
 }
 

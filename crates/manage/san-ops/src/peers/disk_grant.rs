@@ -3,66 +3,68 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use api::config::{AccessRule, Action, Authentication, ChapAccount, LunMapping};
-use api::{Code, Problem};
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::http::HeaderMap;
-use axum::{Extension, Json};
+use api::config::{AccessRule, ChapAccount, LunMapping};
+use api::{Code, Problem, Result, problem};
 use changes::{By, errors};
 use iscsi_target::{Enrolment, ServiceError, Signed};
 use node::node::{initiator_prefix, machine_names};
-use node::trust::{Caller, Membership, Purpose};
+use node::trust::Membership;
 use node::wire::{DiskGrant, DiskGranted, GatewayInvitation, SanAddresses, Sealed, TargetPortals};
 use san_config::access::advertised_address;
 use secrecy::{ExposeSecret, SecretString};
 use settings::Document;
 
-use super::{PeerState, parsed, with_token};
-use crate::app::App;
-use crate::response::Failed;
+use crate::SanOps;
 
-/// Gives a LUN to a cluster: lets its nodes in under an account of their own, and virtual machines that log in
-/// themselves under another one, and keeps its epoch.
-pub(super) async fn disk(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<DiskGranted>, Failed> {
-    let mut grant: DiskGrant = parsed(&body)?;
+/// Checks the sender's token. With `true`, the token is used up.
+pub type TokenCheck<'a> = &'a (dyn Fn(bool) -> Result<()> + Sync);
+
+/// Refuses the sender of a request.
+#[expect(clippy::needless_pass_by_value, reason = "errors are mapped with it")]
+pub fn refused(what: impl ToString) -> Problem {
+    Problem::new(Code::Forbidden, what.to_string())
+        .next("list the cluster's members with `sanctum cluster status`")
+}
+
+/// Grants a LUN to a cluster, with one CHAP account for its nodes and one for VMs that log in themselves.
+#[boxed::future]
+pub async fn disk(
+    ops: &SanOps,
+    mut grant: DiskGrant,
+    token: TokenCheck<'_>,
+) -> Result<DiskGranted> {
     let enrolment = enrolment(&grant.membership, grant.tag, &grant.key)?;
     // A typing error does not use the token up.
-    with_token(&machine, &caller, &headers, Purpose::Disk, false)?;
-    let app = &machine.app;
+    token(false)?;
+
     if grant.short_names {
-        grant.target = full_name(app, &grant.target)?;
+        grant.target = full_name(ops, &grant.target)?;
     }
-    let device = device(app, &grant)?;
-    crate::pools::check_not_pooled(&app.current()?.document, &device.name, "grant")?;
-    let trust = machine.clustered.trust();
+    let device = device(ops, &grant)?;
+    crate::pools::check_not_pooled(&ops.current()?.document, &device.name, "grant")?;
+    let trust = ops.cluster().trust();
     trust.check(&grant.membership).map_err(|error| {
         Problem::new(Code::Refused, error.to_string()).next("check which host sent the request")
     })?;
-    with_token(&machine, &caller, &headers, Purpose::Disk, true)?;
+    token(true)?;
     let identity = format!("naa.{}", device.naa);
-    app.ask({
-        let (service, identity) = (app.san().clone(), identity.clone());
+    ops.ask({
+        let (service, identity) = (ops.san().clone(), identity.clone());
         async move { service.enrol(&identity, &enrolment).await }
     })
     .await
     .map_err(|error| errors::service(&error))?;
-    let [nodes, guests] = let_in(app, &grant, &identity).await?;
+    let [nodes, guests] = let_in(ops, &grant, &identity).await?;
     // A node of the cluster is known by the certificate that it has.
-    let node = machine.clustered.node();
+    let node = ops.cluster().node();
     if node.is_none_or(|node| node.cluster() != grant.membership.cluster) {
         trust
             .join(grant.membership.clone())
             .map_err(|error| tasks::internal(&error))?;
     }
-    let portals = portals_of(app, &grant.target, &[])?;
+    let portals = portals_of(ops, &grant.target, &[])?;
     let told = |secret: &SecretString| Sealed(secret.expose_secret().as_bytes().to_vec().into());
-    Ok(Json(DiskGranted {
+    Ok(DiskGranted {
         target: Some(grant.target.clone()),
         identity,
         portals,
@@ -70,40 +72,34 @@ pub(super) async fn disk(
         chap_user: Some(nodes.0),
         guests_secret: Some(told(&guests.1)),
         guests_user: Some(guests.0),
-    }))
+    })
 }
 
 /// Joins a cluster that got a disk from another gateway of this host's group.
-pub(super) async fn gateway(
-    State(machine): State<PeerState>,
-    body: Bytes,
-) -> Result<Json<()>, Failed> {
+#[boxed::future]
+pub async fn gateway(ops: &SanOps, invitation: GatewayInvitation) -> Result<()> {
     let GatewayInvitation {
         lun,
         membership,
         signature,
-    } = parsed(&body)?;
+    } = invitation;
     let text = GatewayInvitation::to_be_signed(&membership);
-    let gate = machine
-        .app
-        .san()
-        .running()
-        .and_then(|service| service.gate(&lun));
+    let gate = ops.san().running().and_then(|service| service.gate(&lun));
     let is_signed = gate.is_some_and(|gate| {
         gate.enrolment.cluster.to_string() == membership.cluster
             && node::trust::verify(&gate.enrolment.key.0, text.as_bytes(), &signature.0)
     });
     if !is_signed {
-        return Err(super::refused(
+        return Err(refused(
             "the request is not signed by a cluster that has a disk on this gateway",
         ));
     }
-    Ok(Json(join_as_san(&machine, membership).await?))
+    join_as_san(ops, membership).await
 }
 
 /// Stores this host's certificate as a SAN of a cluster.
-pub(super) async fn join_as_san(machine: &PeerState, membership: Membership) -> Result<(), Failed> {
-    let (host, cluster) = (&machine.clustered, &membership.cluster);
+pub(super) async fn join_as_san(ops: &SanOps, membership: Membership) -> Result<()> {
+    let (host, cluster) = (ops.cluster(), &membership.cluster);
     // A node or witness keeps its voter's certificate.
     if host.node().is_none_or(|node| node.cluster() != cluster)
         && host.witness().member(cluster).is_none()
@@ -111,56 +107,43 @@ pub(super) async fn join_as_san(machine: &PeerState, membership: Membership) -> 
         let trust = host.trust();
         tasks::blocking(move || trust.join(membership))
             .await?
-            .map_err(super::refused)?;
+            .map_err(refused)?;
     }
     Ok(())
 }
 
 /// Tells a cluster's node the current addresses of this SAN.
-pub(super) async fn portals(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    body: Bytes,
-) -> Result<Json<SanAddresses>, Failed> {
-    if !super::is_member(&machine, &caller) {
-        return Err(super::refused(
-            "only members of a cluster may send this request",
-        ));
-    }
-    let known: Vec<TargetPortals> = parsed(&body)?;
+pub fn portals(ops: &SanOps, known: &[TargetPortals]) -> Result<SanAddresses> {
     let known = known.iter().take(cluster::limits::DISKS_MAX);
-    let current = machine.app.current()?;
+    let current = ops.current()?;
     let is_shared = |name: &String| {
         let mut targets = current.document.iscsi.targets.iter();
         targets.any(|target| target.shared && target.name.eq_ignore_ascii_case(name))
     };
-    let shared = known
-        .clone()
-        .map(|one| one.target.clone())
-        .filter(is_shared)
-        .collect();
-    let portals = known.map(|one| portals_of(&machine.app, &one.target, &one.portals));
-    Ok(Json(SanAddresses {
-        listen: machine.clustered.options().listen,
+    let targets = known.clone().map(|one| one.target.clone());
+    let shared = targets.filter(is_shared).collect();
+    let portals = known.map(|one| portals_of(ops, &one.target, &one.portals));
+    Ok(SanAddresses {
+        listen: ops.cluster().options().listen,
         portals: portals.collect::<Result<_, _>>()?,
         shared,
-        gateways: machine.clustered.gateways(),
-    }))
+        gateways: ops.cluster().gateways(),
+    })
 }
 
 /// The addresses at which nodes reach a target. A portal that is down for now stays in the list if it is `known`.
 pub(super) fn portals_of(
-    app: &App,
+    ops: &SanOps,
     target: &str,
     known: &[SocketAddr],
-) -> Result<Vec<SocketAddr>, Problem> {
-    let current = app.current()?;
+) -> Result<Vec<SocketAddr>> {
+    let current = ops.current()?;
     let (iscsi, listen) = (&current.document.iscsi, &current.document.service.listen);
     let target = iscsi
         .targets
         .iter()
         .find(|one| one.name.eq_ignore_ascii_case(target));
-    let live = app.san().portals();
+    let live = ops.san().portals();
     let portals = iscsi
         .portals
         .iter()
@@ -194,17 +177,10 @@ pub(super) fn portals_of(
     })
 }
 
-pub(super) fn enrolment(
-    membership: &Membership,
-    tag: u16,
-    key: &str,
-) -> Result<Enrolment, Problem> {
+pub(super) fn enrolment(membership: &Membership, tag: u16, key: &str) -> Result<Enrolment> {
     let senseless = || {
-        Problem::new(
-            Code::InvalidRequest,
-            "invalid cluster identity in the request",
-        )
-        .next("run the same release on all hosts")
+        problem!(InvalidRequest, "invalid cluster identity in the request")
+            .next("run the same release on all hosts")
     };
     let key = node::wire::bytes(key).and_then(|key| key.try_into().ok());
     Ok(Enrolment {
@@ -215,8 +191,8 @@ pub(super) fn enrolment(
 }
 
 /// The name of the one target with this alias or suffix. Any other name is returned unchanged.
-fn full_name(app: &App, name: &str) -> Result<String, Problem> {
-    let current = app.current()?;
+fn full_name(ops: &SanOps, name: &str) -> Result<String> {
+    let current = ops.current()?;
     let targets = current.document.iscsi.targets.iter();
     let mut matching = targets.filter(|target| target.has_short_name(name));
     match (matching.next(), matching.next()) {
@@ -231,7 +207,7 @@ fn full_name(app: &App, name: &str) -> Result<String, Problem> {
     }
 }
 
-fn device(app: &App, grant: &DiskGrant) -> Result<san_config::info::DeviceInfo, Problem> {
+fn device(ops: &SanOps, grant: &DiskGrant) -> Result<san_config::info::DeviceInfo> {
     let missing = || {
         let what = format!(
             "LUN {} of target {} does not exist on this SAN",
@@ -240,17 +216,14 @@ fn device(app: &App, grant: &DiskGrant) -> Result<san_config::info::DeviceInfo, 
         Problem::new(Code::NotFound, what)
             .next("run `sanctum lun list` on the SAN to list its LUNs")
     };
-    let current = app.current()?;
+    let current = ops.current()?;
     let mut targets = current.document.iscsi.targets.iter();
     let target = targets.find(|target| target.name == grant.target.to_lowercase());
     let mut luns = target.ok_or_else(missing)?.luns.iter();
     let lun = luns
         .find(|lun| lun.number == grant.lun)
         .ok_or_else(missing)?;
-    let mut devices = app.san().devices().into_iter();
-    devices
-        .find(|device| device.name == lun.device)
-        .ok_or_else(missing)
+    ops.san().device(&lun.device).ok_or_else(missing)
 }
 
 /// The account of a cluster's nodes.
@@ -265,11 +238,11 @@ fn guests_account(cluster: &str, identity: &str) -> String {
 }
 
 /// An account with the secret that it has, or with a new one.
-fn with_secret(app: &App, user: String) -> Result<(String, SecretString), Problem> {
-    let current = app.current()?;
+fn with_secret(ops: &SanOps, user: String) -> Result<(String, SecretString)> {
+    let current = ops.current()?;
     let mut accounts = current.document.iscsi.accounts.iter();
     let known = accounts.find(|account| account.user == user);
-    let secret = match known.and_then(|account| app.secret_of(&account.secret)) {
+    let secret = match known.and_then(|account| ops.secret_of(&account.secret)) {
         Some(secret) => SecretString::from(secret),
         None => settings::random_secret().map_err(|error| errors::secrets(&error))?,
     };
@@ -279,23 +252,15 @@ fn with_secret(app: &App, user: String) -> Result<(String, SecretString), Proble
 /// One rule and one account for all nodes, those to come included: their initiator names begin alike. And one of each for
 /// the virtual machines that log in to this LUN themselves. The accounts, in this order, with their secrets.
 async fn let_in(
-    app: &App,
+    ops: &SanOps,
     grant: &DiskGrant,
     identity: &str,
-) -> Result<[(String, SecretString); 2], Failed> {
+) -> Result<[(String, SecretString); 2]> {
     let cluster = &grant.membership.cluster;
-    let nodes = with_secret(app, account(cluster))?;
-    let guests = with_secret(app, guests_account(cluster, identity))?;
+    let nodes = with_secret(ops, account(cluster))?;
+    let guests = with_secret(ops, guests_account(cluster, identity))?;
     let both = [nodes, guests];
-    let by = By {
-        caller: auth::Caller {
-            name: format!("cluster {}", grant.name),
-            role: Some(api::people::UserRole::Administrator),
-            proof: auth::Credential::Here,
-        },
-        expect: None,
-        why: None,
-    };
+    let by = By::local(format!("cluster {}", grant.name));
     let what = format!(
         "assign LUN {} of {} to cluster {}",
         grant.lun, grant.target, grant.name
@@ -317,7 +282,7 @@ async fn let_in(
         }
         Ok(((), secrets))
     };
-    app.edit_with_secrets(by, what, edit).await?;
+    ops.edit_with_secrets(by, what, edit).await?;
     Ok(both)
 }
 
@@ -325,20 +290,13 @@ async fn let_in(
 /// all others: the first that matches decides.
 fn admit(document: &mut Document, grant: &DiskGrant, [nodes, guests]: [&str; 2]) {
     let name = grant.target.to_lowercase();
-    let Some(target) = document
-        .iscsi
-        .targets
-        .iter_mut()
-        .find(|target| target.name == name)
-    else {
+    let mut targets = document.iscsi.targets.iter_mut();
+    let Some(target) = targets.find(|target| target.name == name) else {
         return;
     };
     target.allow_multiple = true;
     let cluster = &grant.membership.cluster;
-    let lun = LunMapping {
-        seen: grant.lun,
-        lun: grant.lun,
-    };
+    let lun = LunMapping::same(grant.lun);
     admit_nodes(&mut target.access, cluster, lun, nodes);
     admit_guests(&mut target.access, cluster, lun, guests);
 }
@@ -374,19 +332,9 @@ fn admit_guests(access: &mut Vec<AccessRule>, cluster: &str, lun: LunMapping, us
     access.insert(0, rule);
 }
 
-/// Lets initiators in to one LUN, by one account.
+/// Gives initiators access to one LUN, with one account.
 fn rule(initiator: String, lun: LunMapping, user: &str) -> AccessRule {
-    AccessRule {
-        initiator,
-        network: None,
-        portal: None,
-        action: Action::Allow,
-        luns: Some(vec![lun]),
-        authentication: Some(Authentication {
-            accounts: vec![user.to_owned()],
-            ..Authentication::default()
-        }),
-    }
+    AccessRule::allow(initiator, Some(vec![lun]), Some(user.to_owned()))
 }
 
 /// Takes back what [`admit`] has given: the cluster's nodes and machines do not see the device any more, and keep no account
@@ -419,26 +367,12 @@ pub(crate) fn dismiss(document: &mut Document, cluster: &str, device: &str) {
         .retain(|one| !is_theirs(&one.user) || needed.contains(&one.user));
 }
 
-/// A LUN has a new owner. Whoever brings the word: the cluster's signature counts.
-pub(super) async fn advance(
-    State(machine): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Result<Json<()>, Failed> {
-    let of_cluster = matches!(&caller, Caller::Member { cluster: shown, .. } if *shown == cluster);
-    if !of_cluster || machine.clustered.rosters().is_former(&caller) {
-        let what = "only members of the cluster may change the owner of a cluster disk";
-        return Err(Problem::new(Code::Forbidden, what)
-            .next("list the cluster's members with `sanctum cluster status`")
-            .into());
-    }
-    let signed: Signed = parsed(&body)?;
-    let service = machine.app.san().clone();
-    let done = machine
-        .app
-        .ask(async move { service.advance(&signed).await });
-    let is_gateway = machine.app.san().config().ceph.is_some();
+/// Gives a LUN a new owner, if the cluster has signed the request.
+#[boxed::future]
+pub async fn advance(ops: &SanOps, signed: Signed) -> Result<()> {
+    let service = ops.san().clone();
+    let done = ops.ask(async move { service.advance(&signed).await });
+    let is_gateway = ops.san().config().ceph.is_some();
     done.await.map_err(|error| {
         let mut problem = errors::service(&error);
         // Only the gate's refusal is final. After other errors, a retry or another gateway may succeed.
@@ -447,7 +381,7 @@ pub(super) async fn advance(
         }
         problem
     })?;
-    Ok(Json(()))
+    Ok(())
 }
 
 #[cfg(test)]

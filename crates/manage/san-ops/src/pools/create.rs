@@ -5,94 +5,92 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::backup::RestoreBackup;
+use api::task::{ObjectType, TaskKind};
 use api::view::{Task, TaskState};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use changes::errors;
+use iscsi_target::provision::ImageObserver;
 use iscsi_target::provision::pool::Storage;
 use node::pool::{NewVolume, Source};
 use san_config::Backing;
 use san_config::pool::{Pool, volume_size};
-use tasks::{Running, Tasks, blocking};
-use tokio::time::timeout;
+use tasks::{Running, blocking};
 
 use super::usage::{snapshot_bytes, sum};
 use super::volumes::{check_id, check_size, is_forgotten, remove_files, wait_until_ready};
 use super::{by, device, edit, enrolment, find, layout, limits, quota, with_storage};
-use crate::app::App;
+use crate::SanOps;
+use crate::goal::Goal;
 use crate::pool_state::Creation;
 
 /// Starts or follows a creation. Returns the done and total bytes, or nothing when all volumes exist.
 pub(crate) async fn create(
-    app: &App,
+    ops: &SanOps,
     pool: &Pool,
     group: &str,
     volumes: &[NewVolume],
-) -> Result<Option<(u64, u64)>, Problem> {
+) -> Result<Option<(u64, u64)>> {
     check(pool, group, volumes)?;
     for NewVolume { id, .. } in volumes {
-        if is_forgotten(app, pool, id).await? {
+        if is_forgotten(ops, pool, id).await? {
             let what = format!("pool {} already has an image with ID {id}", pool.name);
             return Err(
                 Problem::new(Code::AlreadyExists, what).next("use `sanctum cluster pool adopt`")
             );
         }
     }
-    let creation = start(app, pool, group, volumes)?;
-    let task = wait(&creation, limits::CREATE_POLL).await?;
+    let creation = start(ops, pool, group, volumes)?;
+    let task = wait(ops, &creation, limits::CREATE_POLL).await;
     if task.state == TaskState::Running {
         let total = sum(volumes.iter().map(|volume| volume.size));
-        return Ok(Some((
-            total.min(creation.finished.load(Relaxed).saturating_add(task.done)),
-            total,
-        )));
+        let done = creation.finished.load(Relaxed).saturating_add(task.done);
+        return Ok(Some((done.min(total), total)));
     }
-    forget(app, &creation);
+    forget(ops, &creation);
     task.problem.map_or(Ok(None), Err)
 }
 
 /// Cancels the creation of a volume, and waits for its end.
-pub(super) async fn cancel(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
-    let Some(creation) = creation_of(app, pool, id) else {
+pub(super) async fn cancel(ops: &SanOps, pool: &Pool, id: &str) -> Result<()> {
+    let Some(creation) = creation_of(ops, pool, id) else {
         return Ok(());
     };
-    creation.tasks.cancel(creation.task)?;
-    if wait(&creation, limits::DELETE_WAIT).await?.state == TaskState::Running {
-        return Err(Problem::new(
-            Code::Busy,
-            format!("the canceled creation of disk {id} has not ended yet"),
-        )
-        .next("try again later"));
+    // A task that has left the history has ended.
+    let _ = ops.tasks().cancel(creation.running.task().id);
+    if wait(ops, &creation, limits::DELETE_WAIT).await.state == TaskState::Running {
+        return Err(
+            problem!(Busy, "the canceled creation of disk {id} has not ended yet")
+                .next("try again later"),
+        );
     }
-    forget(app, &creation);
+    forget(ops, &creation);
     Ok(())
 }
 
-pub(super) fn creation_of(app: &App, pool: &Pool, id: &str) -> Option<Arc<Creation>> {
-    let all = app.pools().creations.lock();
-    all.iter()
-        .find(|creation| {
-            creation.pool_id == pool.id && creation.volume_ids.iter().any(|own| own == id)
-        })
-        .cloned()
+pub(super) fn creation_of(ops: &SanOps, pool: &Pool, id: &str) -> Option<Arc<Creation>> {
+    let all = ops.pools().creations.lock();
+    let has_volume = |it: &&Arc<Creation>| it.volume_ids.iter().any(|own| own == id);
+    let mut own = all.iter().filter(|creation| creation.pool_id == pool.id);
+    own.find(has_volume).cloned()
 }
 
-fn forget(app: &App, creation: &Arc<Creation>) {
-    app.pools()
+fn forget(ops: &SanOps, creation: &Arc<Creation>) {
+    ops.pools()
         .creations
         .lock()
         .retain(|other| !Arc::ptr_eq(other, creation));
 }
 
-async fn wait(creation: &Creation, limit: Duration) -> Result<Task, Problem> {
-    let _ = timeout(limit, creation.tasks.wait(creation.task, Some(u64::MAX))).await;
-    creation.tasks.wait(creation.task, None).await
+async fn wait(ops: &SanOps, creation: &Creation, limit: Duration) -> Task {
+    let _ = ops.tasks().join(creation.running.task().id, limit).await;
+    creation.running.task()
 }
 
 fn invalid(what: impl Into<String>) -> Problem {
     Problem::new(Code::InvalidRequest, what)
 }
 
-fn check(pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<(), Problem> {
+fn check(pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<()> {
     let fits = |text: &str| (1..=limits::NAME_BYTES_MAX).contains(&text.len());
     if !fits(group) || !group.chars().all(|c| c.is_ascii_hexdigit() || c == '-') {
         return Err(invalid("invalid disk group: expected a UUID or a disk ID"));
@@ -103,15 +101,10 @@ fn check(pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<(), Problem>
             limits::GROUP_VOLUMES_MAX
         )));
     }
-    for (
-        index,
-        NewVolume {
-            id, label, size, ..
-        },
-    ) in volumes.iter().enumerate()
-    {
+    for (index, volume) in volumes.iter().enumerate() {
+        let NewVolume { id, label, .. } = volume;
         check_id(id)?;
-        check_size(*size)?;
+        check_size(volume.size)?;
         layout::check_not_deleted(pool, id)?;
         if !fits(label) || label.contains(char::is_control) {
             return Err(invalid(format!(
@@ -127,14 +120,9 @@ fn check(pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<(), Problem>
 }
 
 /// Returns the creation of these volumes, and starts it if there is none.
-fn start(
-    app: &App,
-    pool: &Pool,
-    group: &str,
-    volumes: &[NewVolume],
-) -> Result<Arc<Creation>, Problem> {
+fn start(ops: &SanOps, pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<Arc<Creation>> {
     let volume_ids: Vec<_> = volumes.iter().map(|volume| volume.id.clone()).collect();
-    let mut all = app.pools().creations.lock();
+    let mut all = ops.pools().creations.lock();
     let is_own = |creation: &&Arc<Creation>| creation.pool_id == pool.id;
     match all
         .iter()
@@ -146,68 +134,63 @@ fn start(
         None => {}
     }
     if all.len() >= limits::CREATIONS_MAX {
-        all.retain(|creation| creation.running.strong_count() > 0);
+        all.retain(|creation| creation.running.task().state == TaskState::Running);
     }
     if all.iter().filter(is_own).count() >= limits::CREATIONS_MAX {
-        return Err(Problem::new(
-            Code::Busy,
-            format!("too many disks are being created in pool {}", pool.name),
-        )
-        .next("try again later"));
+        let what = format!("too many disks are being created in pool {}", pool.name);
+        return Err(Problem::new(Code::Busy, what).next("try again later"));
     }
     let labels: Vec<_> = volumes.iter().map(|volume| volume.label.as_str()).collect();
-    let tasks = Tasks::default();
-    let (running, task) = tasks.begin(
-        format!("create {} in pool {}", labels.join(", "), pool.name),
-        0,
-    )?;
-    let running = Arc::new(running);
-    let creation = Arc::new(Creation {
-        pool_id: pool.id.clone(),
-        volume_ids,
-        tasks,
-        task: task.id,
-        finished: 0.into(),
-        running: Arc::downgrade(&running),
-    });
-    all.push(Arc::clone(&creation));
-    let job = Job {
-        app: app.clone(),
-        pool: pool.clone(),
-        creation: Arc::clone(&creation),
-        running,
-    };
-    let (group, volumes) = (group.to_lowercase(), volumes.to_vec());
-    boxed::spawn(async move {
-        let result = Box::pin(job.run(task.what, group, volumes)).await;
-        // In Ceph, another gateway may be creating the same volumes. A failure there is left to the cluster's deletion.
-        if result.is_ok() == job.pool.ceph_pool.is_some()
-            && let Err(problem) =
-                remove_files(&job.app, &job.pool, job.creation.volume_ids.clone()).await
-        {
-            tracing::warn!(pool = job.pool.name, %problem, "cannot delete incomplete images");
+    let what = format!("create {} in pool {}", labels.join(", "), pool.name);
+    let mut task = by(pool).task(TaskKind::Create, [ObjectType::Pool.named(&pool.name)], what);
+    // A cluster must not use up the task slots of the SAN's users.
+    task.has_own_limit = true;
+    ops.tasks().spawn(task, |running| {
+        let creation = Arc::new(Creation {
+            pool_id: pool.id.clone(),
+            volume_ids,
+            running: running.clone(),
+            finished: 0.into(),
+        });
+        all.push(Arc::clone(&creation));
+        let job = Job {
+            ops: ops.clone(),
+            pool: pool.clone(),
+            creation,
+            running,
+        };
+        let (group, volumes) = (group.to_lowercase(), volumes.to_vec());
+        async move {
+            let ids = job.creation.volume_ids.clone();
+            let goal = Goal::Volumes {
+                pool: job.pool.name.clone(),
+                ids: ids.clone(),
+            };
+            job.running.set_goal(&goal).await;
+            let result = Box::pin(job.run(job.running.task().what, group, volumes)).await;
+            // In Ceph, another gateway may be creating the same volumes. A failure there is left to the cluster's deletion.
+            if result.is_ok() == job.pool.ceph_pool.is_some()
+                && let Err(problem) = remove_files(&job.ops, &job.pool, ids).await
+            {
+                tracing::warn!(pool = job.pool.name, %problem, "cannot delete incomplete images");
+            }
+            result
         }
-        job.running.finish(result.map(|()| 0));
-    });
-    Ok(creation)
+    })?;
+    Ok(Arc::clone(&all[all.len() - 1]))
 }
 
 struct Job {
-    app: App,
+    ops: SanOps,
     pool: Pool,
     creation: Arc<Creation>,
-    running: Arc<Running>,
+    running: Running,
 }
 
 impl Job {
-    async fn run(
-        &self,
-        what: String,
-        group: String,
-        mut volumes: Vec<NewVolume>,
-    ) -> Result<(), Problem> {
-        let Self { app, pool, .. } = self;
-        let active = find(app, &pool.name)?;
+    async fn run(&self, what: String, group: String, mut volumes: Vec<NewVolume>) -> Result<()> {
+        let Self { ops, pool, .. } = self;
+        let active = find(ops, &pool.name)?;
         volumes.retain(|volume| active.volume(&volume.id).is_none());
         volumes
             .iter()
@@ -219,32 +202,25 @@ impl Job {
             .iter()
             .map(|volume| (volume.id.clone(), volume.size))
             .collect();
-        let _reservation = quota::reserve(app, pool, sizes, 0).await?;
-        let storage = Arc::new(with_storage(app, pool, Ok).await?);
+        let _reservation = quota::reserve(ops, pool, sizes, 0).await?;
+        let storage = Arc::new(with_storage(ops, pool, Ok).await?);
         if pool.path.is_some() {
-            remove_files(app, pool, self.creation.volume_ids.clone()).await?;
+            remove_files(ops, pool, self.creation.volume_ids.clone()).await?;
         }
         let mut images = Vec::new();
         for volume in &volumes {
             if !self.running.progress(0, 0) {
-                return Err(Problem::new(
-                    Code::Cancelled,
-                    format!("the creation of disk {} was canceled", volume.label),
-                ));
+                let what = format!("the creation of disk {} was canceled", volume.label);
+                return Err(Problem::new(Code::Cancelled, what));
             }
             images.push(self.write(Arc::clone(&storage), volume).await?);
             self.creation.finished.fetch_add(volume.size, Relaxed);
         }
-        let snapshots = snapshot_bytes(app, pool).await?;
-        let added = edit(app, by(pool), pool, what, move |pool, document| {
+        let snapshots = snapshot_bytes(ops, pool).await?;
+        let added = edit(ops, by(pool), pool, what, move |pool, document| {
             for (volume, backing) in volumes.iter().zip(images) {
-                layout::add(
-                    pool,
-                    &mut document.iscsi,
-                    &group,
-                    (&volume.id, &volume.label),
-                    backing,
-                )?;
+                let names = (volume.id.as_str(), volume.label.as_str());
+                layout::add(pool, &mut document.iscsi, &group, names, backing)?;
             }
             quota::check(pool, &document.iscsi, snapshots, &[])
         });
@@ -252,14 +228,14 @@ impl Job {
     }
 
     /// Writes the complete image of a volume.
-    async fn write(&self, storage: Arc<Storage>, volume: &NewVolume) -> Result<Backing, Problem> {
+    async fn write(&self, storage: Arc<Storage>, volume: &NewVolume) -> Result<Backing> {
         let (mut backing, mut source) = (storage.backing(&volume.id, volume.size), None);
         match &volume.source {
             Source::Blank => {}
             Source::Volume { id } => {
-                let device = device(&self.app, &self.pool, id)?;
+                let device = device(&self.ops, &self.pool, id)?;
                 check_fits(volume, volume_size(&device))?;
-                wait_until_ready(&self.app, &device).await?;
+                wait_until_ready(&self.ops, &device).await?;
                 source = Some(device.backing);
             }
             Source::Backup { repository, id } => {
@@ -267,15 +243,11 @@ impl Job {
             }
         }
         let (is_restored, size) = (matches!(volume.source, Source::Backup { .. }), volume.size);
-        let (owner, running, tasks) = (
-            enrolment(&self.pool)?,
-            Arc::clone(&self.running),
-            self.app.tasks().clone(),
-        );
+        let (owner, running) = (enrolment(&self.pool)?, self.running.clone());
         let written = blocking(move || {
             if !is_restored {
                 storage.create(&backing, source.as_ref(), &|done| {
-                    running.progress(done, size) && !tasks.is_closed()
+                    running.progress(done, size)
                 })?;
             }
             storage.complete(&mut backing, owner).map(|()| backing)
@@ -292,16 +264,13 @@ impl Job {
         backing: &Backing,
         repository: &String,
         id: &str,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         let Self {
-            app, pool, running, ..
+            ops, pool, running, ..
         } = self;
         if !pool.repositories.contains(repository) {
-            return Err(Problem::new(
-                Code::Forbidden,
-                format!("pool {} may not use repository {repository}", pool.name),
-            )
-            .next(format!(
+            let what = format!("pool {} may not use repository {repository}", pool.name);
+            return Err(Problem::new(Code::Forbidden, what).next(format!(
                 "run `sanctum pool set {} --repository {repository}` on the SAN",
                 pool.name
             )));
@@ -317,34 +286,30 @@ impl Job {
             encrypt: Some(false),
             ..RestoreBackup::default()
         };
-        let job = app
+        let job = ops
             .backups()
-            .begin(app, &by(pool), repository, running)
+            .begin(ops, &by(pool), repository, running)
             .await?;
         let restore = job.plan_restore(request).await?;
         if restore.backup.vm.is_none() {
-            return Err(Problem::new(
-                Code::Forbidden,
-                format!("backup {id} is not a backup of a VM"),
-            )
-            .next("restore it on the SAN with `sanctum backup restore`"));
+            return Err(problem!(Forbidden, "backup {id} is not a backup of a VM")
+                .next("restore it on the SAN with `sanctum backup restore`"));
         }
         if !super::may_read(pool, &restore.backup) {
             return Err(
-                Problem::new(Code::Forbidden, format!("another cluster made backup {id}")).next(
-                    format!(
-                        "run `sanctum pool set {} --other-clusters true` on the SAN",
-                        pool.name
-                    ),
-                ),
+                problem!(Forbidden, "another cluster made backup {id}").next(format!(
+                    "run `sanctum pool set {} --other-clusters true` on the SAN",
+                    pool.name
+                )),
             );
         }
         check_fits(volume, restore.backup.size)?;
-        job.restore(&restore).await.map(drop)
+        let restored = job.restore(&restore, ImageObserver::default());
+        restored.await.map(drop)
     }
 }
 
-fn check_fits(volume: &NewVolume, source: u64) -> Result<(), Problem> {
+fn check_fits(volume: &NewVolume, source: u64) -> Result<()> {
     if volume.size < source {
         return Err(invalid(format!(
             "cannot create disk {} with {} bytes: its source has {source} bytes",

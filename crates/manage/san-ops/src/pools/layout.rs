@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use api::{Code, Problem};
+use api::{Result, problem};
 use changes::{NewSecrets, errors};
 use iscsi_target::provision::pool::random_id;
 use node::node::{initiator_prefix, machine_names};
 use san_config::limits::{NAME_BYTES_MAX, POOL_DELETED_MAX};
 use san_config::pool::{Pool, Volume};
 use san_config::{
-    AccessRule, Action, Authentication, Backing, ChapAccount, Config, Device, Lun, LunMapping,
-    Target,
+    AccessRule, Action, Backing, ChapAccount, Config, Device, Lun, LunMapping, Target,
 };
 use settings::Document;
 
@@ -22,14 +21,12 @@ pub(crate) fn accounts(pool: &Pool, id: &str) -> [String; 2] {
     [nodes.clone(), format!("{nodes}.{id}")]
 }
 
-pub(super) fn check_not_deleted(pool: &Pool, id: &str) -> Result<(), Problem> {
+pub(super) fn check_not_deleted(pool: &Pool, id: &str) -> Result<()> {
     if pool.deleted.iter().any(|deleted| deleted == id) {
-        return Err(Problem::new(
-            Code::Refused,
-            format!(
-                "cannot create disk {id} in pool {}: the cluster has deleted it",
-                pool.name
-            ),
+        return Err(problem!(
+            Refused,
+            "cannot create disk {id} in pool {}: the cluster has deleted it",
+            pool.name
         )
         .next("repeat the command"));
     }
@@ -43,7 +40,7 @@ pub(super) fn add(
     group: &str,
     (id, label): (&str, &str),
     backing: Backing,
-) -> Result<(), Problem> {
+) -> Result<()> {
     check_not_deleted(pool, id)?;
     if pool.volume(id).is_some() {
         return Ok(());
@@ -58,25 +55,21 @@ pub(super) fn add(
         length = NAME_BYTES_MAX - 7
     );
     let (name, targets) = (pool.target_name(group), &mut config.targets);
-    let index = targets
-        .iter()
-        .position(|target| target.name == name)
-        .unwrap_or_else(|| {
-            targets.push(Target {
-                alias: Some(device.clone()),
-                shared: backing.is_rbd(),
-                ..Target::new(name)
-            });
-            targets.len() - 1
+    let index = targets.iter().position(|target| target.name == name);
+    let index = index.unwrap_or_else(|| {
+        targets.push(Target {
+            alias: Some(device.clone()),
+            shared: backing.is_rbd(),
+            ..Target::new(name)
         });
+        targets.len() - 1
+    });
     let luns = &mut targets[index].luns;
     let number = (0..GROUP_VOLUMES_MAX).find(|number| luns.iter().all(|lun| lun.number != *number));
     let number = number.ok_or_else(|| {
-        Problem::new(
-            Code::Refused,
-            format!(
-                "cannot create disk {label}: its VM's target already has {GROUP_VOLUMES_MAX} LUNs"
-            ),
+        problem!(
+            Refused,
+            "cannot create disk {label}: its VM's target already has {GROUP_VOLUMES_MAX} LUNs"
         )
         .next("delete the disks that the VM no longer uses")
     })?;
@@ -129,12 +122,9 @@ pub(super) fn remove(pool: &mut Pool, document: &mut Document, id: &str) {
 }
 
 /// Derives the access rules and accounts from the pool's volumes and cluster. Returns the secrets of new accounts.
-pub(super) fn update_access(pool: &Pool, config: &mut Config) -> Result<NewSecrets, Problem> {
-    let volumes: HashMap<_, _> = pool
-        .volumes
-        .iter()
-        .map(|volume| (&volume.device, volume))
-        .collect();
+pub(super) fn update_access(pool: &Pool, config: &mut Config) -> Result<NewSecrets> {
+    let volumes = pool.volumes.iter().map(|volume| (&volume.device, volume));
+    let volumes: HashMap<_, _> = volumes.collect();
     for target in config
         .targets
         .iter_mut()
@@ -154,30 +144,18 @@ pub(super) fn update_access(pool: &Pool, config: &mut Config) -> Result<NewSecre
                 continue;
             };
             lun.read_only = volume.sealed;
-            let ([_, guests], map) = (
-                accounts(pool, &volume.id),
-                LunMapping {
-                    seen: lun.number,
-                    lun: lun.number,
-                },
-            );
-            target.access.push(rule(
-                machine_names(&owner.id, lun.number),
-                Some(vec![map]),
-                guests,
-            ));
+            let [_, guests] = accounts(pool, &volume.id);
+            let names = machine_names(&owner.id, lun.number);
+            let map = vec![LunMapping::same(lun.number)];
+            let rule = AccessRule::allow(names, Some(map), Some(guests));
+            target.access.push(rule);
         }
-        target.access.push(rule(
-            format!("{}*", initiator_prefix(&owner.id)),
-            None,
-            pool.account_name(&owner.id),
-        ));
+        let names = format!("{}*", initiator_prefix(&owner.id));
+        let rule = AccessRule::allow(names, None, Some(pool.account_name(&owner.id)));
+        target.access.push(rule);
     }
-    let rules = config
-        .targets
-        .iter()
-        .filter(|target| pool.has_target(target))
-        .flat_map(|target| &target.access);
+    let targets = config.targets.iter().filter(|it| pool.has_target(it));
+    let rules = targets.flat_map(|target| &target.access);
     let mut missing: BTreeSet<_> = rules
         .flat_map(|rule| &rule.authentication)
         .flat_map(|chap| chap.accounts.clone())
@@ -186,29 +164,12 @@ pub(super) fn update_access(pool: &Pool, config: &mut Config) -> Result<NewSecre
         .accounts
         .retain(|account| missing.remove(&account.user) || !pool.has_account(account));
     let add = |user: String| {
+        let secret = settings::random_secret().map_err(|error| errors::secrets(&error))?;
         config.accounts.push(ChapAccount {
             user: user.clone(),
             secret: user.clone(),
         });
-        Ok((
-            user,
-            settings::random_secret().map_err(|error| errors::secrets(&error))?,
-        ))
+        Ok((user, secret))
     };
     missing.into_iter().map(add).collect()
-}
-
-fn rule(initiator: String, luns: Option<Vec<LunMapping>>, user: String) -> AccessRule {
-    let authentication = Some(Authentication {
-        accounts: vec![user],
-        ..Authentication::default()
-    });
-    AccessRule {
-        initiator,
-        network: None,
-        portal: None,
-        action: Action::Allow,
-        luns,
-        authentication,
-    }
 }

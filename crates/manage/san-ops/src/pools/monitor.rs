@@ -1,6 +1,6 @@
 //! Measures the pools for health checks and metrics, and loads their devices after a late mount.
 
-use api::Problem;
+use api::Result;
 use api::health::HealthCheck;
 use api::health::HealthStatus::{Critical, Warning};
 use api::pools::PoolView;
@@ -9,34 +9,30 @@ use san_config::pool::Pool;
 use user_text::size::show;
 
 use super::{limits, usage, volumes};
-use crate::app::App;
+use crate::SanOps;
 
 /// Runs until the future is dropped.
-pub(crate) async fn follow(app: &App) {
+pub(crate) async fn follow(ops: &SanOps) {
     let mut ticks = tasks::ticks(limits::MONITOR_INTERVAL);
     loop {
         ticks.tick().await;
-        if let Ok(views) = measure(app).await {
-            app.health()
+        if let Ok(views) = measure(ops).await {
+            ops.health()
                 .report("pools", views.iter().flat_map(checks).collect());
-            *app.pools().views.lock() = views;
+            *ops.pools().views.lock() = views;
         }
     }
 }
 
-async fn measure(app: &App) -> Result<Vec<PoolView>, Problem> {
+async fn measure(ops: &SanOps) -> Result<Vec<PoolView>> {
     let mut views = Vec::new();
-    for pool in &app.current()?.document.iscsi.pools {
-        let view = usage::view(app, pool).await?;
-        let was_available = app
-            .pools()
-            .views
-            .lock()
-            .iter()
-            .any(|last| last.name == pool.name && last.error.is_none());
+    for pool in &ops.current()?.document.iscsi.pools {
+        let view = usage::view(ops, pool).await?;
+        let is_available = |last: &PoolView| last.name == pool.name && last.error.is_none();
+        let was_available = ops.pools().views.lock().iter().any(is_available);
         if !was_available && view.error.is_none() && pool.path.is_some() {
-            load_devices(app, pool).await;
-            if let Err(problem) = volumes::restore_sizes(app, pool).await {
+            load_devices(ops, pool).await;
+            if let Err(problem) = volumes::restore_sizes(ops, pool).await {
                 tracing::warn!(pool = pool.name, %problem, "cannot restore the sizes of disks");
             }
         }
@@ -45,15 +41,15 @@ async fn measure(app: &App) -> Result<Vec<PoolView>, Problem> {
     Ok(views)
 }
 
-async fn load_devices(app: &App, pool: &Pool) {
-    for live in app.san().devices() {
+async fn load_devices(ops: &SanOps, pool: &Pool) {
+    for live in ops.san().devices() {
         if matches!(live.state, DeviceState::NotReady { .. })
-            && app.san().file_of(&live.name).is_none()
+            && ops.san().file_of(&live.name).is_none()
             && pool.volumes.iter().any(|volume| volume.device == live.name)
         {
-            let san = app.san().clone();
+            let san = ops.san().clone();
             // The device's own health check reports a failure.
-            let _ = app
+            let _ = ops
                 .ask(async move { san.retry_device(&live.name).await })
                 .await;
         }
@@ -76,16 +72,9 @@ fn checks(pool: &PoolView) -> Vec<HealthCheck> {
     let (name, mut checks) = (&pool.name, Vec::new());
     // The gateway checks report a Ceph outage.
     if let (Some(error), Some(_)) = (&pool.error, &pool.path) {
-        checks.push(
-            HealthCheck::new(
-                Critical,
-                "pool-unavailable",
-                name,
-                format!("pool {name} is unavailable"),
-            )
-            .cause(error)
-            .remedy(remedy(true)),
-        );
+        let message = format!("pool {name} is unavailable");
+        let check = HealthCheck::new(Critical, "pool-unavailable", name, message);
+        checks.push(check.cause(error).remedy(remedy(true)));
     }
     let Some(quota) = pool.quota else {
         return checks;

@@ -6,40 +6,37 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use api::{Code, Problem};
+use api::{Result, problem};
+use san_config::Config;
 use san_config::pool::{Pool, volume_size};
-use san_config::{Config, Device};
 use user_text::size::show;
 
 use super::usage::{snapshot_bytes, sum};
 use super::{enrolment, find, not_granted};
-use crate::app::App;
+use crate::SanOps;
 use crate::pool_state::Reservation;
 
 /// Reserves the future sizes of `volumes`, and `snapshots` more bytes.
 pub(super) async fn reserve(
-    app: &App,
+    ops: &SanOps,
     pool: &Pool,
     volumes: Vec<(String, u64)>,
     snapshots: u64,
-) -> Result<Arc<Reservation>, Problem> {
+) -> Result<Arc<Reservation>> {
     let new = Arc::new(Reservation {
         pool_id: pool.id.clone(),
         volumes,
         snapshots,
     });
-    let mut all = app.pools().reservations.lock().await;
+    let mut all = ops.pools().reservations.lock().await;
     all.retain(|other| other.strong_count() > 0);
     // The reservations are read first, so that an operation that ends meanwhile is not missed.
-    let mut pending: Vec<_> = all
-        .iter()
-        .filter_map(Weak::upgrade)
-        .filter(|other| other.pool_id == pool.id)
-        .collect();
+    let mut pending = Vec::from_iter(all.iter().filter_map(Weak::upgrade));
+    pending.retain(|other| other.pool_id == pool.id);
     pending.push(Arc::clone(&new));
-    let pool = find(app, &pool.name)?;
-    let stored = snapshot_bytes(app, &pool).await?;
-    check(&pool, &app.current()?.document.iscsi, stored, &pending)?;
+    let pool = find(ops, &pool.name)?;
+    let stored = snapshot_bytes(ops, &pool).await?;
+    check(&pool, &ops.current()?.document.iscsi, stored, &pending)?;
     all.push(Arc::downgrade(&new));
     Ok(new)
 }
@@ -50,7 +47,7 @@ pub(super) fn check(
     config: &Config,
     snapshots: u64,
     pending: &[Arc<Reservation>],
-) -> Result<(), Problem> {
+) -> Result<()> {
     let mut sizes: HashMap<_, _> = pool
         .devices(config)
         .map(|(volume, device)| (&volume.id, volume_size(device)))
@@ -67,13 +64,11 @@ pub(super) fn check(
         return Ok(());
     };
     let name = &pool.name;
-    Err(Problem::new(
-        Code::NoSpace,
-        format!(
-            "pool {name} would exceed its quota of {} by {}",
-            show(quota),
-            show(total - quota)
-        ),
+    Err(problem!(
+        NoSpace,
+        "pool {name} would exceed its quota of {} by {}",
+        show(quota),
+        show(total - quota)
     )
     .next(format!(
         "delete disks or snapshots, or run `sanctum pool set {name} --quota SIZE` on the SAN"
@@ -82,25 +77,21 @@ pub(super) fn check(
 
 /// Reserves space for a cluster's snapshot of each device that is in a pool. Keep the result until they are complete.
 pub(crate) async fn reserve_snapshots(
-    app: &App,
+    ops: &SanOps,
     devices: &[String],
-) -> Result<Vec<Arc<Reservation>>, Problem> {
-    let (current, mut reservations) = (app.current()?, Vec::new());
+) -> Result<Vec<Arc<Reservation>>> {
+    let (current, mut reservations) = (ops.current()?, Vec::new());
     let config = &current.document.iscsi;
     for pool in &config.pools {
-        let members: Vec<Device> = pool
-            .devices(config)
-            .map(|(_, device)| device)
-            .filter(|device| devices.contains(&device.name))
-            .cloned()
-            .collect();
+        let mut members = Vec::from_iter(pool.devices(config).map(|(_, it)| it.name.clone()));
+        members.retain(|name| devices.contains(name));
         if members.is_empty() {
             continue;
         }
         // After a release, the epoch gates still name the former cluster.
         let owner = enrolment(pool)?.cluster.to_string();
-        let mut live = app.san().devices();
-        live.retain(|live| members.iter().any(|device| device.name == live.name));
+        let mut live = ops.san().devices();
+        live.retain(|live| members.contains(&live.name));
         if live
             .iter()
             .flat_map(|live| &live.cluster)
@@ -110,13 +101,10 @@ pub(crate) async fn reserve_snapshots(
         }
         let mut bytes = 0;
         for device in members {
-            let estimate = crate::snapshots::call(app, |san| async move {
-                san.estimate_snapshot(&device.name).await
-            })
-            .await?;
+            let estimate = crate::snapshots::estimate(ops, device).await?;
             bytes = sum([bytes, estimate.bytes]);
         }
-        reservations.push(reserve(app, pool, Vec::new(), bytes).await?);
+        reservations.push(reserve(ops, pool, Vec::new(), bytes).await?);
     }
     Ok(reservations)
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::Problem;
+use api::Result;
 use api::pools::{PoolDevice, PoolView};
 use iscsi_target::provision::pool::allocated;
 use iscsi_target::snapshot::usage::MEASURE_TIME;
@@ -11,23 +11,23 @@ use san_config::pool::{Pool, volume_size};
 use san_config::snapshot::SnapshotState;
 
 use super::with_storage;
-use crate::app::App;
+use crate::SanOps;
 
 pub(super) fn sum(sizes: impl IntoIterator<Item = u64>) -> u64 {
     sizes.into_iter().fold(0, u64::saturating_add)
 }
 
 /// The space that the pool's complete snapshots use in addition to their disks.
-pub(super) async fn snapshot_bytes(app: &App, pool: &Pool) -> Result<u64, Problem> {
-    let config = &app.current()?.document.iscsi;
+pub(super) async fn snapshot_bytes(ops: &SanOps, pool: &Pool) -> Result<u64> {
+    let config = &ops.current()?.document.iscsi;
     if pool.ceph_pool.is_some() {
         let measured = pool
             .devices(config)
-            .filter_map(|(_, device)| app.san().running()?.rbd_space(&device.name));
+            .filter_map(|(_, device)| ops.san().running()?.rbd_space(&device.name));
         return Ok(sum(measured.map(|space| space.snapshots)));
     }
     let mut snapshots = HashMap::<_, Vec<_>>::new();
-    for snapshot in app.snapshots() {
+    for snapshot in ops.snapshots() {
         if snapshot.state == SnapshotState::Complete {
             snapshots
                 .entry(snapshot.device.clone())
@@ -45,19 +45,19 @@ pub(super) async fn snapshot_bytes(app: &App, pool: &Pool) -> Result<u64, Proble
         return Ok(0);
     }
     let usage = {
-        let mut all = app.pools().usage.lock();
+        let mut all = ops.pools().usage.lock();
         all.retain(|name, _| config.pool(name).is_some());
         Arc::clone(all.entry(pool.name.clone()).or_default())
     };
-    with_storage(app, pool, move |_| {
+    with_storage(ops, pool, move |_| {
         Ok(usage.lock().bytes(&devices, MEASURE_TIME))
     })
     .await
 }
 
 /// The pool's usage. If its storage is unavailable, the view has the error and what the settings say.
-pub(crate) async fn view(app: &App, pool: &Pool) -> Result<PoolView, Problem> {
-    let current = app.current()?;
+pub(crate) async fn view(ops: &SanOps, pool: &Pool) -> Result<PoolView> {
+    let current = ops.current()?;
     let disks = pool
         .devices(&current.document.iscsi)
         .map(|(volume, device)| PoolDevice {
@@ -65,7 +65,7 @@ pub(crate) async fn view(app: &App, pool: &Pool) -> Result<PoolView, Problem> {
             label: volume.label.clone(),
             device: Some(device.name.clone()),
             size: volume_size(device),
-            allocated: app
+            allocated: ops
                 .san()
                 .running()
                 .and_then(|san| Some(san.rbd_space(&device.name)?.used)),
@@ -87,26 +87,23 @@ pub(crate) async fn view(app: &App, pool: &Pool) -> Result<PoolView, Problem> {
         error: None,
         disks,
     };
-    let measured = measure(app, pool, view.clone()).await;
+    let measured = measure(ops, pool, view.clone()).await;
     Ok(measured.unwrap_or_else(|problem| PoolView {
         error: Some(problem.what),
         ..view
     }))
 }
 
-async fn measure(app: &App, pool: &Pool, mut view: PoolView) -> Result<PoolView, Problem> {
-    view.snapshots = snapshot_bytes(app, pool).await?;
+async fn measure(ops: &SanOps, pool: &Pool, mut view: PoolView) -> Result<PoolView> {
+    view.snapshots = snapshot_bytes(ops, pool).await?;
     view.provisioned = view.provisioned.saturating_add(view.snapshots);
     let in_ceph = pool
         .ceph_pool
         .as_ref()
-        .and_then(|name| app.health().ceph_pool_space(name));
-    let measured = with_storage(app, pool, move |storage| {
-        (view.capacity, view.free) = storage
-            .space()
-            .or(in_ceph)
-            .map(|space| (space.total, space.free))
-            .unzip();
+        .and_then(|name| ops.health().ceph_pool_space(name));
+    let measured = with_storage(ops, pool, move |storage| {
+        let space = storage.space().or(in_ceph);
+        (view.capacity, view.free) = space.map(|space| (space.total, space.free)).unzip();
         let mut unserved = storage.list()?;
         for disk in &view.disks {
             unserved.remove(&disk.id);

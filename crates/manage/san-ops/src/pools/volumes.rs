@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::{Code, Problem};
-use changes::{By, errors};
+use api::{Code, Problem, Result, problem};
+use changes::{AuditEntry, By, errors};
 use iscsi_target::provision::pool::Storage;
 use san_config::info::{DeviceInfo, DeviceState};
 use san_config::limits::{BLOCK_SIZE_DEFAULT, DEVICE_BYTES_MAX};
@@ -12,45 +12,36 @@ use san_config::{Backing, Device};
 
 use super::usage::snapshot_bytes;
 use super::{by, create, device, edit, enrolment, layout, limits, no_volume, quota, with_storage};
-use crate::app::App;
 use crate::ceph_access::retry;
-use crate::snapshots;
+use crate::{SanOps, snapshots};
 
 /// An ID becomes part of a file name.
-pub(super) fn check_id(id: &str) -> Result<(), Problem> {
+pub(super) fn check_id(id: &str) -> Result<()> {
     is_hex(id, 32).then_some(()).ok_or_else(|| {
-        Problem::new(
-            Code::InvalidRequest,
-            "invalid disk ID: expected 32 hexadecimal digits",
-        )
+        let what = "invalid disk ID: expected 32 hexadecimal digits";
+        Problem::new(Code::InvalidRequest, what)
     })
 }
 
-pub(super) fn check_size(size: u64) -> Result<(), Problem> {
+pub(super) fn check_size(size: u64) -> Result<()> {
     if (1..=DEVICE_BYTES_MAX).contains(&size) && size.is_multiple_of(BLOCK_SIZE_DEFAULT.into()) {
         return Ok(());
     }
-    Err(Problem::new(
-        Code::InvalidRequest,
-        format!("invalid disk size of {size} bytes"),
+    Err(
+        problem!(InvalidRequest, "invalid disk size of {size} bytes")
+            .next("give a positive multiple of 512 bytes, up to 1 EiB"),
     )
-    .next("give a positive multiple of 512 bytes, up to 1 EiB"))
 }
 
 /// Returns the status of a device that is served with its full size. Waits for the gateways to open an RBD image.
-pub(crate) async fn wait_until_ready(app: &App, device: &Device) -> Result<DeviceInfo, Problem> {
+pub(crate) async fn wait_until_ready(ops: &SanOps, device: &Device) -> Result<DeviceInfo> {
     let limit = if device.backing.is_rbd() {
         crate::limits::GATEWAY_READY_TIME_MAX
     } else {
         Duration::ZERO
     };
     let ready = || async {
-        let reason = match app
-            .san()
-            .devices()
-            .into_iter()
-            .find(|live| live.name == device.name)
-        {
+        let reason = match ops.san().device(&device.name) {
             Some(DeviceInfo {
                 state: DeviceState::NotReady { reason },
                 ..
@@ -58,46 +49,40 @@ pub(crate) async fn wait_until_ready(app: &App, device: &Device) -> Result<Devic
             Some(live) if live.size >= volume_size(device) => return Ok(live),
             _ => "it has not been opened or resized yet".to_owned(),
         };
-        Err(Problem::new(
-            Code::Busy,
-            format!("device {} is not ready: {reason}", device.name),
+        Err(
+            problem!(Busy, "device {} is not ready: {reason}", device.name)
+                .next("check `sanctum health` on the SAN"),
         )
-        .next("check `sanctum health` on the SAN"))
     };
     retry(Code::Busy, limit, ready).await
 }
 
 /// Gives the epoch gate of a volume to the pool's cluster, if an earlier cluster has it.
-pub(crate) async fn adopt(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
+pub(crate) async fn adopt(ops: &SanOps, pool: &Pool, id: &str) -> Result<()> {
     check_id(id)?;
     if pool.volume(id).is_none() {
         // Restored settings may have an old quota, which must not keep a disk with data offline.
         let wanted = id.to_owned();
         let _reservation =
-            match with_storage(app, pool, move |storage| Ok(storage.find(&wanted))).await? {
-                Some(Backing::Image { size, .. }) if !is_forgotten(app, pool, id).await? => {
-                    Some(quota::reserve(app, pool, vec![(id.to_owned(), size)], 0).await?)
+            match with_storage(ops, pool, move |storage| Ok(storage.find(&wanted))).await? {
+                Some(Backing::Image { size, .. }) if !is_forgotten(ops, pool, id).await? => {
+                    Some(quota::reserve(ops, pool, vec![(id.to_owned(), size)], 0).await?)
                 }
                 _ => None,
             };
-        recover(app, by(pool), pool, id).await?;
+        recover(ops, by(pool), pool, id).await?;
     }
-    let (device, owner) = (device(app, pool, id)?, enrolment(pool)?);
-    let lun = format!("naa.{}", wait_until_ready(app, &device).await?.naa);
-    let gate = snapshots::service(app)?
+    let (device, owner) = (device(ops, pool, id)?, enrolment(pool)?);
+    let lun = format!("naa.{}", wait_until_ready(ops, &device).await?.naa);
+    let gate = snapshots::service(ops)?
         .gate(&lun)
         .map(|gate| gate.enrolment);
     if gate == Some(owner) {
         return Ok(());
     }
-    let (service, entry) = (
-        snapshots::service(app)?.clone(),
-        changes::AuditEntry {
-            code: "device-enrolled",
-            subject: device.name.clone(),
-            what: format!("adopted device {} of pool {}", device.name, pool.name),
-        },
-    );
+    let service = snapshots::service(ops)?.clone();
+    let done = format!("adopted device {} of pool {}", device.name, pool.name);
+    let entry = AuditEntry::new("device-enrolled", &device.name, done);
     // The former cluster has no access any more, and the new one does not know the disk yet.
     let replace = move |_| async move {
         match service.gate(&lun) {
@@ -108,13 +93,13 @@ pub(crate) async fn adopt(app: &App, pool: &Pool, id: &str) -> Result<(), Proble
         service.clear_reservations(&device.name).await?;
         service.enrol(&lun, &owner).await
     };
-    app.act(by(pool), entry, replace).await
+    ops.act(by(pool), entry, replace).await
 }
 
 /// Serves a complete image file that the settings lack, for example after they were restored from a backup.
-async fn recover(app: &App, by: By, pool: &Pool, id: &str) -> Result<(), Problem> {
+async fn recover(ops: &SanOps, by: By, pool: &Pool, id: &str) -> Result<()> {
     let wanted = id.to_owned();
-    let found = with_storage(app, pool, move |storage| match storage.find(&wanted) {
+    let found = with_storage(ops, pool, move |storage| match storage.find(&wanted) {
         Some(backing) => Ok(storage
             .state(&backing)?
             .and_then(|state| state.gate)
@@ -123,23 +108,23 @@ async fn recover(app: &App, by: By, pool: &Pool, id: &str) -> Result<(), Problem
     });
     let backing = found
         .await?
-        .filter(|_| create::creation_of(app, pool, id).is_none())
+        .filter(|_| create::creation_of(ops, pool, id).is_none())
         .ok_or_else(|| no_volume(pool, id))?;
     let (id, label) = (id.to_owned(), format!("recovered-{id:.8}"));
     let what = format!("recover disk {id} in pool {}", pool.name);
-    let added = edit(app, by, pool, what, move |pool, document| {
+    let added = edit(ops, by, pool, what, move |pool, document| {
         layout::add(pool, &mut document.iscsi, &id, (&id, &label), backing)
     });
     added.await.map(drop)
 }
 
 /// Whether the settings lack a volume whose image file has been in use.
-pub(super) async fn is_forgotten(app: &App, pool: &Pool, id: &str) -> Result<bool, Problem> {
-    let (pool, id) = (super::find(app, &pool.name)?, id.to_owned());
+pub(super) async fn is_forgotten(ops: &SanOps, pool: &Pool, id: &str) -> Result<bool> {
+    let (pool, id) = (super::find(ops, &pool.name)?, id.to_owned());
     if pool.path.is_none() || pool.volume(&id).is_some() || pool.deleted.contains(&id) {
         return Ok(false);
     }
-    let state = with_storage(app, &pool, move |storage| {
+    let state = with_storage(ops, &pool, move |storage| {
         storage
             .find(&id)
             .map_or(Ok(None), |backing| storage.state(&backing))
@@ -150,22 +135,21 @@ pub(super) async fn is_forgotten(app: &App, pool: &Pool, id: &str) -> Result<boo
 }
 
 /// Gives volumes the size of their image files, if the settings are from before they grew.
-pub(super) async fn restore_sizes(app: &App, pool: &Pool) -> Result<(), Problem> {
-    let (current, own) = (app.current()?, pool.clone());
-    let grown = with_storage(app, pool, move |storage| {
-        let larger = own
-            .devices(&current.document.iscsi)
-            .filter_map(|(volume, device)| match storage.find(&volume.id)? {
-                Backing::Image { size, .. } if size > volume_size(device) => {
-                    Some((device.name.clone(), size))
-                }
-                _ => None,
-            });
+pub(super) async fn restore_sizes(ops: &SanOps, pool: &Pool) -> Result<()> {
+    let (current, own) = (ops.current()?, pool.clone());
+    let grown = with_storage(ops, pool, move |storage| {
+        let devices = own.devices(&current.document.iscsi);
+        let larger = devices.filter_map(|(volume, device)| match storage.find(&volume.id)? {
+            Backing::Image { size, .. } if size > volume_size(device) => {
+                Some((device.name.clone(), size))
+            }
+            _ => None,
+        });
         Ok(Vec::from_iter(larger))
     });
     for (name, size) in grown.await? {
         let what = format!("resize device {name} to the size of its image file");
-        let resized = edit(app, by(pool), pool, what, move |_, document| {
+        let resized = edit(ops, by(pool), pool, what, move |_, document| {
             layout::enlarge(&mut document.iscsi, &name, size);
             Ok(())
         });
@@ -175,127 +159,107 @@ pub(super) async fn restore_sizes(app: &App, pool: &Pool) -> Result<(), Problem>
 }
 
 /// Makes a volume at least `wanted` bytes large.
-pub(crate) async fn grow(app: &App, pool: &Pool, id: &str, wanted: u64) -> Result<(), Problem> {
+pub(crate) async fn grow(ops: &SanOps, pool: &Pool, id: &str, wanted: u64) -> Result<()> {
     check_size(wanted)?;
-    let old = device(app, pool, id)?;
+    let old = device(ops, pool, id)?;
     if wanted > volume_size(&old) {
         // The file of a closed device would stay shorter than its settings say.
-        wait_until_ready(app, &old).await?;
-        let _reservation = quota::reserve(app, pool, vec![(id.to_owned(), wanted)], 0).await?;
-        let (id, snapshots) = (id.to_owned(), snapshot_bytes(app, pool).await?);
-        let what = format!(
-            "resize device {} to {}",
-            old.name,
-            user_text::size::show(wanted)
-        );
-        let grown = edit(app, by(pool), pool, what, move |pool, document| {
+        wait_until_ready(ops, &old).await?;
+        let _reservation = quota::reserve(ops, pool, vec![(id.to_owned(), wanted)], 0).await?;
+        let (id, snapshots) = (id.to_owned(), snapshot_bytes(ops, pool).await?);
+        let size = user_text::size::show(wanted);
+        let what = format!("resize device {} to {}", old.name, size);
+        let grown = edit(ops, by(pool), pool, what, move |pool, document| {
             let volume = pool.volume(&id).ok_or_else(|| no_volume(pool, &id))?;
             if volume.sealed {
-                return Err(Problem::new(
-                    Code::Refused,
-                    format!("cannot resize disk {}: it is read-only", volume.label),
-                ));
+                let what = format!("cannot resize disk {}: it is read-only", volume.label);
+                return Err(Problem::new(Code::Refused, what));
             }
             layout::enlarge(&mut document.iscsi, &volume.device, wanted);
             quota::check(pool, &document.iscsi, snapshots, &[])
         });
         grown.await?;
     }
-    wait_until_ready(app, &device(app, pool, id)?)
+    wait_until_ready(ops, &device(ops, pool, id)?)
         .await
         .map(drop)
 }
 
 /// Makes a volume read-only and durable, and removes the reservation of the node that wrote it.
-pub(crate) async fn seal(app: &App, pool: &Pool, id: &str) -> Result<(), Problem> {
-    let (Device { name, backing, .. }, id) = (device(app, pool, id)?, id.to_owned());
-    let sealed = edit(
-        app,
-        by(pool),
-        pool,
-        format!("make device {name} read-only"),
-        move |pool, _| {
-            pool.volumes
-                .iter_mut()
-                .for_each(|volume| volume.sealed |= volume.id == id);
-            Ok(())
-        },
-    );
+pub(crate) async fn seal(ops: &SanOps, pool: &Pool, id: &str) -> Result<()> {
+    let (Device { name, backing, .. }, id) = (device(ops, pool, id)?, id.to_owned());
+    let what = format!("make device {name} read-only");
+    let sealed = edit(ops, by(pool), pool, what, move |pool, _| {
+        pool.volumes
+            .iter_mut()
+            .for_each(|volume| volume.sealed |= volume.id == id);
+        Ok(())
+    });
     sealed.await?.settled()?;
-    with_storage(app, pool, move |_| Storage::sync(&backing)).await?;
-    let san = app.san().clone();
-    let cleared = app.ask(async move { san.clear_reservations(&name).await });
+    with_storage(ops, pool, move |_| Storage::sync(&backing)).await?;
+    let san = ops.san().clone();
+    let cleared = ops.ask(async move { san.clear_reservations(&name).await });
     cleared.await.map_err(|error| errors::service(&error))
 }
 
 /// Deletes a volume in any state, unless the pool's cluster has placed it at a higher epoch than `epoch`.
-pub(crate) async fn delete(
-    app: &App,
-    by: &By,
-    pool: &Pool,
-    id: &str,
-    epoch: u32,
-) -> Result<(), Problem> {
+pub(crate) async fn delete(ops: &SanOps, by: &By, pool: &Pool, id: &str, epoch: u32) -> Result<()> {
     check_id(id)?;
     // Only a served device has its epoch and its snapshot locks checked.
-    if is_forgotten(app, pool, id).await? {
-        recover(app, by.clone(), pool, id).await?;
+    if is_forgotten(ops, pool, id).await? {
+        recover(ops, by.clone(), pool, id).await?;
     }
     let mut what = format!("discard disk {id} of pool {}", pool.name);
-    if let Ok(Device { name, backing, .. }) = device(app, pool, id) {
+    if let Ok(Device { name, backing, .. }) = device(ops, pool, id) {
         what = format!("delete device {name} of pool {}", pool.name);
-        let state = with_storage(app, pool, move |storage| storage.state(&backing)).await?;
+        let state = with_storage(ops, pool, move |storage| storage.state(&backing)).await?;
         if let Some(gate) = state.and_then(|state| state.gate)
             && enrolment(pool) == Ok(gate.enrolment)
             && gate.highest() > epoch
         {
-            return Err(Problem::new(Code::Refused, format!("cannot {what}: the request has epoch {epoch}, but the disk has an owner at epoch {}", gate.highest()))
+            return Err(problem!(Refused, "cannot {what}: the request has epoch {epoch}, but the disk has an owner at epoch {}", gate.highest())
                 .next("check that no other copy of the cluster is running"));
         }
         if pool.ceph_pool.is_some() {
-            delete_rbd_snapshots(app, by, name).await?;
+            delete_rbd_snapshots(ops, by, name).await?;
         }
     }
     let deleted = id.to_owned();
-    let removed = edit(app, by.clone(), pool, what, move |pool, document| {
+    let removed = edit(ops, by.clone(), pool, what, move |pool, document| {
         layout::remove(pool, document, &deleted);
         Ok(())
     });
     removed.await?;
-    create::cancel(app, pool, id).await?;
+    create::cancel(ops, pool, id).await?;
     retry(Code::Busy, limits::DELETE_WAIT, || {
-        remove_files(app, pool, vec![id.to_owned()])
+        remove_files(ops, pool, vec![id.to_owned()])
     })
     .await
 }
 
 /// Only the gateway that serves an RBD image can delete its snapshots. Snapshot files go with their image instead.
-async fn delete_rbd_snapshots(app: &App, by: &By, device: String) -> Result<(), Problem> {
-    let prepare = |device: String| {
-        snapshots::call(app, |service| async move {
-            service.prepare_image_removal(&device).await
-        })
-    };
+async fn delete_rbd_snapshots(ops: &SanOps, by: &By, device: String) -> Result<()> {
+    let prepare = |device| snapshots::prepare_image_removal(ops, device);
     // The owner's refusal also updates this gateway's list of the snapshots.
     match prepare(device.clone()).await {
         Err(problem) if problem.code == Code::InUse => {}
         result => return result,
     }
-    let mut all = app.snapshots();
+    let mut all = ops.snapshots();
     all.retain(|snapshot| snapshot.device == device);
     // A lock refuses the deletion before any snapshot is lost.
     all.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.locked_until));
     for snapshot in all {
-        snapshots::delete(app, by, snapshot).await?;
+        snapshots::delete(ops, by, snapshot).await?;
     }
     prepare(device).await
 }
 
 /// Removes the files or RBD images of these volumes that no device uses.
-pub(super) async fn remove_files(app: &App, pool: &Pool, ids: Vec<String>) -> Result<(), Problem> {
-    let current = app.current()?;
-    let data_dir = app.data_dir().path().to_owned();
-    with_storage(app, pool, move |storage| {
+pub(super) async fn remove_files(ops: &SanOps, pool: &Pool, ids: Vec<String>) -> Result<()> {
+    let current = ops.current()?;
+    let data_dir = ops.data_dir().path().to_owned();
+    with_storage(ops, pool, move |storage| {
         ids.iter().try_for_each(|id| {
             let backing = storage.find(id);
             storage.remove_unused(id, &current.document.iscsi.devices)?;

@@ -1,57 +1,35 @@
-//! `/repositories`
+//! Requests about backup repositories and their jobs.
 
 use api::backup::{
     BackupInfo, NewBackup, NewRepository, PruneBackups, RepairBackups, RepositoryAdded,
     RepositoryView, VerifyBackups,
 };
-use api::operations::table::backups as op;
+use api::task::{ObjectType, TaskKind};
 use api::view::{Applied, Task};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
-use axum::middleware::from_fn;
-use changes::{By, NewSecrets, errors};
+use api::{Code, Problem, Result, problem};
+use changes::{By, NewSecrets, errors, fresh, named};
+use jiff::Timestamp;
 use san_config::Backing;
 use san_config::snapshot::SnapshotState;
 use settings::Document;
 
-use super::{fresh, named};
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::middleware::run_to_completion;
-use crate::response::Answer;
-use crate::routes::Routes;
-use crate::{backups, snapshots};
+use crate::goal::Goal;
+use crate::{SanOps, backups, snapshots};
 
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::add_repository(), add)
-        .on(op::remove_repository(), remove)
-        .wrap(|router| router.layer(from_fn(run_to_completion)))
-        .on(op::repositories(), repositories)
-        .on(op::backups(), list)
-        .on(op::run_backup(), run)
-        .on(op::verify_backups(), verify)
-        .on(op::repair_backups(), repair)
-        .on(op::restore_backup(), super::devices::restore::add)
-        .on(op::prune_backups(), prune)
-        .on(op::preview_prune(), preview)
+/// Lists backup repositories with the last results of their jobs.
+#[boxed::future]
+pub async fn repositories(ops: SanOps) -> Result<Vec<RepositoryView>> {
+    Ok(ops.backups().views(&ops))
 }
 
-async fn repositories(State(app): State<App>) -> Answer<Vec<RepositoryView>> {
-    Ok(Json(backups::views(&app)))
-}
-
-async fn add(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<NewRepository>,
-) -> Answer<RepositoryAdded> {
-    app.expected(&by)?;
-    snapshots::service(&app)?;
+/// Creates a backup repository, or connect to an existing one.
+#[boxed::future]
+pub async fn add(ops: SanOps, by: By, new: NewRepository) -> Result<RepositoryAdded> {
+    ops.expected(&by)?;
+    snapshots::service(&ops)?;
     // Nothing is written to the destination for settings that would be refused.
     let proposed = new.clone();
-    let checked = app.look(move |admin| {
+    let checked = ops.look(move |admin| {
         let mut document = admin.current()?.document.clone();
         let secrets = insert(&mut document, &proposed)?;
         let checked = document
@@ -60,56 +38,46 @@ async fn add(
         checked.map_err(|error| match error.path.split_once("].") {
             Some((section, key)) if section.starts_with("repository[") => {
                 let (name, reason) = (&proposed.settings.name, &error.reason);
-                Problem::new(
-                    Code::InvalidSettings,
-                    format!("invalid {key} for repository {name:?}: {reason}"),
-                )
+                let what = format!("invalid {key} for repository {name:?}: {reason}");
+                Problem::new(Code::InvalidSettings, what)
             }
             _ => errors::settings_refused(&[error.to_string()]),
         })
     });
     checked.await?;
     if new.replace
-        && app.backups().is_busy(&new.settings.name)
-        && backup_jobs::repository(&app, &new.settings.name)?.location != new.settings.location
+        && ops.backups().is_busy(&new.settings.name)
+        && backup_jobs::repository(&ops, &new.settings.name)?.location != new.settings.location
     {
         let what = format!(
             "cannot change the location of repository {}: a job is using it",
             new.settings.name
         );
-        return Err(Problem::new(Code::InUse, what)
-            .next("wait for the job, or cancel it")
-            .into());
+        return Err(Problem::new(Code::InUse, what).next("wait for the job, or cancel it"));
     }
     let name = new.settings.name.clone();
     let what = format!(
         "{} backup repository {name}",
         if new.replace { "replace" } else { "add" }
     );
-    let created = app
-        .backups()
-        .create(&app, &new)
-        .await
-        .map_err(|mut problem| {
-            problem.what = format!("cannot {what}: {}", problem.what);
-            problem
-        })?;
+    let created = ops.backups().create(&ops, &new).await;
+    let created = created.map_err(|problem| problem.context(&format!("cannot {what}")))?;
     let changed =
-        app.edit_with_secrets(by, what, move |document| Ok(((), insert(document, &new)?)));
+        ops.edit_with_secrets(by, what, move |document| Ok(((), insert(document, &new)?)));
     let generation = changed.await?.generation;
     if created {
-        app.backups().forget(&app, &name).await;
+        ops.backups().forget(&ops, &name).await;
     }
     // A listing records the ID and the backups. If this one fails, the first job does that.
-    _ = app.backups().list(&app, &name).await;
-    Ok(Json(RepositoryAdded {
+    _ = ops.backups().list(&ops, &name).await;
+    Ok(RepositoryAdded {
         generation,
         created,
-    }))
+    })
 }
 
 /// Puts the repository into the document and returns its secrets.
-fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets, Problem> {
+fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets> {
     let (repository, invalid) = (&new.settings, |what: String| {
         Problem::new(Code::InvalidRequest, what)
     });
@@ -121,11 +89,8 @@ fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets, Pr
         None => document.repositories.push(repository.clone()),
         Some(existing) => {
             let what = format!("backup repository {}", repository.name);
-            fresh(
-                !new.replace,
-                &what,
-                "choose another name, or change it with --replace",
-            )?;
+            let next = "choose another name, or change it with --replace";
+            fresh(!new.replace, &what, next)?;
             existing.clone_from(repository);
         }
     }
@@ -153,19 +118,19 @@ fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets, Pr
     Ok(secrets)
 }
 
-async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Applied> {
-    let mut repository = backup_jobs::repository(&app, &name)?;
+/// Removes a backup repository and its password from this host.
+#[boxed::future]
+pub async fn remove(ops: SanOps, name: String, by: By) -> Result<Applied> {
+    let mut repository = backup_jobs::repository(&ops, &name)?;
     // Includes the credentials of a user that earlier settings had.
     repository.user.get_or_insert_default();
     let secrets = Vec::from_iter(repository.secrets());
     let what = format!("delete backup repository {name}");
-    let in_use = |why: &str| Problem::new(Code::InUse, format!("cannot {what}: {why}"));
-    if app.backups().is_busy(&name) {
-        return Err(in_use("a job is using it")
-            .next("wait for the job, or cancel it")
-            .into());
+    let in_use = |why: &str| problem!(InUse, "cannot {what}: {why}");
+    if ops.backups().is_busy(&name) {
+        return Err(in_use("a job is using it").next("wait for the job, or cancel it"));
     }
-    let current = app.current()?;
+    let current = ops.current()?;
     let schedules = &current.document.schedules;
     if let Some(schedule) = schedules
         .iter()
@@ -175,9 +140,7 @@ async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> A
             "delete the schedule with `sanctum schedule delete {}`",
             schedule.name
         );
-        return Err(in_use(&format!("schedule {} uses it", schedule.name))
-            .next(next)
-            .into());
+        return Err(in_use(&format!("schedule {} uses it", schedule.name)).next(next));
     }
     let edit = move |document: &mut Document| {
         document
@@ -185,7 +148,7 @@ async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> A
             .retain(|other| other.name != repository.name);
         Ok(())
     };
-    let changed = app.alone(move |admin| async move {
+    let changed = ops.alone(move |admin| async move {
         let changed = Box::pin(admin.edit_alone(&by, &what, edit)).await?;
         for secret in secrets {
             admin.drop_secret(secret).await?;
@@ -193,56 +156,56 @@ async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> A
         changed.settled()
     });
     let applied = changed.await?.applied();
-    app.backups().forget(&app, &name).await;
-    if let Some(service) = app.san().running().cloned() {
-        app.ask(async move { service.release_checkpoints(&name).await })
+    ops.backups().forget(&ops, &name).await;
+    if let Some(service) = ops.san().running().cloned() {
+        ops.ask(async move { service.release_checkpoints(&name).await })
             .await;
     }
-    Ok(Json(applied))
+    Ok(applied)
 }
 
-async fn list(State(app): State<App>, Names(name): Names<String>) -> Answer<Vec<BackupInfo>> {
-    Ok(Json(app.backups().list(&app, &name).await?))
+/// Lists the backups in a repository, oldest first.
+#[boxed::future]
+pub async fn list(ops: SanOps, name: String) -> Result<Vec<BackupInfo>> {
+    ops.backups().list(&ops, &name).await
 }
 
-async fn run(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(request): Body<NewBackup>,
-) -> Answer<Task> {
-    let service = snapshots::service(&app)?.clone();
-    check_devices(&app, &request)?;
+/// Backs up a device or a consistency group.
+#[boxed::future]
+pub async fn run(ops: SanOps, name: String, by: By, request: NewBackup) -> Result<Task> {
+    let service = snapshots::service(&ops)?.clone();
+    let cut = check_devices(&ops, &request)?.map(Timestamp::as_millisecond);
     let what = format!(
         "back up {} to repository {name}",
         request.devices.join(", ")
     );
-    let task = backups::start(app, by, name, (what, "backup-failed"), move |job| {
-        Box::pin(async move { job.back_up(&service, &request, None).await })
-    });
-    Ok(Json(task?))
+    let objects = Vec::from_iter(ObjectType::Device.each(&request.devices));
+    let (repository, devices) = (name.clone(), request.devices.clone());
+    let task = by.task(TaskKind::BackUp, objects, what);
+    backups::start(ops, by, name, task, move |job, running| async move {
+        let now = Timestamp::now().as_millisecond();
+        let created = cut.map_or(now..=i64::MAX, |at| at..=at);
+        let goal = Goal::Backup(repository, devices, created);
+        running.set_goal(&goal).await;
+        job.back_up(&service, &request, None).await
+    })
 }
 
-/// Refuses a mistaken request before it counts as a failed backup.
-fn check_devices(app: &App, request: &NewBackup) -> Result<(), Problem> {
-    let (current, devices) = (app.current()?, &request.devices);
+/// Refuses a mistaken request before it counts as a failed backup. Returns the time of its snapshot.
+fn check_devices(ops: &SanOps, request: &NewBackup) -> Result<Option<Timestamp>> {
+    let (current, devices) = (ops.current()?, &request.devices);
     if devices.is_empty() {
-        return Err(Problem::new(
-            Code::InvalidRequest,
-            "a backup needs at least one device",
-        ));
+        let what = "a backup needs at least one device";
+        return Err(Problem::new(Code::InvalidRequest, what));
     }
     let mut first_cut = None;
     for (index, name) in devices.iter().enumerate() {
-        let device = named(
-            current.document.iscsi.device(name),
-            "device",
-            &format!("device {name}"),
-        )?;
+        let device = current.document.iscsi.device(name);
+        let device = named(device, "device", &format!("device {name}"))?;
         let snapshot = request
             .snapshot
             .as_ref()
-            .map(|snapshot| snapshots::find(app, name, snapshot));
+            .map(|snapshot| snapshots::find(ops, name, snapshot));
         let why = match snapshot.transpose()? {
             _ if devices[..index].contains(name) => "it is listed twice",
             _ if !matches!(
@@ -260,71 +223,46 @@ fn check_devices(app: &App, request: &NewBackup) -> Result<(), Problem> {
             }
             _ => continue,
         };
-        return Err(Problem::new(
-            Code::InvalidRequest,
-            format!("cannot back up device {name}: {why}"),
+        return Err(problem!(
+            InvalidRequest,
+            "cannot back up device {name}: {why}"
         ));
     }
-    Ok(())
+    Ok(first_cut)
 }
 
-async fn verify(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(request): Body<VerifyBackups>,
-) -> Answer<Task> {
+/// Verifies a repository.
+#[boxed::future]
+pub async fn verify(ops: SanOps, name: String, by: By, request: VerifyBackups) -> Result<Task> {
     let what = format!("verify repository {name}");
-    let task = backups::start(
-        app,
-        by,
-        name,
-        (what, "repository-verify-failed"),
-        move |job| Box::pin(async move { job.verify(request).await }),
-    );
-    Ok(Json(task?))
+    let task = by.task(TaskKind::Verify, [], what);
+    backups::start(ops, by, name, task, move |job, _| async move {
+        job.verify(request).await
+    })
 }
 
-async fn prune(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(request): Body<PruneBackups>,
-) -> Answer<Task> {
+/// Deletes backups and frees unused space.
+#[boxed::future]
+pub async fn prune(ops: SanOps, name: String, by: By, request: PruneBackups) -> Result<Task> {
     let what = format!("prune repository {name}");
-    let task = backups::start(
-        app,
-        by,
-        name,
-        (what, "repository-prune-failed"),
-        move |job| Box::pin(async move { job.prune_as(&request).await }),
-    );
-    Ok(Json(task?))
+    let task = by.task(TaskKind::Prune, [], what);
+    backups::start(ops, by, name, task, move |job, _| async move {
+        job.prune_as(&request).await
+    })
 }
 
-async fn preview(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    Body(request): Body<PruneBackups>,
-) -> Answer<Vec<BackupInfo>> {
-    Ok(Json(
-        app.backups().preview_prune(&app, &name, &request).await?,
-    ))
+/// Lists the backups that pruning would delete.
+#[boxed::future]
+pub async fn preview(ops: SanOps, name: String, request: PruneBackups) -> Result<Vec<BackupInfo>> {
+    ops.backups().preview_prune(&ops, &name, &request).await
 }
 
-async fn repair(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(request): Body<RepairBackups>,
-) -> Answer<Task> {
+/// Repairs a repository.
+#[boxed::future]
+pub async fn repair(ops: SanOps, name: String, by: By, request: RepairBackups) -> Result<Task> {
     let what = format!("repair repository {name}");
-    let task = backups::start(
-        app,
-        by,
-        name,
-        (what, "repository-repair-failed"),
-        move |job| Box::pin(async move { job.repair(request).await }),
-    );
-    Ok(Json(task?))
+    let task = by.task(TaskKind::Repair, [], what);
+    backups::start(ops, by, name, task, move |job, _| async move {
+        job.repair(request).await
+    })
 }

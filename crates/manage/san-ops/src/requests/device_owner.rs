@@ -1,56 +1,33 @@
-//! `/devices/{device}/cluster` and `/owners`: the cluster that a device belongs to, and its current owner.
+//! Requests about the cluster that a device belongs to.
 
-use api::Problem;
-use api::operations::table as op;
-use axum::Json;
-use axum::extract::State;
-use changes::{Admin, AuditEntry, By, errors};
+use api::{Result, problem};
+use changes::{Admin, AuditEntry, By, errors, named};
 use iscsi_target::{Enrolment, Signed};
+use serde_json::Value;
 use services::san::San;
 use settings::Document;
 
-use super::named;
-use crate::extract::{Body, Names};
-use crate::peer_api::disk_grant::dismiss;
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::peers::disk_grant::dismiss;
 
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::claim_device(), enrol)
-        .on(op::release_device(), release)
-        .on(op::advance_owner(), advance)
-}
-
-/// Gives a disk to a cluster: nobody writes it until the cluster says who.
-async fn enrol(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Body(enrolment): Body<Enrolment>,
-) -> Answer<()> {
+/// Assigns a device to a failover cluster.
+#[boxed::future]
+pub async fn enrol(admin: Admin, name: String, by: By, body: Value) -> Result<()> {
+    let enrolment: Enrolment = parse(body)?;
     let lun = lun_of(&admin, &name)?;
-    let deed = AuditEntry {
-        code: "device-enrolled",
-        what: format!("assigned device {name} to cluster {}", enrolment.cluster),
-        subject: name,
-    };
+    let done = format!("assigned device {name} to cluster {}", enrolment.cluster);
+    let deed = AuditEntry::new("device-enrolled", &name, done);
     let enrol = move |service: San| async move { service.enrol(&lun, &enrolment).await };
-    Ok(Json(admin.act(by, deed, enrol).await?))
+    admin.act(by, deed, enrol).await
 }
 
-/// Takes a disk away from its cluster, which may be gone for good: its nodes are let in no more, then the disk is
-/// anybody's.
-async fn release(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<()> {
+/// Releases a device from its cluster.
+#[boxed::future]
+pub async fn release(admin: Admin, name: String, by: By) -> Result<()> {
     crate::pools::check_not_pooled(&admin.current()?.document, &name, "release")?;
     let lun = lun_of(&admin, &name)?;
-    let mut devices = admin.san().devices().into_iter();
-    let cluster = devices.find(|device| device.name == name);
-    if let Some(cluster) = cluster.and_then(|device| device.cluster) {
-        let (what, device) = (
-            format!("remove the cluster's access to device {name}"),
-            name.clone(),
-        );
+    if let Some(cluster) = admin.san().device(&name).and_then(|device| device.cluster) {
+        let what = format!("remove the cluster's access to device {name}");
+        let device = name.clone();
         let edit = move |document: &mut Document| {
             dismiss(document, &cluster.id, &device);
             Ok(())
@@ -58,28 +35,31 @@ async fn release(State(admin): State<Admin>, Names(name): Names<String>, by: By)
         admin.edit(by.clone(), what, edit).await?;
     }
     // The condition held for the document as it was.
-    let by = By { expect: None, ..by };
-    let deed = AuditEntry {
-        code: "device-released",
-        what: format!("released device {name} from its cluster"),
-        subject: name,
-    };
+    let by = by.unconditional();
+    let done = format!("released device {name} from its cluster");
+    let deed = AuditEntry::new("device-released", &name, done);
     let release = move |service: San| async move { service.release(&lun).await };
-    Ok(Json(admin.act(by, deed, release).await?))
+    admin.act(by, deed, release).await
 }
 
-/// Carries out a call that the cluster has signed, whoever brings it. That is no operator's change, and
-/// takes no turn among them: a failover waits for nobody.
-async fn advance(State(admin): State<Admin>, Body(signed): Body<Signed>) -> Answer<()> {
+/// Applies a change of disk ownership that a cluster has signed.
+#[boxed::future]
+pub async fn advance(admin: Admin, body: Value) -> Result<()> {
+    let signed: Signed = parse(body)?;
     let service = admin.san().clone();
     let done = admin.ask(async move { service.advance(&signed).await });
-    Ok(Json(done.await.map_err(|error| errors::service(&error))?))
+    done.await.map_err(|error| errors::service(&error))
 }
 
 /// What initiators know a device by.
-fn lun_of(admin: &Admin, name: &str) -> Result<String, Problem> {
-    let mut devices = admin.san().devices().into_iter();
-    let found = devices.find(|device| device.name == name);
-    let device = named(found, "device", &format!("device {name}"))?;
+fn lun_of(admin: &Admin, name: &str) -> Result<String> {
+    let device = admin.san().device(name);
+    let device = named(device, "device", &format!("device {name}"))?;
     Ok(format!("naa.{}", device.naa))
+}
+
+/// The API cannot name these types, which belong to the data path.
+fn parse<T: serde::de::DeserializeOwned>(body: Value) -> Result<T> {
+    let invalid = problem!(InvalidRequest, "invalid request body");
+    serde_json::from_value(body).map_err(|error| invalid.detail(error.to_string()))
 }

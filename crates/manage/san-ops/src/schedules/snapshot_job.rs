@@ -1,40 +1,32 @@
 //! Takes and expires the snapshots of a schedule.
 
-use std::collections::HashSet;
-use std::sync::Arc;
-
+use ::schedules::expiry::{self, Candidate, Content};
 use api::schedule::{Retention, Schedule};
-use api::{Code, Problem};
+use api::{Code, Result};
 use changes::{Admin, By};
 use events::Draft;
 use iscsi_target::snapshot::NewSnapshot;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use san_config::snapshot::{FREE_PERCENT_MIN, SnapshotInfo, SnapshotLabels, SnapshotState};
-use tasks::{Running, retention};
+use tasks::Running;
 
-use crate::app::App;
-use crate::shared_schedules;
 use crate::snapshots::{self, Creation};
+use crate::{SanOps, shared_schedules};
 
 pub(super) async fn run(
-    admin: &App,
+    admin: &SanOps,
     by: &By,
     schedule: &Schedule,
-    running: &Arc<Running>,
-) -> Result<(), Problem> {
+    running: &Running,
+) -> Result<()> {
     let created = create(admin, by, schedule, running).await;
     // Also after a failure: the policy counts only good snapshots, and expiry may free the space that was missing.
     let expired = expire(admin, by, &schedule.name, running).await;
     created.and(expired)
 }
 
-async fn create(
-    admin: &App,
-    by: &By,
-    schedule: &Schedule,
-    running: &Arc<Running>,
-) -> Result<(), Problem> {
+async fn create(admin: &SanOps, by: &By, schedule: &Schedule, running: &Running) -> Result<()> {
     let now = Timestamp::now();
     let lock = SignedDuration::from_hours(24 * i64::from(schedule.lock_days));
     let new = NewSnapshot {
@@ -57,14 +49,11 @@ async fn create(
 fn free_name(admin: &Admin, schedule: &Schedule, now: Timestamp) -> String {
     let local = TimeZone::system().to_datetime(now);
     let name = format!("{}-{}", schedule.name, local.strftime("%Y%m%d-%H%M%S"));
-    let numbers =
-        admin
-            .snapshots()
-            .into_iter()
-            .filter_map(|other| match other.name.strip_prefix(&name)? {
-                "" => Some(1),
-                rest => rest.strip_prefix('.')?.parse::<u16>().ok(),
-            });
+    let all = admin.snapshots().into_iter();
+    let numbers = all.filter_map(|other| match other.name.strip_prefix(&name)? {
+        "" => Some(1),
+        rest => rest.strip_prefix('.')?.parse::<u16>().ok(),
+    });
     match numbers.max() {
         Some(highest) => format!("{name}.{}", u32::from(highest) + 1),
         None => name,
@@ -72,7 +61,7 @@ fn free_name(admin: &Admin, schedule: &Schedule, now: Timestamp) -> String {
 }
 
 /// Applies the schedule's current policy, which may have changed during the run.
-async fn expire(admin: &App, by: &By, name: &str, running: &Running) -> Result<(), Problem> {
+async fn expire(admin: &SanOps, by: &By, name: &str, running: &Running) -> Result<()> {
     let current = admin.current()?;
     let mut schedules = current.document.schedules.iter();
     let Some(schedule) = schedules.find(|schedule| schedule.name == name && !schedule.paused)
@@ -102,48 +91,41 @@ async fn expire(admin: &App, by: &By, name: &str, running: &Running) -> Result<(
 
 /// The schedule's snapshots that `policy` does not keep and that can be deleted, oldest first.
 pub(super) async fn expired(
-    admin: &App,
+    admin: &SanOps,
     schedule: &Schedule,
     policy: &Retention,
 ) -> Vec<SnapshotInfo> {
     // A lost snapshot must not take the place of a good one.
     snapshots::refresh(admin).await;
     let (mut own, now) = (admin.snapshots(), Timestamp::now());
-    // Nor must a snapshot that a wrong clock dated in the future.
-    own.retain(|snapshot| {
-        snapshot.labels.schedule.as_ref() == Some(&schedule.name) && snapshot.created <= now
-    });
     let is_own = shared_schedules::ownership(admin, schedule);
-    own.retain(|snapshot| is_own(&snapshot.name, snapshot.created));
-    // Members of a group share their name. If one member stays, all stay.
-    let mut kept = HashSet::new();
-    for device in &schedule.devices {
-        let of_device = own.iter().filter(|snapshot| snapshot.device == *device);
-        kept.extend(
-            of_device
-                .clone()
-                .next_back()
-                .map(|newest| newest.name.clone()),
-        );
-        let good =
-            Vec::from_iter(of_device.filter(|snapshot| snapshot.state == SnapshotState::Complete));
-        let expired = retention::expired(
-            policy,
-            &Vec::from_iter(good.iter().map(|snapshot| snapshot.created)),
-        );
-        let indices = (0..good.len()).filter(|index| !expired.contains(index));
-        kept.extend(indices.map(|index| good[index].name.clone()));
-    }
-    let protected = own
-        .iter()
-        .filter(|snapshot| snapshot.in_use || snapshot.locked_until > Some(now));
-    kept.extend(protected.map(|snapshot| snapshot.name.clone()));
+    own.retain(|snapshot| {
+        snapshot.labels.schedule.as_ref() == Some(&schedule.name)
+            && is_own(&snapshot.name, snapshot.created)
+    });
+    let candidates = own.iter().filter_map(|snapshot| {
+        let is_protected = snapshot.in_use || snapshot.locked_until > Some(now);
+        // A protected member keeps its group, also if its device has left the schedule.
+        (is_protected || schedule.devices.contains(&snapshot.device)).then_some(Candidate {
+            subject: &snapshot.device,
+            name: &snapshot.name,
+            created: snapshot.created,
+            content: match snapshot.state {
+                SnapshotState::Complete if schedule.devices.contains(&snapshot.device) => {
+                    Content::Complete
+                }
+                _ => Content::Unusable,
+            },
+            is_protected,
+        })
+    });
+    let expired = expiry::expired(policy, &Vec::from_iter(candidates), now);
     own.retain(|snapshot| {
         matches!(
             snapshot.state,
             SnapshotState::Complete | SnapshotState::Failed
         ) && schedule.devices.contains(&snapshot.device)
-            && !kept.contains(&snapshot.name)
+            && expired.contains(&snapshot.name)
     });
     own.sort_by_key(|snapshot| snapshot.created);
     own
@@ -152,7 +134,7 @@ pub(super) async fn expired(
 /// Deletes the oldest snapshot of each schedule that is low on space and allows it.
 ///
 /// One for each call: file systems report freed space with a delay, so a loop would delete too many.
-pub(super) async fn free_space(admin: &App) {
+pub(super) async fn free_space(admin: &SanOps) {
     let (Some(current), Some(service)) = (admin.store().current(), admin.san().running()) else {
         return;
     };
@@ -190,17 +172,13 @@ pub(super) async fn free_space(admin: &App) {
         admin
             .events()
             .record(Draft::warning("snapshot-expired-early", &oldest.device, &what).cause(&why));
-        let by = super::by_service(why);
+        let by = host_ops::accounts::by_service(why);
         for snapshot in group {
             if let Err(problem) = snapshots::expire(admin, &by, snapshot).await {
                 let what = format!("Schedule {} cannot free space", schedule.name);
-                snapshots::record_failure(
-                    admin,
-                    "schedule-failed",
-                    &schedule.name,
-                    &what,
-                    &problem,
-                );
+                admin
+                    .tasks()
+                    .record_failure("schedule-failed", &schedule.name, &what, &problem);
             }
         }
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
 
-use api::{Code, Problem};
+use api::{Problem, Result, problem};
 use changes::{Admin, DiskClaim};
 use events::Draft;
 use serde::{Deserialize, Serialize};
@@ -37,14 +37,10 @@ pub(super) struct Script {
 }
 
 /// The path of an installed script. Waits for the disk.
-pub(crate) fn locate(admin: &Admin, name: &str) -> Result<PathBuf, Problem> {
+pub(crate) fn locate(admin: &Admin, name: &str) -> Result<PathBuf> {
     let directory = admin.data_dir().path().join(DIRECTORY);
     let refused = |why: &str| {
-        Problem::new(
-            Code::InvalidRequest,
-            format!("cannot use script {name:?}: {why}"),
-        )
-        .next(format!(
+        problem!(InvalidRequest, "cannot use script {name:?}: {why}").next(format!(
             "as root, install the script with mode 755 in {}, and give only its file name",
             directory.display()
         ))
@@ -82,15 +78,11 @@ impl Script {
         name: &str,
         snapshot: &str,
         devices: &[String],
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self> {
         let wanted = name.to_owned();
         let path = admin.look(move |admin| locate(admin, &wanted)).await?;
         let claim = admin.working_on(&format!("script {name}")).ok_or_else(|| {
-            Problem::new(
-                Code::Busy,
-                format!("script {name} is running for another snapshot"),
-            )
-            .next("try again later")
+            problem!(Busy, "script {name} is running for another snapshot").next("try again later")
         })?;
         let pending = Pending {
             version: VERSION,
@@ -106,7 +98,7 @@ impl Script {
     }
 
     /// Makes the `before` call, and returns whether it succeeded. After an error the script has not run.
-    pub(super) async fn before(&self, admin: &Admin, running: &Running) -> Result<bool, Problem> {
+    pub(super) async fn before(&self, admin: &Admin, running: &Running) -> Result<bool> {
         let directory = admin.data_dir().path().join(PENDING_DIRECTORY);
         let (path, pending) = (directory.join(&self.name), self.pending.clone());
         let record = move || {
@@ -133,13 +125,10 @@ impl Script {
     }
 
     /// Makes the `after` call.
-    pub(super) async fn after(self, admin: &Admin) -> Result<(), Problem> {
+    pub(super) async fn after(self, admin: &Admin) -> Result<()> {
         let result = self.run("after").await;
-        let record = admin
-            .data_dir()
-            .path()
-            .join(PENDING_DIRECTORY)
-            .join(&self.name);
+        let directory = admin.data_dir().path().join(PENDING_DIRECTORY);
+        let record = directory.join(&self.name);
         // A record that stays only repeats the call at the next start.
         let _ = tasks::blocking(move || fs::remove_file(record)).await;
         result
@@ -147,7 +136,7 @@ impl Script {
             .inspect_err(|problem| report_frozen(admin, &self.name, problem))
     }
 
-    async fn run(&self, phase: &str) -> Result<(), Problem> {
+    async fn run(&self, phase: &str) -> Result<()> {
         let mut command = Command::new(&self.path);
         command
             .arg(phase)
@@ -162,14 +151,19 @@ impl Script {
             },
             Err(error) => error.to_string(),
         };
-        let what = format!("script {} failed {phase} the snapshot: {why}", self.name);
-        Err(Problem::new(Code::Refused, what))
+        Err(problem!(
+            Refused,
+            "script {} failed {phase} the snapshot: {why}",
+            self.name
+        ))
     }
 }
 
 fn report_frozen(admin: &Admin, script: &str, problem: &Problem) {
     let what = format!("Script {script} may have left an application frozen");
-    super::record_failure(admin, "snapshot-script-failed", script, &what, problem);
+    admin
+        .tasks()
+        .record_failure("snapshot-script-failed", script, &what, problem);
 }
 
 /// Makes the `after` calls that the previous process left undone.

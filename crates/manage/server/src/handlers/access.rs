@@ -1,18 +1,13 @@
 //! `/targets/{name}/access`
 
 use api::config::{AccessRule, Target};
-use api::operations::table as op;
 use api::request::{MoveRule, NewRule, Visitor};
 use api::view::{Applied, Decision, RuleView};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Result, problem};
 use changes::{Admin, By};
 
 use super::targets::find;
-use crate::extract::{Body, Names, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -24,53 +19,43 @@ pub(super) fn routes() -> Routes {
         .on(op::move_rule(), shift)
 }
 
-async fn list(State(admin): State<Admin>, Names(target): Names<String>) -> Answer<Vec<RuleView>> {
+async fn list(admin: Admin, target: String) -> Result<Vec<RuleView>> {
     let mut document = admin.current()?.document.clone();
     let rules = find(&mut document, &target)?.access.clone();
     let views = rules.into_iter().enumerate().map(|(n, rule)| RuleView {
         position: n + 1,
         rule,
     });
-    Ok(Json(views.collect()))
+    Ok(views.collect())
 }
 
 /// What the rules would say to an initiator.
-async fn decide(
-    State(admin): State<Admin>,
-    Names(target): Names<String>,
-    Params(Visitor { initiator, address }): Params<Visitor>,
-) -> Answer<Vec<Decision>> {
+async fn decide(admin: Admin, target: String, request: Visitor) -> Result<Vec<Decision>> {
+    let Visitor { initiator, address } = request;
     let mut document = admin.current()?.document.clone();
     let portals = std::mem::take(&mut document.iscsi.portals);
     let target = find(&mut document, &target)?;
     // The same cleaning as for a rule, so that a pasted name is judged as the login would be.
     let names = san_config::pattern::parse(&initiator).unwrap_or_default();
     let initiator = <[String; 1]>::try_from(names).map_or(initiator, |[name]| name);
-    Ok(Json(san_config::decide(
-        target, &portals, &initiator, address,
-    )))
+    Ok(san_config::decide(target, &portals, &initiator, address))
 }
 
-async fn add(
-    State(admin): State<Admin>,
-    Names(target): Names<String>,
-    by: By,
-    Body(new): Body<NewRule>,
-) -> Answer<Applied> {
+async fn add(admin: Admin, target: String, by: By, new: NewRule) -> Result<Applied> {
     let rules = as_meant(&new.rule)?;
     let what = format!("add an access rule to target {target}: {}", listed(&rules));
     let changed = admin.edit(by, what, move |document| {
         insert_all(find(document, &target)?, new.position, rules)
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 async fn replace(
-    State(admin): State<Admin>,
-    Names((target, position)): Names<(String, usize)>,
+    admin: Admin,
+    (target, position): (String, usize),
     by: By,
-    Body(rule): Body<AccessRule>,
-) -> Answer<Applied> {
+    rule: AccessRule,
+) -> Result<Applied> {
     let rules = as_meant(&rule)?;
     let what = format!(
         "change access rule {position} of target {target} to: {}",
@@ -81,13 +66,13 @@ async fn replace(
         take(target, position)?;
         insert_all(target, Some(position), rules)
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 /// One rule for each initiator that `rule` names.
-pub(super) fn as_meant(rule: &AccessRule) -> Result<Vec<AccessRule>, Problem> {
+pub(super) fn as_meant(rule: &AccessRule) -> Result<Vec<AccessRule>> {
     san_config::pattern::expand(rule).map_err(|reason| {
-        Problem::new(Code::InvalidSettings, format!("invalid access rule: {reason}"))
+        problem!(InvalidSettings, "invalid access rule: {reason}")
             .next("`sanctum session list` and refused logins in `sanctum event list` show initiator names")
     })
 }
@@ -96,54 +81,44 @@ fn listed(rules: &[AccessRule]) -> String {
     Vec::from_iter(rules.iter().map(ToString::to_string)).join("; ")
 }
 
-fn insert_all(
-    target: &mut Target,
-    position: Option<usize>,
-    rules: Vec<AccessRule>,
-) -> Result<(), Problem> {
+fn insert_all(target: &mut Target, position: Option<usize>, rules: Vec<AccessRule>) -> Result<()> {
     let mut rules = rules.into_iter().enumerate();
     rules.try_for_each(|(n, rule)| {
         insert(target, position.map(|first| first.saturating_add(n)), rule)
     })
 }
 
-async fn remove(
-    State(admin): State<Admin>,
-    Names((target, position)): Names<(String, usize)>,
-    by: By,
-) -> Answer<Applied> {
+async fn remove(admin: Admin, (target, position): (String, usize), by: By) -> Result<Applied> {
     let what = format!("remove access rule {position} of target {target}");
     let changed = admin.edit(by, what, move |document| {
         take(find(document, &target)?, position).map(|_| ())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 async fn shift(
-    State(admin): State<Admin>,
-    Names((target, position)): Names<(String, usize)>,
+    admin: Admin,
+    (target, position): (String, usize),
     by: By,
-    Body(MoveRule { to }): Body<MoveRule>,
-) -> Answer<Applied> {
+    MoveRule { to }: MoveRule,
+) -> Result<Applied> {
     let what = format!("move access rule {position} of target {target} to {to}");
     let changed = admin.edit(by, what, move |document| {
         let target = find(document, &target)?;
         let rule = take(target, position)?;
         insert(target, Some(to), rule)
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-fn insert(target: &mut Target, position: Option<usize>, rule: AccessRule) -> Result<(), Problem> {
+fn insert(target: &mut Target, position: Option<usize>, rule: AccessRule) -> Result<()> {
     let last = target.access.len() + 1;
     let position = position.unwrap_or(last);
     if !(1..=last).contains(&position) {
-        return Err(Problem::new(
-            Code::InvalidRequest,
-            format!(
-                "invalid rule position {position} for target {}",
-                target.name
-            ),
+        return Err(problem!(
+            InvalidRequest,
+            "invalid rule position {position} for target {}",
+            target.name
         )
         .next(format!("choose a position from 1 to {last}")));
     }
@@ -151,14 +126,12 @@ fn insert(target: &mut Target, position: Option<usize>, rule: AccessRule) -> Res
     Ok(())
 }
 
-fn take(target: &mut Target, position: usize) -> Result<AccessRule, Problem> {
+fn take(target: &mut Target, position: usize) -> Result<AccessRule> {
     if !(1..=target.access.len()).contains(&position) {
-        return Err(Problem::new(
-            Code::NotFound,
-            format!(
-                "access rule {position} of target {} does not exist",
-                target.name
-            ),
+        return Err(problem!(
+            NotFound,
+            "access rule {position} of target {} does not exist",
+            target.name
         )
         .next(format!(
             "list the rules with `sanctum access list {}`",
@@ -170,6 +143,7 @@ fn take(target: &mut Target, position: usize) -> Result<AccessRule, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use api::Code;
     use api::config::Action;
 
     use super::*;

@@ -2,20 +2,15 @@
 
 use api::alerts::{AlertChange, AlertScope, AlertView, NewAlert};
 use api::operations::table::alerts as op;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
-use changes::{AuditEntry, By};
+use api::{Code, Problem, Result, problem};
+use changes::By;
 use monitoring::alerts::{self, Rule, RuleSet};
 use node::records::RecordError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{fresh, named};
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::{Answer, cluster_problem};
-use crate::routes::Routes;
+use crate::{App, Routes, cluster_problem};
 
 /// Attempts to change a shared record while other requests change it too.
 const ATTEMPTS: usize = 8;
@@ -30,16 +25,16 @@ pub(super) fn routes() -> Routes {
         .on(op::test_alert(), test)
 }
 
-async fn list(State(app): State<App>) -> Answer<Vec<AlertView>> {
+async fn list(app: App) -> Result<Vec<AlertView>> {
     let rules = rules(&app).await?;
-    Ok(Json(rules.iter().map(|rule| view(&app, rule)).collect()))
+    Ok(rules.iter().map(|rule| view(&app, rule)).collect())
 }
 
-async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<AlertView> {
-    Ok(Json(view(&app, &find(&app, &name).await?)))
+async fn show(app: App, name: String) -> Result<AlertView> {
+    Ok(view(&app, &find(&app, &name).await?))
 }
 
-async fn add(State(app): State<App>, by: By, Body(new): Body<NewAlert>) -> Answer<AlertView> {
+async fn add(app: App, by: By, new: NewAlert) -> Result<AlertView> {
     let name = new.name.clone();
     let taken = rules(&app)
         .await?
@@ -55,47 +50,42 @@ async fn add(State(app): State<App>, by: By, Body(new): Body<NewAlert>) -> Answe
         set.create(&new)
     })
     .await?;
-    show(State(app), Names(name)).await
+    show(app, name).await
 }
 
-async fn change(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(change): Body<AlertChange>,
-) -> Answer<AlertView> {
+async fn change(app: App, name: String, by: By, change: AlertChange) -> Result<AlertView> {
     let Rule { scope, alert, .. } = find(&app, &name).await?;
     edit(&app, by, scope, "change", &name, move |set| {
         set.change(&alert.name, &change)
     })
     .await?;
-    show(State(app), Names(name)).await
+    show(app, name).await
 }
 
-async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<AlertView> {
+async fn remove(app: App, name: String, by: By) -> Result<AlertView> {
     let rule = find(&app, &name).await?;
     let deleted = view(&app, &rule);
     edit(&app, by, rule.scope, "delete", &name, move |set| {
         set.delete(&rule.alert.name)
     })
     .await?;
-    Ok(Json(deleted))
+    Ok(deleted)
 }
 
-async fn test(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<AlertView> {
+async fn test(app: App, name: String, by: By) -> Result<AlertView> {
     let rule = find(&app, &name).await?;
     let host = app.current()?.document.service.name.clone();
     let sent = alerts::send_test(&rule, &host, &by.caller.name).await;
     sent.map_err(|error| {
-        Problem::new(Code::Refused, format!("cannot deliver alert {name}: {error}")).next(format!(
+        problem!(Refused, "cannot deliver alert {name}: {error}").next(format!(
             "check the settings with `sanctum alert show {name}`, and that {host} can reach the server"
         ))
     })?;
-    Ok(Json(view(&app, &rule)))
+    Ok(view(&app, &rule))
 }
 
 /// The cluster's alerts, then this host's, then those of the other nodes.
-async fn rules(app: &App) -> Result<Vec<Rule>, Problem> {
+async fn rules(app: &App) -> Result<Vec<Rule>> {
     let mut rules = Vec::new();
     if let Some(node) = app.cluster().node() {
         // Without quorum, this node's replica is the best answer.
@@ -108,7 +98,7 @@ async fn rules(app: &App) -> Result<Vec<Rule>, Problem> {
     Ok(rules)
 }
 
-async fn find(app: &App, name: &str) -> Result<Rule, Problem> {
+async fn find(app: &App, name: &str) -> Result<Rule> {
     let found = rules(app)
         .await?
         .into_iter()
@@ -127,8 +117,8 @@ async fn edit(
     scope: AlertScope,
     verb: &str,
     name: &str,
-    edit: impl Fn(&mut RuleSet) -> Result<(), Problem> + Send + 'static,
-) -> Result<(), Problem> {
+    edit: impl Fn(&mut RuleSet) -> Result<()> + Send + 'static,
+) -> Result<()> {
     if scope == AlertScope::OtherNode {
         let nodes = view(app, &find(app, name).await?).nodes.join(", ");
         let what = format!("cannot {verb} alert {name} here: it is in the settings of {nodes}");
@@ -151,12 +141,8 @@ async fn edit(
     }
     app.expected(&by)?;
     edit_record(app, RuleSet::RECORD, edit).await?;
-    let entry = AuditEntry {
-        code: "alert-changed",
-        subject: name.to_owned(),
-        what: format!("{verb}d cluster-wide alert {name}"),
-    };
-    app.audit(&by, &entry, None);
+    let done = format!("{verb}d cluster-wide alert {name}");
+    app.record(&by, "alert-changed", name, done);
     Ok(())
 }
 
@@ -164,8 +150,8 @@ async fn edit(
 pub(super) async fn edit_record<T: Default + DeserializeOwned + Serialize + Sync>(
     app: &App,
     name: &str,
-    edit: impl Fn(&mut T) -> Result<(), Problem>,
-) -> Result<(), Problem> {
+    edit: impl Fn(&mut T) -> Result<()>,
+) -> Result<()> {
     let node = app.node()?;
     for attempt in 1..=ATTEMPTS {
         let (revision, mut content) = node.record(name).map_err(record_problem)?;
@@ -181,7 +167,7 @@ pub(super) async fn edit_record<T: Default + DeserializeOwned + Serialize + Sync
 
 fn record_problem(error: RecordError) -> Problem {
     match error {
-        RecordError::Ask(error) => cluster_problem(&error.into()),
+        RecordError::Ask(error) => cluster_problem(error),
         RecordError::Conflict(_) => Problem::new(Code::Busy, error.to_string()).next("try again"),
         RecordError::Unreadable(_) => tasks::internal(&error),
     }

@@ -8,21 +8,16 @@ use api::branch::{
     BranchChange, BranchSettings, CertificateView, CertificateWithKey, Fetched, KeyChange,
     KeyExported, Status, UnderPassphrase,
 };
-use api::operations::table as op;
 use api::request::Page;
 use api::view::Applied;
-use api::{Code, Problem, Secret};
-use axum::Json;
-use axum::extract::State;
+use api::{Result, Secret, problem};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use branch::{NewKey, Refused, Service};
-use changes::{Admin, AuditEntry, By};
+use changes::{Admin, By};
 
-use crate::extract::{Body, Params};
 use crate::paging::{Part, part};
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -44,37 +39,30 @@ pub(super) fn routes() -> Routes {
 /// What events of this are about.
 const SUBJECT: &str = "branch";
 
-async fn show(State(admin): State<Admin>) -> Answer<Status> {
-    Ok(Json(admin.branch_cache()?.service().status()))
+async fn show(admin: Admin) -> Result<Status> {
+    Ok(admin.branch_cache()?.service().status())
 }
 
-async fn settings(State(admin): State<Admin>) -> Answer<BranchSettings> {
+async fn settings(admin: Admin) -> Result<BranchSettings> {
     admin.branch_cache()?;
     let current = admin.current()?;
-    Ok(Json(BranchSettings {
+    Ok(BranchSettings {
         generation: current.generation.number,
         settings: current.document.branch.clone(),
-    }))
+    })
 }
 
-async fn change(
-    State(admin): State<Admin>,
-    by: By,
-    Body(to): Body<BranchChange>,
-) -> Answer<Applied> {
+async fn change(admin: Admin, by: By, to: BranchChange) -> Result<Applied> {
     admin.branch_cache()?;
     let what = format!("change the branch cache: {}", to.parts().join(", "));
     let changed = admin.edit(by, what, move |document| {
         to.apply_to(&mut document.branch);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn fetched(
-    State(admin): State<Admin>,
-    Params(page): Params<Page>,
-) -> Result<Part<Fetched>, Failed> {
+async fn fetched(admin: Admin, page: Page) -> Result<Part<Fetched>> {
     let all = admin
         .branch_cache()?
         .ask(|service| async move { Ok(service.fetched().await) });
@@ -85,112 +73,92 @@ async fn fetched(
 async fn act<T, F>(
     admin: &Admin,
     by: &By,
-    code: &'static str,
-    what: &str,
+    (code, what): (&'static str, &str),
     work: impl FnOnce(Service) -> F + Send + 'static,
-) -> Result<T, Problem>
+) -> Result<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Refused>> + Send,
 {
     admin.expected(by)?;
     let done = admin.branch_cache()?.ask(work).await?;
-    let deed = AuditEntry {
-        code,
-        subject: SUBJECT.to_owned(),
-        what: what.to_owned(),
-    };
-    admin.audit(by, &deed, None);
+    admin.record(by, code, SUBJECT, what.to_owned());
     Ok(done)
 }
 
-async fn flush(State(admin): State<Admin>, by: By) -> Answer<()> {
-    let flushed = act(
-        &admin,
-        &by,
-        "branch-flushed",
-        "flushed the branch cache",
-        |service| async move { service.flush().await },
-    );
-    Ok(Json(flushed.await?))
+async fn flush(admin: Admin, by: By) -> Result<()> {
+    let event = ("branch-flushed", "flushed the branch cache");
+    let flushed = act(&admin, &by, event, |service| async move {
+        service.flush().await
+    });
+    flushed.await
 }
 
-async fn set_key(State(admin): State<Admin>, by: By, Body(key): Body<KeyChange>) -> Answer<()> {
+async fn set_key(admin: Admin, by: By, key: KeyChange) -> Result<()> {
     let key = match key {
         KeyChange::Random => NewKey::Random,
         KeyChange::Passphrase { passphrase } => NewKey::Passphrase(passphrase.expose().to_owned()),
         KeyChange::Exported { key, passphrase } => {
             let key = STANDARD.decode(key.expose().trim()).map_err(|_| {
-                let what = "invalid exported key: it is not Base64";
-                Problem::new(Code::InvalidRequest, what)
+                problem!(InvalidRequest, "invalid exported key: it is not Base64")
                     .next("use the file that `sanctum branch key export` wrote on the other server")
             })?;
             NewKey::Exported(key, passphrase.expose().to_owned())
         }
     };
-    let set = act(
-        &admin,
-        &by,
-        "branch-key-set",
-        "changed the content server key",
-        |service| async move { service.set_key(key).await },
-    );
-    Ok(Json(set.await?))
+    let event = ("branch-key-set", "changed the content server key");
+    let set = act(&admin, &by, event, |service| async move {
+        service.set_key(key).await
+    });
+    set.await
 }
 
-async fn export_key(
-    State(admin): State<Admin>,
-    by: By,
-    Body(under): Body<UnderPassphrase>,
-) -> Answer<KeyExported> {
-    let exported = act(
-        &admin,
-        &by,
-        "branch-key-exported",
-        "exported the content server key",
-        |service| async move { service.export_key(under.passphrase.expose()).await },
-    );
-    Ok(Json(KeyExported {
+async fn export_key(admin: Admin, by: By, under: UnderPassphrase) -> Result<KeyExported> {
+    let event = ("branch-key-exported", "exported the content server key");
+    let exported = act(&admin, &by, event, |service| async move {
+        service.export_key(under.passphrase.expose()).await
+    });
+    Ok(KeyExported {
         key: STANDARD.encode(exported.await?),
-    }))
+    })
 }
 
-async fn certificate(State(admin): State<Admin>) -> Answer<CertificateView> {
+async fn certificate(admin: Admin) -> Result<CertificateView> {
     let shown = admin
         .branch_cache()?
         .ask(|service| async move { service.certificate().await });
     let (certificate, thumbprint) = shown.await?;
-    Ok(Json(CertificateView {
+    Ok(CertificateView {
         certificate,
         thumbprint,
-    }))
+    })
 }
 
-async fn export_certificate(State(admin): State<Admin>, by: By) -> Answer<CertificateWithKey> {
-    let exported = act(
-        &admin,
-        &by,
+async fn export_certificate(admin: Admin, by: By) -> Result<CertificateWithKey> {
+    let event = (
         "branch-certificate-exported",
         "exported the branch cache certificate and its private key",
-        |service| async move { service.export_certificate().await },
     );
-    Ok(Json(CertificateWithKey {
+    let exported = act(&admin, &by, event, |service| async move {
+        service.export_certificate().await
+    });
+    Ok(CertificateWithKey {
         pem: Secret::new(exported.await?),
-    }))
+    })
 }
 
 async fn import_certificate(
-    State(admin): State<Admin>,
+    admin: Admin,
     by: By,
-    Body(with): Body<CertificateWithKey>,
-) -> Answer<CertificateView> {
-    let imported = act(
-        &admin,
-        &by,
+    with: CertificateWithKey,
+) -> Result<CertificateView> {
+    let event = (
         "branch-certificate-set",
         "replaced the branch cache certificate",
-        |service| async move { service.import_certificate(with.pem.expose()).await },
     );
+    let imported = act(&admin, &by, event, |service| async move {
+        service.import_certificate(with.pem.expose()).await
+    });
     imported.await?;
-    certificate(State(admin)).await
+    certificate(admin).await
 }

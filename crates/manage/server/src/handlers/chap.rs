@@ -1,21 +1,16 @@
 //! `/chap`
 
 use api::config::{Authentication, ChapAccount};
-use api::operations::table as op;
 use api::request::{NewAccount, NewSecret, Page};
 use api::view::{AccountView, Applied, SecretStored};
-use api::{Code, Problem, Secret};
-use axum::Json;
-use axum::extract::State;
+use api::{Result, Secret, problem};
 use changes::{Admin, By, errors};
 use secrecy::SecretString;
 use settings::{Document, SecretsError};
 
 use super::{fresh, named};
-use crate::extract::{Body, Names, Params};
 use crate::paging::{Part, part};
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -25,10 +20,7 @@ pub(super) fn routes() -> Routes {
         .on(op::set_secret(), set_secret)
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Params(page): Params<Page>,
-) -> Result<Part<AccountView>, Failed> {
+async fn list(admin: Admin, page: Page) -> Result<Part<AccountView>> {
     let document = &admin.current()?.document;
     let views = document.iscsi.accounts.iter().map(|account| AccountView {
         user: account.user.clone(),
@@ -41,11 +33,8 @@ async fn list(
 }
 
 /// Account and secret are in force together, or neither is there.
-async fn add(
-    State(admin): State<Admin>,
-    by: By,
-    Body(NewAccount { user, secret }): Body<NewAccount>,
-) -> Answer<SecretStored> {
+async fn add(admin: Admin, by: By, request: NewAccount) -> Result<SecretStored> {
+    let NewAccount { user, secret } = request;
     let generated = secret.is_none();
     let (secret, advice) = chosen(secret.as_ref(), &user)?;
     let what = format!("create CHAP account {user}");
@@ -57,7 +46,7 @@ async fn add(
             &format!("CHAP account {user}"),
             &format!("choose another name, or change the secret with `sanctum chap set {user}`"),
         )?;
-        let name = free_name(document, &user, |name| stored.has_secret(name));
+        let name = changes::unused_secret_name(document, &user, |name| stored.has_secret(name));
         document.iscsi.accounts.push(ChapAccount {
             user,
             secret: name.clone(),
@@ -65,22 +54,22 @@ async fn add(
         Ok((name.clone(), vec![(name, secret)]))
     });
     let changed = changed.await?;
-    Ok(Json(SecretStored {
+    Ok(SecretStored {
         secret: changed.value,
         file: admin.secrets_path(),
         generated,
         advice,
         generation: changed.generation,
-    }))
+    })
 }
 
 /// A new generation of the same text: who changed a secret, and when, is in the history.
 async fn set_secret(
-    State(admin): State<Admin>,
-    Names(user): Names<String>,
+    admin: Admin,
+    user: String,
     by: By,
-    Body(NewSecret { secret }): Body<NewSecret>,
-) -> Answer<SecretStored> {
+    NewSecret { secret }: NewSecret,
+) -> Result<SecretStored> {
     let generated = secret.is_none();
     let (secret, advice) = chosen(secret.as_ref(), &user)?;
     let name = find(&admin.current()?.document, &user)?.secret.clone();
@@ -95,17 +84,17 @@ async fn set_secret(
         Ok((plan.map_err(|error| errors::propose(&error))?, set))
     });
     let changed = changed.await?;
-    Ok(Json(SecretStored {
+    Ok(SecretStored {
         secret: name,
         file: admin.secrets_path(),
         generated,
         advice,
         generation: changed.generation,
-    }))
+    })
 }
 
 /// The secret that was handed in, or one of chance, and what a person should know of it.
-fn chosen(secret: Option<&Secret>, user: &str) -> Result<(SecretString, Option<String>), Problem> {
+fn chosen(secret: Option<&Secret>, user: &str) -> Result<(SecretString, Option<String>)> {
     let Some(secret) = secret else {
         let made = settings::random_secret().map_err(|error| errors::secrets(&error))?;
         return Ok((made, None));
@@ -121,16 +110,13 @@ fn chosen(secret: Option<&Secret>, user: &str) -> Result<(SecretString, Option<S
 }
 
 /// Its secret goes with it, unless another account names it.
-async fn remove(State(admin): State<Admin>, Names(user): Names<String>, by: By) -> Answer<Applied> {
+async fn remove(admin: Admin, user: String, by: By) -> Result<Applied> {
     let what = format!("delete CHAP account {user}");
     let changed = admin.edit(by, what, move |document| {
         find(document, &user)?;
         let users = used_by(document, &user);
         if let Some(first) = users.first() {
-            return Err(Problem::new(
-                Code::InUse,
-                format!("cannot delete CHAP account {user}: {first} uses it"),
-            )
+            return Err(problem!(InUse, "cannot delete CHAP account {user}: {first} uses it")
             .next("first remove the account there with `sanctum target set`, `sanctum access set` or `sanctum discovery set`"));
         }
         document
@@ -139,10 +125,10 @@ async fn remove(State(admin): State<Admin>, Names(user): Names<String>, by: By) 
             .retain(|account| account.user != user);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-fn find<'a>(document: &'a Document, user: &str) -> Result<&'a ChapAccount, Problem> {
+fn find<'a>(document: &'a Document, user: &str) -> Result<&'a ChapAccount> {
     let mut accounts = document.iscsi.accounts.iter();
     let found = accounts.find(|account| account.user == user);
     named(found, "chap", &format!("CHAP account {user}"))
@@ -170,24 +156,6 @@ fn used_by(document: &Document, user: &str) -> Vec<String> {
     places
 }
 
-/// A name for a secret: what it is for where that can be one, with a number where it is taken.
-pub(super) fn free_name(document: &Document, user: &str, stored: impl Fn(&str) -> bool) -> String {
-    let taken = |name: &str| {
-        stored(name)
-            || document
-                .iscsi
-                .accounts
-                .iter()
-                .any(|account| account.secret == name)
-            || document
-                .iscsi
-                .devices
-                .iter()
-                .any(|device| device.encryption.as_deref() == Some(name))
-    };
-    changes::free_secret_name(user, taken)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,18 +164,27 @@ mod tests {
     fn a_secret_is_named_after_its_user() {
         let mut document = Document::default();
         assert_eq!(
-            free_name(&document, "iqn.2026-11.a:b", |_| false),
+            changes::unused_secret_name(&document, "iqn.2026-11.a:b", |_| false),
             "iqn.2026-11.a:b"
         );
-        assert_eq!(free_name(&document, "a b/ä", |_| false), "a_b__");
-        assert_eq!(free_name(&document, "x", |name| name == "x"), "x-2");
+        assert_eq!(
+            changes::unused_secret_name(&document, "a b/ä", |_| false),
+            "a_b__"
+        );
+        assert_eq!(
+            changes::unused_secret_name(&document, "x", |name| name == "x"),
+            "x-2"
+        );
         document.iscsi.accounts.push(ChapAccount {
             user: "y".to_owned(),
             secret: "x-2".to_owned(),
         });
-        assert_eq!(free_name(&document, "x", |name| name == "x"), "x-3");
+        assert_eq!(
+            changes::unused_secret_name(&document, "x", |name| name == "x"),
+            "x-3"
+        );
         assert!(
-            free_name(&document, &"u".repeat(255), |_| false).len()
+            changes::unused_secret_name(&document, &"u".repeat(255), |_| false).len()
                 <= settings::limits::SECRET_NAME_BYTES
         );
     }

@@ -2,7 +2,6 @@
 
 mod dns;
 mod vm_console;
-mod vm_snapshots;
 mod vms;
 pub(super) mod workflows;
 
@@ -12,31 +11,22 @@ use api::cluster::{
     ClusterChange, ClusterEvent, ClusterEventQuery, ClusterQuery, ClusterView, FailResource,
     KeyText, LogQuery, LogView, MoveRole, NetworkChange, NewRole, NodeChange, NodeLog, RoleText,
 };
-use api::operations::table as op;
 use api::people::UserRole;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use axum::http::{HeaderName, header};
 use axum::response::AppendHeaders;
 use boxed::JoinSet;
 use changes::By;
 use cluster::State as Database;
-use cluster::command::{Answer as Answered, Command};
+use cluster::command::Command;
 use cluster::model::{Network, NodeWish, Wish};
 use cluster_ops::members::{self, look};
+use host_ops::cluster_view;
+use host_ops::cluster_view::without_parameters;
 use node::member::Member;
-use node::node::Node;
+use vm_ops::role_definition::{node_named, role};
 
-use super::needs;
-use crate::app::App;
-use crate::cluster_audit::tell;
-use crate::cluster_view::without_parameters;
-use crate::extract::{Body, Names, Params};
-use crate::response::{Answer, Failed, cluster_problem};
-use crate::role_definition::{node_named, role};
-use crate::routes::Routes;
-use crate::{cluster_view, limits};
+use crate::{App, Routes, cluster_problem, limits, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -58,20 +48,12 @@ pub(super) fn routes() -> Routes {
         .on(op::cluster_log(), log)
         .on(op::upgrade_cluster(), upgrade)
         .merge(vm_console::routes())
-        .merge(vm_snapshots::routes())
         .merge(vms::routes())
         .merge(workflows::routes())
 }
 
-async fn ask(node: &Node, command: Command) -> Result<Answered, Problem> {
-    node.member()
-        .ask(command)
-        .await
-        .map_err(|error| cluster_problem(&error.into()))
-}
-
 /// What this host's member of the cluster knows, also where it is the witness.
-fn known_to_member<R>(app: &App, told: impl FnOnce(&Database) -> R) -> Result<R, Problem> {
+fn known_to_member<R>(app: &App, told: impl FnOnce(&Database) -> R) -> Result<R> {
     match (app.cluster().node(), witnessed(app)) {
         (None, Some(member)) => Ok(member.voter().look(told)),
         _ => Ok(look(&app.node()?, told)),
@@ -85,7 +67,7 @@ pub(super) async fn act(
     command: Command,
     about: &str,
     what: &str,
-) -> Answer<ClusterView> {
+) -> Result<ClusterView> {
     let node = app.node()?;
     let defined = || look(&node, |state| cluster_view::defined(state, about));
     // What others have changed before is none of theirs.
@@ -98,58 +80,48 @@ pub(super) async fn act(
         },
         None => command,
     };
-    ask(&node, command).await?;
+    node.member().ask(command).await.map_err(cluster_problem)?;
     let _ = node.member().voter().read().await;
     let difference = settings::unified(&before, &defined(), "before", "after");
-    tell(app, by, about, what, &difference).await;
-    seen(app, &node).await
-}
-
-/// The cluster as it stands after a change.
-async fn seen(app: &App, node: &Node) -> Answer<ClusterView> {
-    // What was changed elsewhere may not have come here yet.
+    app.vms.audit(by, about, what, &difference).await;
+    // Changes made through other nodes may not have arrived yet.
     let _ = node.member().voter().read().await;
-    Ok(Json(cluster_view::of_node(app, node)))
+    Ok(cluster_view::of_node(app, &node))
 }
 
 async fn show(
-    State(app): State<App>,
+    app: App,
     by: By,
-    Params(ClusterQuery { at }): Params<ClusterQuery>,
-) -> Result<(AppendHeaders<[(HeaderName, String); 1]>, Json<ClusterView>), Failed> {
-    let Json(mut view) = match at {
+    ClusterQuery { at }: ClusterQuery,
+) -> Result<(AppendHeaders<[(HeaderName, String); 1]>, ClusterView)> {
+    let mut view = match at {
         Some(address) => {
             // It connects to where they want.
             let next = "query this host's cluster without an address";
-            needs(
-                &by,
-                UserRole::Operator,
-                "query another cluster address",
-                next,
-            )?;
+            by.needs(UserRole::Operator, "query another cluster address", next)?;
             elsewhere(&app, address).await?
         }
-        None => Json(known(&app)?),
+        None => known(&app)?,
     };
     if by.caller.role < Some(UserRole::Administrator) {
         let roles = view.roles.iter_mut();
         roles.for_each(|role| without_parameters(&mut role.role));
     }
     let version = format!("\"{}\"", view.version);
-    Ok((AppendHeaders([(header::ETAG, version)]), Json(view)))
+    Ok((AppendHeaders([(header::ETAG, version)]), view))
 }
 
 /// What is answered at an address of a cluster that this host belongs to.
-async fn elsewhere(app: &App, address: IpAddr) -> Answer<ClusterView> {
+async fn elsewhere(app: &App, address: IpAddr) -> Result<ClusterView> {
     let trust = app.cluster().trust();
     let own = app.cluster().options().listen;
     let port = own.first().map_or(node::limits::PORT, SocketAddr::port);
-    let mut trouble = Problem::new(Code::NotFound, "this host is not a member of a cluster")
+    let mut trouble = problem!(NotFound, "this host is not a member of a cluster")
         .next("run the command on a node, the witness or a SAN of the cluster");
     for cluster in trust.memberships() {
         let place = SocketAddr::new(address, port);
-        match node::links::ask_cluster(&trust, &cluster, place, "status", &()).await {
-            Ok(view) => return Ok(Json(view)),
+        match node::links::ask_cluster(&trust, &cluster, place, peer_api::STATUS, &()).await {
+            Ok(view) => return Ok(view),
             Err(error) => {
                 trouble = Problem::new(Code::Refused, error.to_string()).next(
                     "check that the address belongs to the cluster and that its nodes are running",
@@ -157,11 +129,11 @@ async fn elsewhere(app: &App, address: IpAddr) -> Answer<ClusterView> {
             }
         }
     }
-    Err(trouble.into())
+    Err(trouble)
 }
 
 /// The cluster as this host knows it.
-pub(crate) fn known(app: &App) -> Result<ClusterView, Problem> {
+pub(crate) fn known(app: &App) -> Result<ClusterView> {
     let clustered = app.cluster();
     if let Some(node) = clustered.node() {
         return Ok(cluster_view::of_node(app, &node));
@@ -178,16 +150,13 @@ fn witnessed(app: &App) -> Option<Member> {
     witness.member(witness.clusters().first()?)
 }
 
-async fn change(
-    State(app): State<App>,
-    by: By,
-    Body(change): Body<ClusterChange>,
-) -> Answer<ClusterView> {
+async fn change(app: App, by: By, change: ClusterChange) -> Result<ClusterView> {
     let what = format!("changed the cluster settings: {}", super::fields(&change));
     let addresses = change
         .addresses
         .map(|list| cluster_ops::lifecycle::parse_addresses(&list))
-        .transpose()?;
+        .transpose()
+        .map_err(cluster_problem)?;
     let command = Command::Change {
         name: change.name,
         addresses,
@@ -207,37 +176,30 @@ async fn change(
     act(&app, &by, command, "cluster", &what).await
 }
 
-fn with_freeze_timeout(app: &App, command: Command, seconds: u32) -> Result<Command, Problem> {
+fn with_freeze_timeout(app: &App, command: Command, seconds: u32) -> Result<Command> {
     let max = node::limits::FREEZE_SECONDS_MAX;
     if !(1..=max).contains(&seconds) {
-        let what = format!("invalid freeze timeout of {seconds} s");
         return Err(
-            Problem::new(Code::InvalidRequest, what).next(format!("use 1 to {max} seconds"))
+            problem!(InvalidRequest, "invalid freeze timeout of {seconds} s")
+                .next(format!("use 1 to {max} seconds")),
         );
     }
     let mut commands = match command {
         Command::Each { commands } => commands,
         command => vec![command],
     };
-    commands.push(
-        app.node()?
-            .set_freeze_timeout(seconds)
-            .map_err(|error| tasks::internal(&error))?,
-    );
+    let timeout = app.node()?.set_freeze_timeout(seconds);
+    commands.push(timeout.map_err(|error| tasks::internal(&error))?);
     Ok(Command::Each { commands })
 }
 
-async fn upgrade(State(app): State<App>, by: By) -> Answer<ClusterView> {
+async fn upgrade(app: App, by: By) -> Result<ClusterView> {
     let what = "upgraded the cluster's feature level";
     act(&app, &by, Command::Upgrade, "cluster", what).await
 }
 
-async fn change_node(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(NodeChange { wish }): Body<NodeChange>,
-) -> Answer<ClusterView> {
+async fn change_node(app: App, name: String, by: By, request: NodeChange) -> Result<ClusterView> {
+    let NodeChange { wish } = request;
     let node = app.node()?;
     let id = look(&node, |state| node_named(state, &name))?;
     let what = match wish {
@@ -249,11 +211,7 @@ async fn change_node(
     act(&app, &by, command, &name, &what).await
 }
 
-async fn change_network(
-    State(app): State<App>,
-    by: By,
-    Body(change): Body<NetworkChange>,
-) -> Answer<ClusterView> {
+async fn change_network(app: App, by: By, change: NetworkChange) -> Result<ClusterView> {
     let subnet = user_text::address::with_prefix(&change.subnet).map_err(|reason| {
         let what = format!("invalid network {:?}: {reason}", change.subnet);
         Problem::new(Code::InvalidRequest, what).next("give a subnet such as 10.0.1.0/24")
@@ -268,12 +226,7 @@ async fn change_network(
 }
 
 /// Keeps a key for names in DNS.
-async fn set_key(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(key): Body<KeyText>,
-) -> Answer<ClusterView> {
+async fn set_key(app: App, name: String, by: By, key: KeyText) -> Result<ClusterView> {
     let node = app.node()?;
     not_of_disk(&name)?;
     let keyring = node.keyring();
@@ -286,31 +239,26 @@ async fn set_key(
     act(&app, &by, command, &about, &what).await
 }
 
-async fn remove_key(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ClusterView> {
+async fn remove_key(app: App, name: String, by: By) -> Result<ClusterView> {
     not_of_disk(&name)?;
-    let about = name.clone();
-    let command = Command::RemoveSecret { name };
-    let what = format!("deleted DNS key {about}");
-    act(&app, &by, command, &about, &what).await
+    let command = Command::RemoveSecret { name: name.clone() };
+    let what = format!("deleted DNS key {name}");
+    act(&app, &by, command, &name, &what).await
 }
 
 /// Secrets of disks come and go with their disks.
-fn not_of_disk(name: &str) -> Result<(), Problem> {
+fn not_of_disk(name: &str) -> Result<()> {
     match name.starts_with(cluster_view::OF_DISK) {
-        true => Err(Problem::new(
-            Code::InvalidRequest,
-            format!("the key name {name} is reserved for the secret of a cluster disk"),
+        true => Err(problem!(
+            InvalidRequest,
+            "the key name {name} is reserved for the secret of a cluster disk"
         )
         .next("choose another name")),
         false => Ok(()),
     }
 }
 
-async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> Answer<ClusterView> {
+async fn add_role(app: App, by: By, new: NewRole) -> Result<ClusterView> {
     let node = app.node()?;
     let wish = if new.offline {
         Wish::Offline
@@ -322,14 +270,12 @@ async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> A
     let name = new.name.clone();
     let mut command = Command::AddRole { name, role };
     if !new.stopped.is_empty() {
-        let stops = new
-            .stopped
-            .into_iter()
-            .map(|resource| Command::WishResource {
-                name: new.name.clone(),
-                resource,
-                wish: Wish::Offline,
-            });
+        let stopped = new.stopped.into_iter();
+        let stops = stopped.map(|resource| Command::WishResource {
+            name: new.name.clone(),
+            resource,
+            wish: Wish::Offline,
+        });
         let commands = std::iter::once(command).chain(stops).collect();
         command = Command::Each { commands };
     }
@@ -337,12 +283,7 @@ async fn add_role(State(app): State<App>, by: By, Body(new): Body<NewRole>) -> A
     act(&app, &by, command, &new.name, &what).await
 }
 
-async fn change_role(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(text): Body<RoleText>,
-) -> Answer<ClusterView> {
+async fn change_role(app: App, name: String, by: By, text: RoleText) -> Result<ClusterView> {
     let node = app.node()?;
     let role = look(&node, |state| role(state, &name, text, Wish::Online))?;
     let role = Box::new(role);
@@ -352,45 +293,27 @@ async fn change_role(
     act(&app, &by, command, &about, &what).await
 }
 
-async fn remove_role(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ClusterView> {
-    let about = name.clone();
-    let command = Command::RemoveRole { name };
-    let what = format!("deleted role {about}");
-    act(&app, &by, command, &about, &what).await
+async fn remove_role(app: App, name: String, by: By) -> Result<ClusterView> {
+    let command = Command::RemoveRole { name: name.clone() };
+    act(&app, &by, command, &name, &format!("deleted role {name}")).await
 }
 
-async fn start_role(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ClusterView> {
+async fn start_role(app: App, name: String, by: By) -> Result<ClusterView> {
     let (about, wish) = (name.clone(), Wish::Online);
     let command = Command::WishRole { name, wish };
     let what = format!("started role {about}");
     act(&app, &by, command, &about, &what).await
 }
 
-async fn stop_role(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ClusterView> {
+async fn stop_role(app: App, name: String, by: By) -> Result<ClusterView> {
     let (about, wish) = (name.clone(), Wish::Offline);
     let command = Command::WishRole { name, wish };
     let what = format!("stopped role {about}");
     act(&app, &by, command, &about, &what).await
 }
 
-async fn move_role(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(MoveRole { to, post_copy }): Body<MoveRole>,
-) -> Answer<ClusterView> {
+async fn move_role(app: App, name: String, by: By, request: MoveRole) -> Result<ClusterView> {
+    let MoveRole { to, post_copy } = request;
     let node = app.node()?;
     let way = if post_copy { " with post-copy" } else { "" };
     let what = match &to {
@@ -409,22 +332,18 @@ async fn move_role(
     act(&app, &by, command, &about, &what).await
 }
 
-async fn absolve_role(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ClusterView> {
+async fn absolve_role(app: App, name: String, by: By) -> Result<ClusterView> {
     let about = name.clone();
     let what = format!("confirmed that role {name} is stopped on its failed node");
     act(&app, &by, Command::Absolve { name }, &about, &what).await
 }
 
 async fn fail_resource(
-    State(app): State<App>,
-    Names(name): Names<String>,
+    app: App,
+    name: String,
     by: By,
-    Body(FailResource { resource }): Body<FailResource>,
-) -> Answer<ClusterView> {
+    FailResource { resource }: FailResource,
+) -> Result<ClusterView> {
     let node = app.node()?;
     let epoch = look(&node, |state| {
         let standing = state.roles.get(&name);
@@ -433,16 +352,11 @@ async fn fail_resource(
             .map(|at| at.epoch)
     });
     let epoch = epoch.ok_or_else(|| {
-        Problem::new(
-            Code::Refused,
-            format!("role {name} is not running on any node"),
-        )
-        .next("check its state with `sanctum cluster status`")
+        problem!(Refused, "role {name} is not running on any node")
+            .next("check its state with `sanctum cluster status`")
     })?;
-    let (about, what) = (
-        name.clone(),
-        format!("simulated a failure of resource {resource} of role {name}"),
-    );
+    let about = name.clone();
+    let what = format!("simulated a failure of resource {resource} of role {name}");
     let command = Command::Test {
         name,
         epoch,
@@ -451,55 +365,37 @@ async fn fail_resource(
     act(&app, &by, command, &about, &what).await
 }
 
-async fn events(
-    State(app): State<App>,
-    Params(query): Params<ClusterEventQuery>,
-) -> Answer<Vec<ClusterEvent>> {
+async fn events(app: App, query: ClusterEventQuery) -> Result<Vec<ClusterEvent>> {
     let limit = query
         .limit
         .unwrap_or(100)
         .min(api::limits::EVENTS_PER_PAGE_MAX);
-    let told = |state: &Database| {
-        let known = state.events.iter();
-        match query.after {
-            Some(after) => {
-                let later = known.filter(|event| event.id > after);
-                later
-                    .take(limit)
-                    .map(cluster_view::event)
-                    .collect::<Vec<_>>()
-            }
-            None => {
-                let skipped = state.events.len().saturating_sub(limit);
-                known.skip(skipped).map(cluster_view::event).collect()
-            }
-        }
-    };
-    Ok(Json(known_to_member(&app, told)?))
+    known_to_member(&app, |state| {
+        let skipped = match query.after {
+            Some(after) => state.events.iter().filter(|it| it.id <= after).count(),
+            None => state.events.len().saturating_sub(limit),
+        };
+        let events = state.events.iter().skip(skipped).take(limit);
+        events.map(cluster_view::event).collect()
+    })
 }
 
 /// What all members wrote into their logs; of one that does not answer, why.
-async fn log(
-    State(app): State<App>,
-    Params(LogQuery { seconds }): Params<LogQuery>,
-) -> Answer<LogView> {
+async fn log(app: App, LogQuery { seconds }: LogQuery) -> Result<LogView> {
     let node = app.node()?;
     let own = app.cluster().trust().fingerprint().to_string();
     let members = look(&node, |state| members::others(state, &own));
-    let path = format!("/api/v1/machine/clusters/{}/log", node.cluster());
     let mut asked = JoinSet::new();
     for (name, place) in members {
-        let (links, path) = (node.member().links().clone(), path.clone());
+        let links = node.member().links().clone();
         asked.spawn(async move {
-            let answer = links.call(&place, &path, &seconds, limits::LOG_TIME).await;
-            let (lines, trouble) = match answer {
-                Ok(lines) => (lines, None),
-                Err(error) => (Vec::new(), Some(error.to_string())),
-            };
+            let answer = links
+                .call(&place, peer_api::LOG, &seconds, limits::LOG_TIME)
+                .await;
             NodeLog {
                 name,
-                lines,
-                trouble,
+                trouble: answer.as_ref().err().map(ToString::to_string),
+                lines: answer.unwrap_or_default(),
             }
         });
     }
@@ -513,5 +409,5 @@ async fn log(
         nodes.extend(answered.ok());
     }
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(Json(LogView { nodes }))
+    Ok(LogView { nodes })
 }

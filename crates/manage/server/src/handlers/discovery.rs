@@ -1,15 +1,11 @@
 //! `/discovery`: authentication of discovery sessions.
 
+use api::Result;
 use api::config::Authentication;
-use api::operations::table as op;
 use api::view::Applied;
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, By};
 
-use crate::extract::Body;
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -18,16 +14,12 @@ pub(super) fn routes() -> Routes {
 }
 
 /// Nothing asked reads as an empty proof.
-async fn show(State(admin): State<Admin>) -> Answer<Authentication> {
+async fn show(admin: Admin) -> Result<Authentication> {
     let proof = admin.current()?.document.iscsi.discovery.clone();
-    Ok(Json(proof.unwrap_or_default()))
+    Ok(proof.unwrap_or_default())
 }
 
-async fn set(
-    State(admin): State<Admin>,
-    by: By,
-    Body(proof): Body<Authentication>,
-) -> Answer<Applied> {
+async fn set(admin: Admin, by: By, proof: Authentication) -> Result<Applied> {
     let open = proof == Authentication::default();
     let what = match open {
         true => "allow discovery without authentication".to_owned(),
@@ -37,5 +29,5 @@ async fn set(
         document.iscsi.discovery = (!open).then_some(proof);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }

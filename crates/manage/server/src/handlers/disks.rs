@@ -1,20 +1,16 @@
 //! `/disks`: the disks of this host.
 
 use api::initiator::{AttachmentView, Disk, DiskQuery, Initialize, Known, Rescanned, Wipe};
-use api::operations::table as op;
+use api::task::{ObjectType, TaskKind};
 use api::view::Task;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use attach::disks::{self, InitializeError, LookError, Refusal, WipeError};
-use axum::Json;
-use axum::extract::State;
-use changes::{Admin, By};
+use changes::{Admin, AuditEntry, By};
 use services::attachments::order_trouble;
 use tasks::{Running, blocking};
 
-use super::initiator::{deed, no_attachment, view};
-use crate::extract::{Body, Names, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
+use super::initiator::{no_attachment, view};
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -26,16 +22,13 @@ pub(super) fn routes() -> Routes {
         .on(op::rescan_disk(), rescan)
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Params(DiskQuery { all }): Params<DiskQuery>,
-) -> Answer<Vec<Disk>> {
+async fn list(admin: Admin, DiskQuery { all }: DiskQuery) -> Result<Vec<Disk>> {
     refresh(&admin).await;
     let listed = admin.look_at_disks(move |admin| {
         let known = admin.initiator().supervisor.known();
         disks::list(&known, all).map_err(|error| look_trouble(&error))
     });
-    Ok(Json(listed.await?))
+    listed.await
 }
 
 /// Reads the reservations of all attachments anew, as far as they answer.
@@ -51,14 +44,9 @@ async fn refresh(admin: &Admin) {
 }
 
 /// The attachment that a person names by its id or by its disk.
-async fn attachment(admin: &Admin, name: String) -> Result<String, Problem> {
-    if admin
-        .current()?
-        .document
-        .initiator
-        .attachment(&name)
-        .is_some()
-    {
+async fn attachment(admin: &Admin, name: String) -> Result<String> {
+    let config = &admin.current()?.document.initiator;
+    if config.attachment(&name).is_some() {
         return Ok(name);
     }
     let found = admin.look(move |admin| {
@@ -66,58 +54,39 @@ async fn attachment(admin: &Admin, name: String) -> Result<String, Problem> {
         let disk = disks::find(&name, &known).map_err(|error| look_trouble(&error))?;
         let unit = known.into_iter().find(|unit| unit.device == disk);
         unit.map(|unit| unit.attachment).ok_or_else(|| {
-            let what = format!("disk {disk} is not attached by this host's initiator");
-            Problem::new(Code::Refused, what)
+            problem!(Refused, "disk {disk} is not attached by this host's initiator")
                 .next("only attached LUNs can be set online or offline; list them with `sanctum initiator list`")
         })
     });
     found.await
 }
 
-async fn online(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<AttachmentView> {
+async fn online(admin: Admin, name: String, by: By) -> Result<AttachmentView> {
     admin.expected(&by)?;
     let id = attachment(&admin, name).await?;
     let online = admin.initiator().supervisor.online(&id).await;
     online.map_err(|error| order_trouble(&error))?;
     super::initiator::settled(&admin, &id).await;
-    admin.audit(
-        &by,
-        &deed(
-            "disk-taken-online",
-            &id,
-            format!("brought disk {id} online"),
-        ),
-        None,
-    );
+    let done = format!("brought disk {id} online");
+    admin.record(&by, "disk-taken-online", &id, done);
     shown(&admin, &id)
 }
 
-async fn offline(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<AttachmentView> {
+async fn offline(admin: Admin, name: String, by: By) -> Result<AttachmentView> {
     admin.expected(&by)?;
     let id = attachment(&admin, name).await?;
     let offline = admin.initiator().supervisor.offline(&id).await;
     offline.map_err(|error| order_trouble(&error))?;
-    admin.audit(
-        &by,
-        &deed("disk-taken-offline", &id, format!("took disk {id} offline")),
-        None,
-    );
+    let done = format!("took disk {id} offline");
+    admin.record(&by, "disk-taken-offline", &id, done);
     shown(&admin, &id)
 }
 
-fn shown(admin: &Admin, id: &str) -> Answer<AttachmentView> {
+fn shown(admin: &Admin, id: &str) -> Result<AttachmentView> {
     let current = admin.current()?;
     let at = current.document.initiator.attachment(id);
     let at = at.ok_or_else(|| no_attachment(id))?;
-    Ok(Json(view(admin, at)))
+    Ok(view(admin, at))
 }
 
 /// What is known of attachments, with the reservations as the targets tell them now. Blocks: on
@@ -127,12 +96,7 @@ fn asked_again(admin: &Admin, runtime: &tokio::runtime::Handle) -> Vec<Known> {
     admin.initiator().supervisor.known()
 }
 
-async fn initialize(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Body(how): Body<Initialize>,
-) -> Answer<Task> {
+async fn initialize(admin: Admin, name: String, by: By, how: Initialize) -> Result<Task> {
     admin.expected(&by)?;
     let disk = found(&admin, name).await?;
     let wish = disks::Initialize {
@@ -146,7 +110,7 @@ async fn initialize(
     run(
         &admin,
         by,
-        "disk-initialized",
+        (TaskKind::Change, "disk-initialized"),
         disk,
         what,
         move |admin, disk, running| {
@@ -161,12 +125,7 @@ async fn initialize(
     .await
 }
 
-async fn wipe(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Body(how): Body<Wipe>,
-) -> Answer<Task> {
+async fn wipe(admin: Admin, name: String, by: By, how: Wipe) -> Result<Task> {
     admin.expected(&by)?;
     let disk = found(&admin, name).await?;
     let wish = disks::Wipe {
@@ -179,7 +138,7 @@ async fn wipe(
     run(
         &admin,
         by,
-        "disk-wiped",
+        (TaskKind::Delete, "disk-wiped"),
         disk,
         what,
         move |admin, disk, running| {
@@ -196,57 +155,37 @@ async fn wipe(
 async fn run(
     admin: &Admin,
     by: By,
-    code: &'static str,
+    (kind, code): (TaskKind, &'static str),
     disk: String,
     what: String,
-    work: impl FnOnce(&Admin, &str, &Running) -> Result<(), Problem> + Send + 'static,
-) -> Answer<Task> {
+    work: impl FnOnce(&Admin, &str, &Running) -> Result<()> + Send + 'static,
+) -> Result<Task> {
     let claim = admin.working_on(&disk).ok_or_else(|| {
-        Problem::new(
-            Code::Busy,
-            format!("another operation on disk {disk} is in progress"),
-        )
-        .next("wait for it to finish, then try again")
+        problem!(Busy, "another operation on disk {disk} is in progress")
+            .next("wait for it to finish, then try again")
     })?;
-    let (running, task) = admin.tasks().begin(what.clone(), 0)?;
-    let admin = admin.clone();
-    boxed::spawn(async move {
-        let at = admin.clone();
-        let subject = disk.clone();
-        // When the work panics, `running` is dropped there, which ends the task as failed.
-        let worked = blocking(move || {
-            let done = work(&at, &disk, &running);
-            (running, done)
-        });
-        let Ok((running, done)) = worked.await else {
-            return;
-        };
-        drop(claim);
-        if done.is_ok() {
-            admin.audit(
-                &by,
-                &deed(code, &subject, format!("completed the task: {what}")),
-                None,
-            );
-        }
-        let generation = admin
-            .current()
-            .map_or(0, |current| current.generation.number);
-        running.end(done.map(|()| generation));
-    });
-    Ok(Json(task))
+    let task = by.task(kind, [ObjectType::Disk.named(&disk)], what.clone());
+    let own = admin.clone();
+    let entry = AuditEntry::new(code, &disk, format!("completed the task: {what}"));
+    let run = move |running: Running| {
+        let _claim = claim;
+        work(&own, &disk, &running).inspect(|()| own.audit(&by, &entry, None))
+    };
+    admin.tasks().spawn(task, |running| async {
+        blocking(move || run(running)).await?
+    })
 }
 
 /// The kernel name of a disk that a person names.
-async fn found(admin: &Admin, name: String) -> Result<String, Problem> {
+async fn found(admin: &Admin, name: String) -> Result<String> {
     let status = admin.initiator().supervisor.status(&name);
     if let Some(status) = status.filter(|status| status.device.is_none()) {
-        let what = format!(
+        return Err(problem!(
+            Refused,
             "disk {name} has no block device: it is {}",
             status.state.words()
-        );
-        return Err(Problem::new(Code::Refused, what)
-            .next(format!("bring it online with `sanctum disk online {name}`")));
+        )
+        .next(format!("bring it online with `sanctum disk online {name}`")));
     }
     let found = admin.look(move |admin| {
         let known = admin.initiator().supervisor.known();
@@ -255,11 +194,7 @@ async fn found(admin: &Admin, name: String) -> Result<String, Problem> {
     found.await
 }
 
-async fn rescan(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<Rescanned> {
+async fn rescan(admin: Admin, name: String, by: By) -> Result<Rescanned> {
     admin.expected(&by)?;
     let disk = found(&admin, name).await?;
     let name = disk.clone();
@@ -280,11 +215,11 @@ async fn rescan(
     let next_step = (disk.size > before.size)
         .then(|| grow_step(&disk))
         .flatten();
-    Ok(Json(Rescanned {
+    Ok(Rescanned {
         before: before.size,
         disk,
         next_step,
-    }))
+    })
 }
 
 /// What a person does after a disk has grown.

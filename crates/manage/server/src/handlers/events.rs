@@ -1,13 +1,12 @@
 //! `/events`
 
-use api::operations::table as op;
 use api::request::EventQuery;
 use api::view::{News, NextEvents};
-use api::{Code, Problem};
+use api::{Code, Problem, Result};
 use auth::Caller;
+use axum::Extension;
 use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive, Sse};
-use axum::{Extension, Json};
 use changes::Admin;
 use events::{Delivery, Subscription};
 use futures_util::Stream;
@@ -15,29 +14,23 @@ use futures_util::stream::unfold;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::extract::Params;
-use crate::limits;
 use crate::reauth::Authorization;
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Failed, Routes, limits, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .on(op::events(), list)
         .on(op::next_events(), next)
-        .on(op::event_stream(), stream)
+        .on_raw(op::event_stream(), stream)
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Params(query): Params<EventQuery>,
-) -> Answer<Vec<events::Event>> {
-    Ok(Json(admin.events().query(&bounded(query))))
+async fn list(admin: Admin, query: EventQuery) -> Result<Vec<events::Event>> {
+    Ok(admin.events().query(&bounded(query)))
 }
 
 /// Waits for events after a number; without one, for what comes from now on. Answers with what
 /// there is once something is there, or with nothing at a bound.
-async fn next(State(admin): State<Admin>, Params(query): Params<EventQuery>) -> Answer<NextEvents> {
+async fn next(admin: Admin, query: EventQuery) -> Result<NextEvents> {
     let query = bounded(query);
     let mut followed = admin
         .events()
@@ -76,7 +69,7 @@ async fn next(State(admin): State<Admin>, Params(query): Params<EventQuery>) -> 
     };
     // At the bound the answer is what there is; the caller asks again after its last number.
     let _ = tokio::time::timeout(api::limits::EVENT_WAIT_MAX, gather).await;
-    Ok(Json(answer))
+    Ok(answer)
 }
 
 /// Tells what happens as it happens, some of it together. Ends after a while, also where nobody reads; when the service does;

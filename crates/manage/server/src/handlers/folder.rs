@@ -3,38 +3,21 @@
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
-use api::operations::table as op;
-use api::people::UserRole;
 use api::request::FolderQuery;
 use api::view::{Folder, FolderEntry};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Result, problem};
 use changes::{Admin, By};
 
-use super::needs;
-use crate::extract::Params;
-use crate::limits;
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, limits, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default().on(op::folder(), show)
 }
 
-async fn show(
-    State(admin): State<Admin>,
-    by: By,
-    Params(FolderQuery { folder }): Params<FolderQuery>,
-) -> Answer<Folder> {
+async fn show(admin: Admin, by: By, FolderQuery { folder }: FolderQuery) -> Result<Folder> {
     if folder.is_some() {
         let next = "omit the directory to list the service's image directory";
-        needs(
-            &by,
-            UserRole::Administrator,
-            "browse directories on this host",
-            next,
-        )?;
+        by.needs_admin("browse directories on this host", next)?;
     }
     let looked = admin.look(move |admin| {
         let path = match folder {
@@ -43,22 +26,19 @@ async fn show(
         };
         admin.paths().look(&path, entries)?
     });
-    Ok(Json(looked.await?))
+    looked.await
 }
 
-fn entries(path: &Path) -> Result<Folder, Problem> {
+fn entries(path: &Path) -> Result<Folder> {
     let failed = |error: std::io::Error| {
-        Problem::new(
-            Code::Refused,
-            format!("cannot read directory {}", path.display()),
-        )
-        .detail(error.to_string())
-        .next("choose another directory")
+        problem!(Refused, "cannot read directory {}", path.display())
+            .detail(error.to_string())
+            .next("choose another directory")
     };
     if !path.is_absolute() {
-        let what = format!("{} is not an absolute path", path.display());
         return Err(
-            Problem::new(Code::InvalidRequest, what).next("give a path that starts with \"/\"")
+            problem!(InvalidRequest, "{} is not an absolute path", path.display())
+                .next("give a path that starts with \"/\""),
         );
     }
     let listed = std::fs::read_dir(path).map_err(failed)?;
@@ -92,6 +72,8 @@ fn useful(path: &Path) -> Option<FolderEntry> {
 
 #[cfg(test)]
 mod tests {
+    use api::Code;
+
     use super::*;
 
     #[test]

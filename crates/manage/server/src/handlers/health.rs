@@ -5,19 +5,12 @@ use api::health::{
     StorageCapacity,
 };
 use api::operations::table::health as op;
-use api::people::UserRole;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use changes::{AuditEntry, By};
 use health::Mutes;
 
 use super::alerts::edit_record;
-use super::needs;
-use crate::app::App;
-use crate::extract::{Body, Names, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -28,12 +21,12 @@ pub(super) fn routes() -> Routes {
         .on(op::image_capacity(), image_capacity)
 }
 
-async fn show(State(app): State<App>) -> Answer<Health> {
+async fn show(app: App) -> Result<Health> {
     let snapshot = app.health().current(&app).await?;
-    Ok(Json(Health::clone(&snapshot.health)))
+    Ok(Health::clone(&snapshot.health))
 }
 
-async fn mute(State(app): State<App>, mut by: By, Body(new): Body<NewMute>) -> Answer<HealthMute> {
+async fn mute(app: App, mut by: By, new: NewMute) -> Result<HealthMute> {
     let scope = match app.cluster().node().is_some_and(|node| node.has_records()) {
         true => CheckScope::Cluster,
         false => CheckScope::Host,
@@ -43,21 +36,12 @@ async fn mute(State(app): State<App>, mut by: By, Body(new): Body<NewMute>) -> A
     let added = mute.clone();
     edit(&app, scope, Box::new(move |mutes| mutes.add(&added))).await?;
     by.why = Some(mute.reason.clone());
-    let entry = AuditEntry {
-        code: "check-muted",
-        subject: mute.check.clone(),
-        what: format!("muted {mute} until {:.0}", mute.until),
-    };
-    app.audit(&by, &entry, None);
-    Ok(Json(mute))
+    let done = format!("muted {mute} until {:.0}", mute.until);
+    app.record(&by, "check-muted", &mute.check, done);
+    Ok(mute)
 }
 
-async fn unmute(
-    State(app): State<App>,
-    Names(check): Names<String>,
-    by: By,
-    Params(filter): Params<MuteFilter>,
-) -> Answer<Vec<HealthMute>> {
+async fn unmute(app: App, check: String, by: By, filter: MuteFilter) -> Result<Vec<HealthMute>> {
     // Another node may just have added the mute.
     if let Some(node) = app.cluster().node() {
         monitoring::alerts::catch_up(&node).await;
@@ -73,29 +57,24 @@ async fn unmute(
         .partition(|mute| mute.scope == CheckScope::Member);
     if let Some(mute) = of_members.first().filter(|_| mutes.is_empty()) {
         let what = format!("cannot unmute {mute} here: the mute is stored on that host");
-        return Err(Problem::new(Code::Refused, what)
-            .next("unmute the check there")
-            .into());
+        return Err(Problem::new(Code::Refused, what).next("unmute the check there"));
     }
     if mutes.is_empty() {
-        let what = format!("cannot unmute {check}: no such mute exists");
-        return Err(Problem::new(Code::NotFound, what)
-            .next("list the mutes with `sanctum health`")
-            .into());
+        return Err(
+            problem!(NotFound, "cannot unmute {check}: no such mute exists")
+                .next("list the mutes with `sanctum health`"),
+        );
     }
     for scope in [CheckScope::Cluster, CheckScope::Host] {
         let ended = Vec::from_iter(mutes.iter().filter(|mute| mute.scope == scope).cloned());
         if ended.is_empty() {
             continue;
         }
-        let entry = AuditEntry {
-            code: "check-unmuted",
-            subject: check.clone(),
-            what: format!(
-                "unmuted {}",
-                Vec::from_iter(ended.iter().map(ToString::to_string)).join(", ")
-            ),
-        };
+        let done = format!(
+            "unmuted {}",
+            Vec::from_iter(ended.iter().map(ToString::to_string)).join(", ")
+        );
+        let entry = AuditEntry::new("check-unmuted", &check, done);
         let remove = move |stored: &mut Mutes| {
             stored.remove(&ended);
             Ok(())
@@ -103,13 +82,13 @@ async fn unmute(
         edit(&app, scope, Box::new(remove)).await?;
         app.audit(&by, &entry, None);
     }
-    Ok(Json(mutes))
+    Ok(mutes)
 }
 
-type Edit = Box<dyn Fn(&mut Mutes) -> Result<(), Problem> + Send>;
+type Edit = Box<dyn Fn(&mut Mutes) -> Result<()> + Send>;
 
 /// Changes the mutes of the cluster or of this host, and waits until this host's health shows the change.
-async fn edit(app: &App, scope: CheckScope, edit: Edit) -> Result<(), Problem> {
+async fn edit(app: &App, scope: CheckScope, edit: Edit) -> Result<()> {
     if scope == CheckScope::Cluster {
         edit_record(app, Mutes::RECORD, edit).await?;
     } else {
@@ -120,23 +99,15 @@ async fn edit(app: &App, scope: CheckScope, edit: Edit) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn capacity(State(app): State<App>) -> Answer<StorageCapacity> {
-    Ok(Json(app.health().current(&app).await?.capacity.clone()))
+async fn capacity(app: App) -> Result<StorageCapacity> {
+    Ok(app.health().current(&app).await?.capacity.clone())
 }
 
-async fn image_capacity(
-    State(app): State<App>,
-    by: By,
-    Params(ImageQuery { path }): Params<ImageQuery>,
-) -> Answer<FileSystemSpace> {
+async fn image_capacity(app: App, by: By, request: ImageQuery) -> Result<FileSystemSpace> {
+    let ImageQuery { path } = request;
     if path.is_some() {
         let next = "omit the path, or ask an administrator";
-        needs(
-            &by,
-            UserRole::Administrator,
-            "inspect a path on this host",
-            next,
-        )?;
+        by.needs_admin("inspect a path on this host", next)?;
     }
-    Ok(Json(app.health().image_space(&app, path).await?))
+    app.health().image_space(&app, path).await
 }

@@ -1,14 +1,10 @@
 //! Handlers for the history of statistics.
 
+use api::Result;
 use api::history::{UsageHistory, UsageQuery};
 use api::operations::table::history as op;
-use axum::Json;
-use axum::extract::State;
 
-use crate::app::App;
-use crate::extract::{Names, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -16,19 +12,12 @@ pub(super) fn routes() -> Routes {
         .on(op::machine_history(), of_vm)
 }
 
-async fn of_host(
-    State(app): State<App>,
-    Params(UsageQuery { range }): Params<UsageQuery>,
-) -> Answer<UsageHistory> {
-    Ok(Json(app.usage().of_host(range)))
+async fn of_host(app: App, UsageQuery { range }: UsageQuery) -> Result<UsageHistory> {
+    Ok(app.usage.of_host(range))
 }
 
-async fn of_vm(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    Params(UsageQuery { range }): Params<UsageQuery>,
-) -> Answer<UsageHistory> {
+async fn of_vm(app: App, name: String, UsageQuery { range }: UsageQuery) -> Result<UsageHistory> {
     let node = app.node()?;
-    let history = monitoring::history::of_vm(app.usage(), &node, &name, range);
-    Ok(Json(history.await?))
+    let history = monitoring::history::of_vm(&app.usage, &node, &name, range);
+    history.await
 }

@@ -1,20 +1,14 @@
 //! `/host`: this host's identity, addresses and one-time tokens.
 
 use api::cluster::{Forget, HostView, NewToken, TokenMade, TokenPurpose};
-use api::operations::table as op;
 use api::view::InterfaceView;
-use api::{Code, Problem, Secret};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, Secret, problem};
 use changes::By;
 use node::member::Member;
 use node::trust::Purpose;
 
-use crate::app::App;
-use crate::extract::{Body, Params};
 use crate::listen_addresses::{self, is_unassigned};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{App, Routes, cluster_problem, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -26,14 +20,14 @@ pub(super) fn routes() -> Routes {
         .on(op::forget_cluster(), forget)
 }
 
-async fn show(State(app): State<App>) -> Answer<HostView> {
-    app.cluster().is_itself()?;
-    let mut listening = app.bound().lock().clone();
+async fn show(app: App) -> Result<HostView> {
+    app.cluster().is_itself().map_err(cluster_problem)?;
+    let mut listening = app.bound.lock().clone();
     listening.retain(|address| !is_unassigned(*address));
-    Ok(Json(HostView {
+    Ok(HostView {
         listening: Some(listening),
         ..view(&app)
-    }))
+    })
 }
 
 fn view(app: &App) -> HostView {
@@ -72,21 +66,18 @@ fn view(app: &App) -> HostView {
         name: options.name,
         listen: options.listen,
         console,
-        console_fingerprint: app.certificate().other_than(options.trust.fingerprint()),
+        console_fingerprint: app.certificate.other_than(options.trust.fingerprint()),
         cluster: name,
         serves,
     }
 }
 
 /// The host's networks.
-async fn interfaces() -> Answer<Vec<InterfaceView>> {
+async fn interfaces() -> Result<Vec<InterfaceView>> {
     let failed = |error: node::net::NetError| {
-        Problem::new(
-            Code::Internal,
-            "cannot list the network interfaces of this host",
-        )
-        .detail(error.to_string())
-        .next("see the service log")
+        problem!(Internal, "cannot list the network interfaces of this host")
+            .detail(error.to_string())
+            .next("see the service log")
     };
     let found = node::net::Net::open().map_err(failed)?.interfaces().await;
     let view = |interface: node::net::Interface| InterfaceView {
@@ -100,7 +91,7 @@ async fn interfaces() -> Answer<Vec<InterfaceView>> {
             .collect(),
         name: interface.name,
     };
-    Ok(Json(found.map_err(failed)?.into_iter().map(view).collect()))
+    Ok(found.map_err(failed)?.into_iter().map(view).collect())
 }
 
 fn console_of(app: &App) -> Vec<std::net::SocketAddr> {
@@ -111,13 +102,9 @@ fn console_of(app: &App) -> Vec<std::net::SocketAddr> {
     )
 }
 
-async fn listen(
-    State(app): State<App>,
-    by: By,
-    Body(listen): Body<api::cluster::Listen>,
-) -> Answer<HostView> {
-    app.cluster().is_itself()?;
-    listen_addresses::check(app.bound(), &listen.addresses)?;
+async fn listen(app: App, by: By, listen: api::cluster::Listen) -> Result<HostView> {
+    app.cluster().is_itself().map_err(cluster_problem)?;
+    listen_addresses::check(&app.bound, &listen.addresses)?;
     let list: Vec<String> = listen.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
         true => "stop listening for cluster traffic".to_owned(),
@@ -130,16 +117,12 @@ async fn listen(
     });
     changed.await?;
     app.cluster().listen_at(listen.addresses);
-    Ok(Json(view(&app)))
+    Ok(view(&app))
 }
 
 /// Where people and programs reach this host from now on.
-async fn console(
-    State(app): State<App>,
-    by: By,
-    Body(to): Body<api::people::ConsoleAt>,
-) -> Answer<HostView> {
-    listen_addresses::check(app.bound(), &to.addresses)?;
+async fn console(app: App, by: By, to: api::people::ConsoleAt) -> Result<HostView> {
+    listen_addresses::check(&app.bound, &to.addresses)?;
     let list: Vec<String> = to.addresses.iter().map(ToString::to_string).collect();
     let what = match list.is_empty() {
         true => "disable the web console and the network API".to_owned(),
@@ -150,10 +133,10 @@ async fn console(
         Ok(())
     });
     changed.await?;
-    Ok(Json(view(&app)))
+    Ok(view(&app))
 }
 
-async fn make_token(State(app): State<App>, Body(new): Body<NewToken>) -> Answer<TokenMade> {
+async fn make_token(app: App, new: NewToken) -> Result<TokenMade> {
     let purpose = match new.purpose {
         TokenPurpose::Join => Purpose::Join,
         TokenPurpose::Validate => Purpose::Validate,
@@ -161,20 +144,20 @@ async fn make_token(State(app): State<App>, Body(new): Body<NewToken>) -> Answer
         TokenPurpose::Disk => Purpose::Disk,
         TokenPurpose::Pool => Purpose::Pool,
     };
-    let token = app.cluster().make_token(purpose)?;
+    let token = app.cluster().make_token(purpose).map_err(cluster_problem)?;
     let message = format!(
         "A host token for `{purpose}` was created; it can be used once, within ten minutes"
     );
     app.events()
         .record(events::Draft::info("token-made", "host", &message));
-    Ok(Json(TokenMade {
+    Ok(TokenMade {
         token: Secret::new(token.to_string()),
         seconds: node::trust::limits::TOKEN_TIME.as_secs(),
-    }))
+    })
 }
 
 /// This host votes no more for a cluster, which is given by its name or identity.
-async fn end_vote(app: &App, wanted: &str) -> Result<(), Problem> {
+async fn end_vote(app: &App, wanted: &str) -> Result<()> {
     let witness = app.cluster().witness();
     let is_it = |cluster: &String| {
         let member = witness.member(cluster);
@@ -182,8 +165,7 @@ async fn end_vote(app: &App, wanted: &str) -> Result<(), Problem> {
         cluster == wanted || member.is_some_and(named)
     };
     let cluster = witness.clusters().into_iter().find(is_it).ok_or_else(|| {
-        let what = format!("this host is not the witness of cluster {wanted}");
-        Problem::new(Code::NotFound, what)
+        problem!(NotFound, "this host is not the witness of cluster {wanted}")
             .next("list this host's clusters with `sanctum host show`")
     })?;
     let left = witness.leave(&cluster).await;
@@ -198,15 +180,12 @@ async fn end_vote(app: &App, wanted: &str) -> Result<(), Problem> {
 }
 
 /// This host forgets the cluster that it is a node of: it was put out while it was off.
-async fn forget(
-    State(app): State<App>,
-    Params(Forget { witness_of }): Params<Forget>,
-) -> Answer<HostView> {
+async fn forget(app: App, Forget { witness_of }: Forget) -> Result<HostView> {
     if let Some(cluster) = witness_of {
         end_vote(&app, &cluster).await?;
-        return Ok(Json(view(&app)));
+        return Ok(view(&app));
     }
-    app.cluster().needs_membership()?;
+    app.cluster().needs_membership().map_err(cluster_problem)?;
     let left = app.cluster().leave().await;
     left.map_err(|error| {
         Problem::new(Code::Internal, error.to_string()).next("see the service log on that host")
@@ -214,5 +193,5 @@ async fn forget(
     let message = "This host is no longer a cluster node: an administrator cleared its membership (`sanctum cluster forget`)";
     app.events()
         .record(events::Draft::warning("cluster-forgotten", "host", message));
-    Ok(Json(view(&app)))
+    Ok(view(&app))
 }

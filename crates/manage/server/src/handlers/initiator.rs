@@ -8,25 +8,19 @@ use api::initiator::{
     AttachmentChange, AttachmentView, Discover, Discovered, DiscoveryPortalView, InitiatorView,
     LunSeen, NewDiscoveryPortal, NewName, State as Stands, TargetFound,
 };
-use api::operations::table as op;
 use api::view::{Applied, Count};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use attach::wanted::Secrets;
 use attach::{Proven, ways};
 use attach_config::config::{Account, Config, DiscoveryPortal, Proof};
-use axum::Json;
-use axum::extract::State;
-use changes::{Admin, AuditEntry, By, NewSecrets, errors};
+use changes::{Admin, By, NewSecrets, errors};
+pub(super) use connect::{connect, settled};
 use secrecy::SecretString;
 use services::attachments::{find_trouble, order_trouble};
 use settings::{Document, SecretsError};
 
 use super::fresh;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
-
-pub(super) use connect::{connect, settled};
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -41,7 +35,7 @@ pub(super) fn routes() -> Routes {
         .on(op::disconnect(), disconnect)
 }
 
-async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
+async fn show(admin: Admin) -> Result<InitiatorView> {
     let ways = admin.look(|_| Ok(ways::probe())).await?;
     let config = &admin.current()?.document.initiator;
     let portals = config.portals.iter().map(|portal| {
@@ -56,7 +50,7 @@ async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
         let status = admin.initiator().supervisor.status(&at.id);
         status.is_some_and(|status| status.state == Stands::Online)
     });
-    Ok(Json(InitiatorView {
+    Ok(InitiatorView {
         name: config.name.clone(),
         portals: portals.collect(),
         ways,
@@ -64,14 +58,10 @@ async fn show(State(admin): State<Admin>) -> Answer<InitiatorView> {
             working: online.count(),
             total: config.attachments.len(),
         },
-    }))
+    })
 }
 
-async fn set_name(
-    State(admin): State<Admin>,
-    by: By,
-    Body(NewName { name }): Body<NewName>,
-) -> Answer<Applied> {
+async fn set_name(admin: Admin, by: By, NewName { name }: NewName) -> Result<Applied> {
     let what = format!("set the initiator name to {name}");
     let changed = admin.edit(by, what, move |document| {
         let name = iscsi_name(&name)?;
@@ -80,8 +70,7 @@ async fn set_name(
             return Ok(());
         }
         if let Some(first) = config.attachments.first() {
-            let what = "cannot change the initiator name while LUNs are attached";
-            return Err(Problem::new(Code::InUse, what).next(format!(
+            return Err(problem!(InUse, "cannot change the initiator name while LUNs are attached").next(format!(
                 "disconnect them first with `sanctum initiator disconnect {}`; access rules and reservations on \
                  targets refer to the name",
                 first.id
@@ -90,21 +79,18 @@ async fn set_name(
         config.name = Some(name);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-fn iscsi_name(name: &str) -> Result<String, Problem> {
+fn iscsi_name(name: &str) -> Result<String> {
     attach_config::initiator_name(name).map_err(|reason| {
         Problem::new(Code::InvalidRequest, reason)
             .next("use an iSCSI name such as iqn.2026-11.local.sanctum:host1")
     })
 }
 
-async fn add_portal(
-    State(admin): State<Admin>,
-    by: By,
-    Body(NewDiscoveryPortal { address, chap }): Body<NewDiscoveryPortal>,
-) -> Answer<Applied> {
+async fn add_portal(admin: Admin, by: By, request: NewDiscoveryPortal) -> Result<Applied> {
+    let NewDiscoveryPortal { address, chap } = request;
     let chap = chap.map(Checked::new).transpose()?;
     let what = format!("add discovery portal {address}");
     let stored = admin.clone();
@@ -121,36 +107,29 @@ async fn add_portal(
         document.initiator.portals.push(portal);
         Ok(((), secrets))
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn remove_portal(
-    State(admin): State<Admin>,
-    Names(address): Names<SocketAddr>,
-    by: By,
-) -> Answer<Applied> {
+async fn remove_portal(admin: Admin, address: SocketAddr, by: By) -> Result<Applied> {
     let what = format!("remove discovery portal {address}");
     let changed = admin.edit(by, what, move |document| {
         let config = &mut document.initiator;
         let before = config.portals.len();
         config.portals.retain(|portal| portal.address != address);
         if config.portals.len() == before {
-            let what = format!("discovery portal {address} does not exist");
-            return Err(Problem::new(Code::NotFound, what)
-                .next("check the address with `sanctum initiator portal list`"));
+            return Err(
+                problem!(NotFound, "discovery portal {address} does not exist")
+                    .next("check the address with `sanctum initiator portal list`"),
+            );
         }
         config.drop_unused_accounts();
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 /// Looks for targets. A portal that does not answer is named beside what the others tell.
-async fn discover(
-    State(admin): State<Admin>,
-    by: By,
-    Body(wish): Body<Discover>,
-) -> Answer<Discovered> {
+async fn discover(admin: Admin, by: By, wish: Discover) -> Result<Discovered> {
     ensure_name(&admin, &by).await?;
     let luns = wish.luns;
     let chap = wish.chap.map(Checked::new).transpose()?;
@@ -164,7 +143,7 @@ async fn discover(
             }
         }
     }
-    Ok(Json(found))
+    Ok(found)
 }
 
 /// What is proven at which portal.
@@ -175,7 +154,7 @@ async fn search(
     admin: &Admin,
     address: Option<SocketAddr>,
     chap: Option<&Checked>,
-) -> Result<(Discovered, ProvenAt), Problem> {
+) -> Result<(Discovered, ProvenAt)> {
     let document = admin.current()?.document.clone();
     let config = &document.initiator;
     let name = config.name.clone().unwrap_or_default();
@@ -202,8 +181,7 @@ async fn search(
         }
     }
     if at.is_empty() {
-        let what = "no discovery portal is configured";
-        return Err(Problem::new(Code::Refused, what).next(
+        return Err(problem!(Refused, "no discovery portal is configured").next(
             "give a portal address, or add one with `sanctum initiator portal add ADDRESS`",
         ));
     }
@@ -271,7 +249,7 @@ async fn luns_of(
     target: &str,
     portals: &[SocketAddr],
     proven: &Proven,
-) -> Result<Vec<LunSeen>, Problem> {
+) -> Result<Vec<LunSeen>> {
     let config = admin.current()?.document.initiator.clone();
     let name = config.name.clone().unwrap_or_default();
     let finder = &admin.initiator().finder;
@@ -295,10 +273,10 @@ async fn luns_of(
     Ok(seen.collect())
 }
 
-async fn list(State(admin): State<Admin>) -> Answer<Vec<AttachmentView>> {
+async fn list(admin: Admin) -> Result<Vec<AttachmentView>> {
     let config = &admin.current()?.document.initiator;
     let views = config.attachments.iter().map(|at| view(&admin, at));
-    Ok(Json(views.collect()))
+    Ok(views.collect())
 }
 
 pub(super) fn view(admin: &Admin, at: &attach_config::config::Attachment) -> AttachmentView {
@@ -308,12 +286,7 @@ pub(super) fn view(admin: &Admin, at: &attach_config::config::Attachment) -> Att
     }
 }
 
-async fn change(
-    State(admin): State<Admin>,
-    Names(id): Names<String>,
-    by: By,
-    Body(to): Body<AttachmentChange>,
-) -> Answer<Applied> {
+async fn change(admin: Admin, id: String, by: By, to: AttachmentChange) -> Result<Applied> {
     let what = format!("change attachment {id}");
     let changed = admin.edit(by, what, move |document| {
         let mut attachments = document.initiator.attachments.iter_mut();
@@ -323,30 +296,19 @@ async fn change(
         at.patience = to.patience.unwrap_or(at.patience);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 pub(super) fn no_attachment(id: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("attachment {id} does not exist"))
+    problem!(NotFound, "attachment {id} does not exist")
         .next("list the attachments with `sanctum initiator list`")
 }
 
 /// Offline first, which is refused while it is used; then out of the settings.
-async fn disconnect(
-    State(admin): State<Admin>,
-    Names(id): Names<String>,
-    by: By,
-) -> Answer<Applied> {
+async fn disconnect(admin: Admin, id: String, by: By) -> Result<Applied> {
     admin.expected(&by)?;
-    if admin
-        .current()?
-        .document
-        .initiator
-        .attachment(&id)
-        .is_none()
-    {
-        return Err(no_attachment(&id).into());
-    }
+    let config = &admin.current()?.document.initiator;
+    config.attachment(&id).ok_or_else(|| no_attachment(&id))?;
     let stopped = admin.initiator().supervisor.offline(&id).await;
     stopped.map_err(|error| order_trouble(&error))?;
     let what = format!("disconnect {id}");
@@ -356,13 +318,13 @@ async fn disconnect(
         config.drop_unused_accounts();
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 // -- names and accounts --
 
 /// Gives this host an initiator name unless it has one.
-fn named(document: &mut Document) -> Result<String, Problem> {
+fn named(document: &mut Document) -> Result<String> {
     if let Some(name) = &document.initiator.name {
         return Ok(name.clone());
     }
@@ -373,15 +335,12 @@ fn named(document: &mut Document) -> Result<String, Problem> {
 }
 
 /// As [`named`], for what changes nothing else. False where there was one.
-async fn ensure_name(admin: &Admin, by: &By) -> Result<bool, Problem> {
+async fn ensure_name(admin: &Admin, by: &By) -> Result<bool> {
     if admin.current()?.document.initiator.name.is_some() {
         return Ok(false);
     }
     let what = "generate an initiator name".to_owned();
-    let by = By {
-        expect: None,
-        ..by.clone()
-    };
+    let by = by.unconditional();
     admin
         .edit(by, what, |document| named(document).map(drop))
         .await?;
@@ -397,7 +356,7 @@ struct Checked {
 }
 
 impl Checked {
-    fn new(chap: api::initiator::Chap) -> Result<Self, Problem> {
+    fn new(chap: api::initiator::Chap) -> Result<Self> {
         let secret = |user: &str, secret: &api::Secret| {
             let value = SecretString::from(secret.expose());
             settings::check_secret(&value).map_err(|fault| {
@@ -510,12 +469,4 @@ fn account(
     });
     secrets.push((stored, secret));
     name
-}
-
-pub(super) fn deed(code: &'static str, subject: &str, what: String) -> AuditEntry {
-    AuditEntry {
-        code,
-        subject: subject.to_owned(),
-        what,
-    }
 }

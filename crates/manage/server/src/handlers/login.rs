@@ -1,27 +1,23 @@
 //! `/setup` and `/session`: the first administrator, sign-in and sign-out.
 
-use api::operations::table as op;
 use api::people::{
     AccessMade, Begin, Beginning, COOKIE, OwnAccess, OwnPassword, Session, SignIn, UserRole,
 };
 use api::sign_in::TOTP_REQUIRED;
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret, problem};
 use auth::accounts::{User, check_new_name};
 use auth::{Address, Caller, Credential, Verified, sessions};
-use axum::extract::State;
+use axum::Extension;
 use axum::http::{HeaderMap, header};
-use axum::response::{AppendHeaders, IntoResponse};
-use axum::{Extension, Json};
+use axum::response::AppendHeaders;
 use changes::{AuditEntry, By};
+use host_ops::accounts;
 
 use super::users;
 use super::users::NewToken;
-use crate::accounts;
-use crate::app::App;
-use crate::extract::Body;
-use crate::limits;
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{App, Routes, limits, op};
+
+type WithCookie<T> = (AppendHeaders<[(header::HeaderName, String); 1]>, T);
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -35,38 +31,33 @@ pub(super) fn routes() -> Routes {
 }
 
 /// Whether a first administrator is to be made.
-async fn beginning(State(app): State<App>) -> Answer<Beginning> {
-    Ok(Json(Beginning {
+async fn beginning(app: App) -> Result<Beginning> {
+    Ok(Beginning {
         cluster: accounts::cluster_name(&app),
         needed: app.auth().book().users.is_empty(),
         host: app.current()?.document.service.name.clone(),
-    }))
+    })
 }
 
 /// Makes the first administrator, who is signed in then.
 async fn begin(
-    State(app): State<App>,
+    app: App,
     Extension(from): Extension<Address>,
-    Body(Begin {
+    request: Begin,
+) -> Result<WithCookie<Session>> {
+    let Begin {
         secret,
         user: name,
         password,
-    }): Body<Begin>,
-) -> Result<impl IntoResponse, Failed> {
+    } = request;
     app.auth().may_begin(&app.auth().book(), &secret)?;
     check_new_name("user", &name)?;
-    let user = User::local(
-        &name,
-        UserRole::Administrator,
-        users::hashed(password).await?,
-    );
+    let hash = users::hashed(password).await?;
+    let user = User::local(&name, UserRole::Administrator, hash);
     let created = user.clone();
     let by = on_own_behalf(&name, Credential::Here, UserRole::Administrator);
-    let deed = AuditEntry {
-        code: "user-added",
-        subject: name.clone(),
-        what: format!("was created as the first administrator, from {}", from.0),
-    };
+    let done = format!("was created as the first administrator, from {}", from.0);
+    let deed = AuditEntry::new("user-added", &name, done);
     let deciding = app.clone();
     users::change_accounts(&app, by, deed, move |book| {
         // Of two at once the second finds that it is done.
@@ -92,15 +83,16 @@ fn on_own_behalf(name: &str, proof: Credential, role: UserRole) -> By {
 
 /// Signs somebody in.
 async fn sign_in(
-    State(app): State<App>,
+    app: App,
     Extension(from): Extension<Address>,
     headers: HeaderMap,
-    Body(SignIn {
+    request: SignIn,
+) -> Result<WithCookie<Session>> {
+    let SignIn {
         user,
         password,
         code,
-    }): Body<SignIn>,
-) -> Result<impl IntoResponse, Failed> {
+    } = request;
     let user = authenticate(&app, from, &user, password, code).await?;
     let answer = opened(&app, from, user)?;
     // Whoever had this browser before is signed out.
@@ -115,7 +107,7 @@ pub(super) async fn authenticate(
     name: &str,
     password: Secret,
     code: Option<Secret>,
-) -> Result<User, Problem> {
+) -> Result<User> {
     let (auth, events) = (app.auth(), app.events());
     let user = match auth.verify_password(events, from, name, password).await? {
         Verified::Local(user) => user,
@@ -137,7 +129,7 @@ pub(super) async fn authenticate(
         let code = code
             .filter(|code| !code.expose().is_empty())
             .ok_or_else(|| {
-                Problem::new(Code::Unauthorized, "a one-time code is required")
+                problem!(Unauthorized, "a one-time code is required")
                     .detail(TOTP_REQUIRED)
                     .next("enter the code from your authenticator app, or a recovery code")
             })?;
@@ -147,7 +139,7 @@ pub(super) async fn authenticate(
     Ok(user)
 }
 
-fn opened(app: &App, from: Address, user: User) -> Result<impl IntoResponse + use<>, Failed> {
+fn opened(app: &App, from: Address, user: User) -> Result<WithCookie<Session>> {
     let opened = app.auth().open(&user)?;
     let message = format!("{} signed in from {}", user.name, from.0);
     let draft = events::Draft::info("signed-in", &user.name, &message);
@@ -163,28 +155,24 @@ fn opened(app: &App, from: Address, user: User) -> Result<impl IntoResponse + us
         "{COOKIE}={}; Path=/; Secure; HttpOnly; SameSite=Strict",
         opened.id
     );
-    Ok((AppendHeaders([(header::SET_COOKIE, cookie)]), Json(session)))
+    Ok((AppendHeaders([(header::SET_COOKIE, cookie)]), session))
 }
 
 /// Who asks.
-async fn show(State(app): State<App>, Extension(caller): Extension<Caller>) -> Answer<Session> {
+async fn show(app: App, Extension(caller): Extension<Caller>) -> Result<Session> {
     let book = app.auth().book();
     let user = caller.proof.user().and_then(|name| book.user(name));
-    Ok(Json(Session {
+    Ok(Session {
         role: caller.role.unwrap_or(UserRole::Viewer),
         name: caller.name,
         guard: None,
         directory: user.is_some_and(|user| user.directory.is_some()),
         totp: user.is_some_and(|user| user.totp.is_some()),
-    }))
+    })
 }
 
 /// Signs out. A token that belongs to a user is given up.
-async fn sign_out(
-    State(app): State<App>,
-    headers: HeaderMap,
-    by: By,
-) -> Result<impl IntoResponse, Failed> {
+async fn sign_out(app: App, headers: HeaderMap, by: By) -> Result<WithCookie<()>> {
     app.auth().close(&headers);
     if let Credential::Token(name, _) = by.caller.proof.clone() {
         let book = app.auth().book();
@@ -193,39 +181,40 @@ async fn sign_out(
         }
     }
     let gone = format!("{COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0");
-    Ok((AppendHeaders([(header::SET_COOKIE, gone)]), Json(())))
+    Ok((AppendHeaders([(header::SET_COOKIE, gone)]), ()))
 }
 
 /// Gives oneself another password. One is signed out everywhere.
 async fn set_password(
-    State(app): State<App>,
+    app: App,
     Extension(from): Extension<Address>,
     by: By,
-    Body(OwnPassword { old, new }): Body<OwnPassword>,
-) -> Answer<()> {
+    OwnPassword { old, new }: OwnPassword,
+) -> Result<()> {
     let Credential::User(name, _) = by.caller.proof.clone() else {
-        let what = "only a user who signed in with a password can change that password";
         let next = "use `sanctum user set-password NAME`";
-        return Err(Problem::new(Code::Refused, what).next(next).into());
+        let what = "only a user who signed in with a password can change that password";
+        return Err(Problem::new(Code::Refused, what).next(next));
     };
     app.auth()
         .verify_password(app.events(), from, &name, old)
         .await?;
     users::set_password(&app, by, name, new).await?;
-    Ok(Json(()))
+    Ok(())
 }
 
 /// A token of one's own, for a program that is given one's password once.
 async fn own_token(
-    State(app): State<App>,
+    app: App,
     Extension(from): Extension<Address>,
-    Body(OwnAccess {
+    request: OwnAccess,
+) -> Result<AccessMade> {
+    let OwnAccess {
         user,
         password,
         code,
         name,
-    }): Body<OwnAccess>,
-) -> Answer<AccessMade> {
+    } = request;
     let user = authenticate(&app, from, &user, password, code).await?;
     let by = on_own_behalf(&user.name, Credential::of(&user), user.role);
     // The same name on another machine is another token.
@@ -239,5 +228,5 @@ async fn own_token(
         days: Some(limits::OWN_TOKEN_DAYS),
         user: Some(user.name),
     };
-    Ok(Json(users::make_token(&app, by, new).await?))
+    users::make_token(&app, by, new).await
 }

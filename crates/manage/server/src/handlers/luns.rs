@@ -1,18 +1,13 @@
 //! `/targets/{name}/luns`
 
 use api::config::{Lun, Target};
-use api::operations::table as op;
 use api::request::{LunChange, NewLun};
 use api::view::{Applied, LunAdded};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use changes::{Admin, By};
 
 use super::targets::find;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -21,22 +16,13 @@ pub(super) fn routes() -> Routes {
         .on(op::remove_lun(), remove)
 }
 
-async fn add(
-    State(admin): State<Admin>,
-    Names(target): Names<String>,
-    by: By,
-    Body(lun): Body<NewLun>,
-) -> Answer<LunAdded> {
+async fn add(admin: Admin, target: String, by: By, lun: NewLun) -> Result<LunAdded> {
     let what = format!("add device {} to target {target}", lun.device);
     let changed = admin.edit(by, what, move |document| {
-        if !document
-            .iscsi
-            .devices
-            .iter()
-            .any(|device| device.name == lun.device)
+        if document.iscsi.device(&lun.device).is_none()
         {
             return Err(
-                Problem::new(Code::NotFound, format!("device {} does not exist", lun.device))
+                problem!(NotFound, "device {} does not exist", lun.device)
                     .next("check the name with `sanctum device list`"),
             );
         }
@@ -57,18 +43,18 @@ async fn add(
         insert(target, lun)
     });
     let changed = changed.await?;
-    Ok(Json(LunAdded {
+    Ok(LunAdded {
         number: changed.value,
         generation: changed.generation,
-    }))
+    })
 }
 
 async fn change(
-    State(admin): State<Admin>,
-    Names((target, number)): Names<(String, u16)>,
+    admin: Admin,
+    (target, number): (String, u16),
     by: By,
-    Body(LunChange { read_only }): Body<LunChange>,
-) -> Answer<Applied> {
+    LunChange { read_only }: LunChange,
+) -> Result<Applied> {
     let how = if read_only { "read-only" } else { "writable" };
     let what = format!("make LUN {number} of target {target} {how}");
     let changed = admin.edit(by, what, move |document| {
@@ -80,24 +66,20 @@ async fn change(
         lun.read_only = read_only;
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 fn no_lun(target: &str, number: u16) -> Problem {
-    let what = format!("LUN {number} of target {target} does not exist");
-    Problem::new(Code::NotFound, what).next("list the LUNs with `sanctum lun list`")
+    problem!(NotFound, "LUN {number} of target {target} does not exist")
+        .next("list the LUNs with `sanctum lun list`")
 }
 
-async fn remove(
-    State(admin): State<Admin>,
-    Names((target, number)): Names<(String, u16)>,
-    by: By,
-) -> Answer<Applied> {
+async fn remove(admin: Admin, (target, number): (String, u16), by: By) -> Result<Applied> {
     let what = format!("remove LUN {number} of target {target}");
     let changed = admin.edit(by, what, move |document| {
         let mut luns = find(document, &target)?.luns.iter();
         if let Some(lun) = luns.find(|lun| lun.number == number).cloned() {
-            crate::pools::check_not_pooled(document, &lun.device, "remove the LUN of")?;
+            san_ops::check_not_pooled(document, &lun.device, "remove the LUN of")?;
         }
         let target = find(document, &target)?;
         let before = target.luns.len();
@@ -111,40 +93,23 @@ async fn remove(
                 .is_some_and(|luns| luns.iter().any(|map| map.lun == number))
         });
         match mapped {
-            Some(position) => Err(Problem::new(
-                Code::InUse,
-                format!(
-                    "cannot remove LUN {number}: access rule {} of {} maps it",
-                    position + 1,
-                    target.name
-                ),
-            )
+            Some(position) => Err(problem!(InUse, "cannot remove LUN {number}: access rule {} of {} maps it", position + 1, target.name)
             .next("first change or remove the rule with `sanctum access set` or `sanctum access remove`")),
             None => Ok(()),
         }
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 /// Adds a LUN under its number, or under the lowest free one.
-fn insert(target: &mut Target, lun: NewLun) -> Result<u16, Problem> {
-    let most = san_config::limits::LUNS_PER_TARGET_MAX;
-    if target.luns.len() >= most {
-        let what = format!(
-            "target {} has reached the limit of {most} LUNs",
-            target.name
-        );
-        return Err(Problem::new(Code::Refused, what)
-            .next("create another target with `sanctum target create`"));
-    }
+fn insert(target: &mut Target, lun: NewLun) -> Result<u16> {
+    san_ops::luns::check_room(target)?;
     let taken = |number: u16| target.luns.iter().any(|other| other.number == number);
     let number = match lun.number {
         Some(number) if taken(number) => {
-            return Err(Problem::new(
-                Code::AlreadyExists,
-                format!("LUN {number} of target {} already exists", target.name),
-            )
-            .next("choose another number, or omit the number to use the lowest free one"));
+            let what = format!("LUN {number} of target {} already exists", target.name);
+            return Err(Problem::new(Code::AlreadyExists, what)
+                .next("choose another number, or omit the number to use the lowest free one"));
         }
         Some(number) => number,
         // There are more numbers than LUNs.

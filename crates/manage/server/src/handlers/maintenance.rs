@@ -3,9 +3,7 @@
 use api::cluster::ClusterView;
 use api::maintenance::{DiskDevice, MaintenanceMode, ResourceOutput};
 use api::operations::table::maintenance as op;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Problem, Result, problem};
 use changes::By;
 use cluster::Command;
 use cluster::model::{Kind, Life, NodeId, Reached, Wish};
@@ -15,10 +13,7 @@ use node::inspect::{Inspect, Inspected};
 use node::node::Node;
 
 use super::cluster::act;
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -37,10 +32,10 @@ const fn on_or_off(enabled: bool) -> &'static str {
 }
 
 async fn set_cluster_maintenance(
-    State(app): State<App>,
+    app: App,
     by: By,
-    Body(MaintenanceMode { enabled }): Body<MaintenanceMode>,
-) -> Answer<ClusterView> {
+    MaintenanceMode { enabled }: MaintenanceMode,
+) -> Result<ClusterView> {
     let what = format!(
         "turned maintenance mode {} for the cluster",
         on_or_off(enabled)
@@ -53,11 +48,11 @@ async fn set_cluster_maintenance(
 }
 
 async fn set_role_maintenance(
-    State(app): State<App>,
-    Names(name): Names<String>,
+    app: App,
+    name: String,
     by: By,
-    Body(MaintenanceMode { enabled }): Body<MaintenanceMode>,
-) -> Answer<ClusterView> {
+    MaintenanceMode { enabled }: MaintenanceMode,
+) -> Result<ClusterView> {
     let what = format!(
         "turned maintenance mode {} for role {name}",
         on_or_off(enabled)
@@ -67,23 +62,23 @@ async fn set_role_maintenance(
     act(&app, &by, command, &name, &what).await
 }
 
-async fn stop_cluster(State(app): State<App>, by: By) -> Answer<ClusterView> {
+async fn stop_cluster(app: App, by: By) -> Result<ClusterView> {
     let command = Command::WishCluster {
         wish: Wish::Offline,
     };
     act(&app, &by, command, "cluster", "stopped the cluster").await
 }
 
-async fn start_cluster(State(app): State<App>, by: By) -> Answer<ClusterView> {
+async fn start_cluster(app: App, by: By) -> Result<ClusterView> {
     let command = Command::WishCluster { wish: Wish::Online };
     act(&app, &by, command, "cluster", "started the cluster").await
 }
 
 async fn stop_resource(
-    State(app): State<App>,
-    Names((role, resource)): Names<(String, String)>,
+    app: App,
+    (role, resource): (String, String),
     by: By,
-) -> Answer<ClusterView> {
+) -> Result<ClusterView> {
     let what = format!("stopped resource {resource} of role {role}");
     let command = Command::WishResource {
         name: role.clone(),
@@ -94,10 +89,10 @@ async fn stop_resource(
 }
 
 async fn start_resource(
-    State(app): State<App>,
-    Names((role, resource)): Names<(String, String)>,
+    app: App,
+    (role, resource): (String, String),
     by: By,
-) -> Answer<ClusterView> {
+) -> Result<ClusterView> {
     let what = format!("started resource {resource} of role {role}");
     let command = Command::WishResource {
         name: role.clone(),
@@ -107,10 +102,7 @@ async fn start_resource(
     act(&app, &by, command, &role, &what).await
 }
 
-async fn role_output(
-    State(app): State<App>,
-    Names(role): Names<String>,
-) -> Answer<Vec<ResourceOutput>> {
+async fn role_output(app: App, role: String) -> Result<Vec<ResourceOutput>> {
     let node = app.node()?;
     let standing = look(&node, |state| state.roles.get(&role).cloned());
     let standing = standing.ok_or_else(|| not_found("role", &role))?;
@@ -128,13 +120,8 @@ async fn role_output(
         let reached = at.and_then(|at| at.reached.get(*name));
         !matches!(reached, Some(Reached::Running | Reached::Stopped))
     };
-    let resources = standing
-        .role
-        .resources
-        .keys()
-        .filter(is_unsettled)
-        .cloned()
-        .collect();
+    let names = standing.role.resources.keys();
+    let resources = names.filter(is_unsettled).cloned().collect();
     let request = Inspect { role, resources };
     let queries: Vec<_> = sources
         .into_iter()
@@ -155,57 +142,47 @@ async fn role_output(
     }
     outputs.retain(|one: &ResourceOutput| !one.lines.is_empty());
     match problem {
-        Some(problem) if outputs.is_empty() => Err(problem.into()),
-        _ => Ok(Json(outputs)),
+        Some(problem) if outputs.is_empty() => Err(problem),
+        _ => Ok(outputs),
     }
 }
 
-async fn disk_device(State(app): State<App>, Names(disk): Names<String>) -> Answer<DiskDevice> {
+async fn disk_device(app: App, disk: String) -> Result<DiskDevice> {
     let node = app.node()?;
     if !look(&node, |state| state.disks.contains_key(&disk)) {
-        return Err(not_found("disk", &disk).into());
+        return Err(not_found("disk", &disk));
     }
     let owned = look(&node, |state| {
         let role = state.role_of_disk(&disk)?.to_owned();
         let standing = state.roles.get(&role)?;
         let kind = Kind::Disk { disk: disk.clone() };
-        let (name, _) = standing
-            .role
-            .resources
-            .iter()
-            .find(|(_, one)| one.kind == kind)?;
+        let mut all = standing.role.resources.iter();
+        let (name, _) = all.find(|(_, one)| one.kind == kind)?;
         let resources = vec![name.clone()];
         Some((standing.at.as_ref()?.node, Inspect { role, resources }))
     });
     let Some((owner, request)) = owned else {
-        return Ok(Json(DiskDevice::default()));
+        return Ok(DiskDevice::default());
     };
     let (name, inspected) = inspect(&node, owner, &request).await?;
-    Ok(Json(DiskDevice {
+    Ok(DiskDevice {
         node: Some(name),
         device: inspected.into_values().find_map(|details| details.device),
-    }))
+    })
 }
 
 /// Queries a node. Returns its name and its response.
-async fn inspect(
-    node: &Node,
-    owner: NodeId,
-    request: &Inspect,
-) -> Result<(String, Inspected), Problem> {
+async fn inspect(node: &Node, owner: NodeId, request: &Inspect) -> Result<(String, Inspected)> {
     let name = look(node, |state| state.node_name(owner));
     match node.inspect(owner, request).await {
         Ok(inspected) => Ok((name, inspected)),
-        Err(error) => Err(Problem::new(
-            Code::Refused,
-            format!("cannot query node {name}: {error}"),
-        )
-        .next("check the node's state and version with `sanctum cluster node list`")),
+        Err(error) => Err(problem!(Refused, "cannot query node {name}: {error}")
+            .next("check the node's state and version with `sanctum cluster node list`")),
     }
 }
 
 fn not_found(noun: &str, name: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("{noun} {name} does not exist")).next(format!(
+    problem!(NotFound, "{noun} {name} does not exist").next(format!(
         "list the {noun}s with `sanctum cluster {noun} list`"
     ))
 }

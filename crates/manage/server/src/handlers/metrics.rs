@@ -2,41 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use api::operations::table as op;
+use api::Result;
 use api::request::PerformanceQuery;
 use api::view::{Performance, Rates};
-use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 
 use super::cluster::known;
-use crate::app::App;
-use crate::extract::Params;
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{App, Failed, Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .on(op::performance(), performance)
         .on(op::device_performance(), of_devices)
-        .on(op::metrics(), metrics)
+        .on_raw(op::metrics(), metrics)
 }
 
-async fn performance(
-    State(app): State<App>,
-    Params(PerformanceQuery { device, day }): Params<PerformanceQuery>,
-) -> Answer<Performance> {
-    Ok(Json(app.history().of(device.as_deref(), day)))
+async fn performance(app: App, request: PerformanceQuery) -> Result<Performance> {
+    let PerformanceQuery { device, day } = request;
+    Ok(app.history.of(device.as_deref(), day))
 }
 
-async fn of_devices(State(app): State<App>) -> Answer<BTreeMap<String, Rates>> {
-    Ok(Json(app.history().now()))
+async fn of_devices(app: App) -> Result<BTreeMap<String, Rates>> {
+    Ok(app.history.now())
 }
 
 async fn metrics(State(app): State<App>, headers: HeaderMap) -> Result<impl IntoResponse, Failed> {
     let health = app.health().current(&app).await.ok();
-    let pools = app.pools().views.lock().clone();
+    let pools = app.pool_views();
     // A host that is not a cluster member has no cluster metrics.
     let text = monitoring::metrics::render(&app, known(&app).ok(), health, pools)?;
     let accept = headers

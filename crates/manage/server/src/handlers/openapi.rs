@@ -1,14 +1,13 @@
 //! `/openapi.json`: the API's description.
 
-use api::operations::table as op;
-use axum::Json;
+use api::Result;
 
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default().on(op::openapi(), openapi)
 }
 
-async fn openapi() -> Json<serde_json::Value> {
-    Json(api::openapi::document())
+async fn openapi() -> Result<serde_json::Value> {
+    Ok(api::openapi::document())
 }

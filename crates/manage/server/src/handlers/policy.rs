@@ -1,18 +1,13 @@
 //! `/settings/policy`: centrally managed settings.
 
-use api::Problem;
-use api::operations::table as op;
+use api::Result;
 use api::request::PolicyText;
 use api::view::{Difference, PolicyShown, PolicyView, SettingsApplied};
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, By, errors};
 use settings::Policy;
 
 use super::settings::told;
-use crate::extract::Body;
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -22,7 +17,7 @@ pub(super) fn routes() -> Routes {
         .on(op::diff_policy(), diff)
 }
 
-async fn show(State(admin): State<Admin>) -> Answer<PolicyShown> {
+async fn show(admin: Admin) -> Result<PolicyShown> {
     let policy = admin.store().policy().map(|policy| PolicyView {
         name: policy.name.clone(),
         time: policy.when.to_string(),
@@ -30,37 +25,29 @@ async fn show(State(admin): State<Admin>) -> Answer<PolicyShown> {
         fixes: policy.paths(),
         text: policy.text.clone(),
     });
-    Ok(Json(PolicyShown { policy }))
+    Ok(PolicyShown { policy })
 }
 
-async fn diff(
-    State(admin): State<Admin>,
-    by: By,
-    Body(text): Body<PolicyText>,
-) -> Answer<Difference> {
+async fn diff(admin: Admin, by: By, text: PolicyText) -> Result<Difference> {
     let policy = read(&admin, &by, &text)?;
     admin.replaces(&policy)?;
     let foreseen = admin.look(move |admin| {
         let plan = admin.plan_policy(&policy)?;
         admin.foresee(&plan, Vec::new())
     });
-    Ok(Json(foreseen.await?))
+    foreseen.await
 }
 
-async fn set(
-    State(admin): State<Admin>,
-    by: By,
-    Body(text): Body<PolicyText>,
-) -> Answer<SettingsApplied> {
+async fn set(admin: Admin, by: By, text: PolicyText) -> Result<SettingsApplied> {
     let policy = read(&admin, &by, &text)?;
-    told(admin.keep_to(by, policy).await?)
+    admin.keep_to(by, policy).await.map(told)
 }
 
-async fn remove(State(admin): State<Admin>, by: By) -> Answer<()> {
-    Ok(Json(admin.keep_to_none(by).await?))
+async fn remove(admin: Admin, by: By) -> Result<()> {
+    admin.keep_to_none(by).await
 }
 
-fn read(admin: &Admin, by: &By, text: &PolicyText) -> Result<Policy, Problem> {
+fn read(admin: &Admin, by: &By, text: &PolicyText) -> Result<Policy> {
     let read = admin
         .store()
         .read_policy(&text.name, &text.text, &by.caller.name);

@@ -1,19 +1,14 @@
 //! `/portals`
 
 use api::config::{Drain, Portal};
-use api::operations::table as op;
 use api::request::PortalChange;
 use api::view::{Applied, PortalView};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
-use changes::{Admin, By};
+use api::{Result, problem};
+use changes::{Admin, By, unused};
 use settings::Document;
 
-use super::{fields, fresh, named};
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
+use super::{fields, named};
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -25,7 +20,7 @@ pub(super) fn routes() -> Routes {
         .on(op::resume_portal(), resume)
 }
 
-async fn list(State(admin): State<Admin>) -> Answer<Vec<PortalView>> {
+async fn list(admin: Admin) -> Result<Vec<PortalView>> {
     let live = admin.san().portals();
     let document = &admin.current()?.document;
     let views = document.iscsi.portals.iter().map(|portal| {
@@ -36,10 +31,10 @@ async fn list(State(admin): State<Admin>) -> Answer<Vec<PortalView>> {
             connections: live.map_or(0, |live| live.connections),
         }
     });
-    Ok(Json(views.collect()))
+    Ok(views.collect())
 }
 
-async fn add(State(admin): State<Admin>, by: By, Body(portal): Body<Portal>) -> Answer<Applied> {
+async fn add(admin: Admin, by: By, portal: Portal) -> Result<Applied> {
     let what = format!(
         "create portal {} on {}",
         portal.name,
@@ -47,36 +42,23 @@ async fn add(State(admin): State<Admin>, by: By, Body(portal): Body<Portal>) -> 
     );
     let changed = admin.edit(by, what, |document| {
         let portals = &document.iscsi.portals;
-        fresh(
-            portals.iter().any(|other| other.name == portal.name),
-            &format!("portal {}", portal.name),
-            "choose another name",
-        )?;
+        let taken = portals.iter().any(|other| other.name == portal.name);
+        unused(taken, "portal", &portal.name)?;
         document.iscsi.portals.push(portal);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn change(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Body(to): Body<PortalChange>,
-) -> Answer<Applied> {
-    let advertise = to
-        .advertise
-        .as_deref()
-        .map(|text| match user_text::trim(text) {
-            "" => Ok(None),
-            text => user_text::address::socket(text, 3260).map(Some),
-        });
+async fn change(admin: Admin, name: String, by: By, to: PortalChange) -> Result<Applied> {
+    let advertise = to.advertise.as_deref();
+    let advertise = advertise.map(|text| match user_text::trim(text) {
+        "" => Ok(None),
+        text => user_text::address::socket(text, 3260).map(Some),
+    });
     let advertise = advertise.transpose().map_err(|reason| {
-        Problem::new(
-            Code::InvalidRequest,
-            format!("invalid advertised address: {reason}"),
-        )
-        .next("give an address such as 192.0.2.1:3260")
+        problem!(InvalidRequest, "invalid advertised address: {reason}")
+            .next("give an address such as 192.0.2.1:3260")
     })?;
     let what = match (to.enabled, to.address, advertise) {
         (Some(true), None, None) => format!("enable portal {name}"),
@@ -92,21 +74,16 @@ async fn change(
         }
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn drain(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Body(drain): Body<Drain>,
-) -> Answer<Applied> {
+async fn drain(admin: Admin, name: String, by: By, drain: Drain) -> Result<Applied> {
     let to = drain.to.map_or_else(String::new, |to| format!(" to {to}"));
     let what = format!("drain portal {name}{to}");
     set_drain(&admin, by, what, name, Some(drain)).await
 }
 
-async fn resume(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
+async fn resume(admin: Admin, name: String, by: By) -> Result<Applied> {
     let what = format!("resume portal {name}");
     set_drain(&admin, by, what, name, None).await
 }
@@ -117,31 +94,29 @@ async fn set_drain(
     what: String,
     name: String,
     drain: Option<Drain>,
-) -> Answer<Applied> {
+) -> Result<Applied> {
     let changed = admin.edit(by, what, move |document| {
         find(document, &name)?.drain = drain;
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
+async fn remove(admin: Admin, name: String, by: By) -> Result<Applied> {
     let what = format!("delete portal {name}");
     let changed = admin.edit(by, what, move |document| {
         let group = find(document, &name)?.group;
         if let Some(user) = named_by(document, &name).or_else(|| rests_on(document, &name, group)) {
-            return Err(
-                Problem::new(Code::InUse, format!("cannot delete portal {name}: {user}"))
-                    .next("remove that reference first; see `sanctum target show TARGET`"),
-            );
+            return Err(problem!(InUse, "cannot delete portal {name}: {user}")
+                .next("remove that reference first; see `sanctum target show TARGET`"));
         }
         document.iscsi.portals.retain(|portal| portal.name != name);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Portal, Problem> {
+fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Portal> {
     let mut portals = document.iscsi.portals.iter_mut();
     let found = portals.find(|portal| portal.name == name);
     named(found, "portal", &format!("portal {name}"))
@@ -167,12 +142,8 @@ fn named_by(document: &Document, name: &str) -> Option<String> {
     document.iscsi.targets.iter().find_map(|target| {
         let redirects = target.redirects.iter();
         let redirected = redirects.filter_map(|redirect| redirect.portal.as_ref());
-        if target
-            .portals
-            .iter()
-            .chain(redirected)
-            .any(|portal| portal == name)
-        {
+        let mut used = target.portals.iter().chain(redirected);
+        if used.any(|portal| portal == name) {
             return Some(format!("target {} uses it", target.name));
         }
         let rule = target

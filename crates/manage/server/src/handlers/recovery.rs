@@ -3,12 +3,10 @@
 use api::cluster::{LogQuery, ProcessReport};
 use api::operations::table::recovery as op;
 use api::recovery::{ConfigBackup, NewConfigBackup, RestoreCluster};
-use api::{Code, Problem, Secret};
-use axum::Json;
-use axum::extract::State;
+use api::task::{ObjectType, TaskKind};
+use api::{Code, Problem, Result, Secret, problem};
 use changes::host_backup::{HostBackup, problem};
 use changes::{Admin, AuditEntry, By};
-use cluster_ops::Progress;
 use cluster_ops::restore::{Restore, restore};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -16,12 +14,8 @@ use settings::Role;
 use settings::backup::{Backup, CLUSTER, Label};
 use tasks::blocking;
 
-use super::cluster::workflows::report;
-use super::settings::traced;
-use crate::app::App;
-use crate::extract::{Body, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
+use super::cluster::workflows;
+use crate::{App, Routes, cluster_problem};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -30,19 +24,16 @@ pub(super) fn routes() -> Routes {
         .on(op::back_up_cluster(), back_up_cluster)
         .on(op::back_up_host(), back_up_host)
         .on(op::host_log(), host_log)
+        .on(op::support_bundle(), crate::support_bundle::collect)
 }
 
-async fn host_log(State(app): State<App>, Params(query): Params<LogQuery>) -> Answer<Vec<String>> {
-    Ok(Json(app.read_log(query.seconds).await?))
+async fn host_log(app: App, query: LogQuery) -> Result<Vec<String>> {
+    app.read_log(query.seconds).await
 }
 
-async fn back_up_host(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<NewConfigBackup>,
-) -> Answer<ConfigBackup> {
+async fn back_up_host(app: App, by: By, new: NewConfigBackup) -> Result<ConfigBackup> {
     // A damaged host key must not replace a good backup.
-    app.cluster().is_itself()?;
+    app.cluster().is_itself().map_err(cluster_problem)?;
     let read =
         |admin: &Admin| HostBackup::read(admin.data_dir().path(), admin.current()?.text.clone());
     let (content, warnings) = app
@@ -56,24 +47,17 @@ async fn back_up_host(
         Role::Branch => "branch",
     };
     let name = current.document.service.name.clone();
-    let label = Label::new(
-        kind,
-        &name,
-        &app.cluster().trust().fingerprint().to_string(),
-    );
+    let id = app.cluster().trust().fingerprint().to_string();
+    let label = Label::new(kind, &name, &id);
     let text = encrypt(&app, &by, label, content, new.passphrase).await?;
-    Ok(Json(ConfigBackup {
+    Ok(ConfigBackup {
         name,
         text,
         warnings,
-    }))
+    })
 }
 
-async fn back_up_cluster(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<NewConfigBackup>,
-) -> Answer<ConfigBackup> {
+async fn back_up_cluster(app: App, by: By, new: NewConfigBackup) -> Result<ConfigBackup> {
     let node = app.node()?;
     let mut warnings = Vec::new();
     if node.member().voter().read().await.is_err() {
@@ -83,9 +67,7 @@ async fn back_up_cluster(
     if node.id().is_none() {
         let what =
             "cannot back up the cluster: this node has no current copy of the cluster database";
-        return Err(Problem::new(Code::Refused, what)
-            .next("run the command on another node")
-            .into());
+        return Err(Problem::new(Code::Refused, what).next("run the command on another node"));
     }
     if !node.has_records() {
         let warning = "the backup has no users or alerts: they belong to each host until `sanctum cluster upgrade`";
@@ -95,11 +77,11 @@ async fn back_up_cluster(
     let name = content.state.settings.name.clone();
     let label = Label::new(CLUSTER, &name, node.cluster());
     let text = encrypt(&app, &by, label, content, new.passphrase).await?;
-    Ok(Json(ConfigBackup {
+    Ok(ConfigBackup {
         name,
         text,
         warnings,
-    }))
+    })
 }
 
 /// The text of a backup file. It is returned only after its audit event is on disk.
@@ -109,30 +91,23 @@ async fn encrypt(
     label: Label,
     content: impl Serialize + Send + 'static,
     passphrase: Secret,
-) -> Result<String, Problem> {
+) -> Result<String> {
     let name = &label.name;
-    let entry = AuditEntry {
-        code: "configuration-backed-up",
-        what: format!("backed up the configuration of {name}, including its secrets"),
-        subject: name.clone(),
-    };
+    let done = format!("backed up the configuration of {name}, including its secrets");
+    let entry = AuditEntry::new("configuration-backed-up", name, done);
     let text = blocking(move || Backup::write(label, &content, passphrase.expose())).await?;
     let text = text.map_err(|error| problem(&error))?;
     admin.audit(by, &entry, None);
-    traced(admin, &entry).await?;
+    admin.sync_audit(&entry).await?;
     Ok(text)
 }
 
-async fn restore_cluster(
-    State(app): State<App>,
-    by: By,
-    Body(request): Body<RestoreCluster>,
-) -> Answer<ProcessReport> {
+async fn restore_cluster(app: App, by: By, request: RestoreCluster) -> Result<ProcessReport> {
     let (text, passphrase) = (request.text, request.passphrase);
     let opened = blocking(move || {
         let file = Backup::parse(&text).map_err(|error| problem(&error))?;
         if file.label.kind != CLUSTER {
-            let wrong = Problem::new(Code::InvalidRequest, "the file is a host backup");
+            let wrong = problem!(InvalidRequest, "the file is a host backup");
             return Err(wrong.next("restore it with `sanctum host restore`"));
         }
         let content = file.open(passphrase.expose());
@@ -147,11 +122,15 @@ async fn restore_cluster(
         witness_token: request.witness.as_ref().map(Secret::expose),
         force: request.force,
     };
-    let mut progress = Progress::new(|step| tracing::info!(?step, "cluster restore"));
-    Box::pin(restore(app.cluster(), wanted, &mut progress)).await?;
-    let what = format!(
-        "restored the cluster from its backup of {:.0}",
-        label.created
-    );
-    Ok(report(&app, &by, &label.name, &what, progress).await)
+    let (host, name) = (app.cluster(), label.name);
+    let objects = [ObjectType::Cluster.named(&name)];
+    let what = format!("restore cluster {name}");
+    let task = by.task(TaskKind::Restore, objects, what);
+    workflows::run(&app, &by, task, |mut progress| async move {
+        restore(host, wanted, &mut progress).await?;
+        let created = label.created;
+        let done = format!("restored the cluster from its backup of {created:.0}");
+        Ok((progress, name, done))
+    })
+    .await
 }

@@ -1,17 +1,13 @@
 //! `/sessions`
 
-use api::operations::table as op;
+use api::Result;
 use api::request::Page;
 use api::view::SessionInfo;
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, AuditEntry, By};
 use services::san::San;
 
-use crate::extract::{Names, Params};
 use crate::paging::{Part, part};
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -19,20 +15,14 @@ pub(super) fn routes() -> Routes {
         .on(op::drop_session(), end)
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Params(page): Params<Page>,
-) -> Result<Part<SessionInfo>, Failed> {
+async fn list(admin: Admin, page: Page) -> Result<Part<SessionInfo>> {
     let number = |session: &SessionInfo| session.tsih.to_string();
     Ok(part(admin.san().sessions(), &page, number))
 }
 
-async fn end(State(admin): State<Admin>, Names(tsih): Names<u16>, by: By) -> Answer<()> {
-    let deed = AuditEntry {
-        code: "session-dropped",
-        subject: format!("session {tsih}"),
-        what: format!("disconnected session {tsih}"),
-    };
+async fn end(admin: Admin, tsih: u16, by: By) -> Result<()> {
+    let done = format!("disconnected session {tsih}");
+    let deed = AuditEntry::new("session-dropped", &format!("session {tsih}"), done);
     let drop = move |service: San| async move { service.drop_session(tsih).await };
-    Ok(Json(admin.act(by, deed, drop).await?))
+    admin.act(by, deed, drop).await
 }

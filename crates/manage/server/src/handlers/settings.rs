@@ -1,21 +1,14 @@
 //! `/settings`: the settings document, its history, export and rollback.
 
-use api::operations::table as op;
+use api::Result;
 use api::request::{Export, Rollback, SettingsText};
 use api::view::{Difference, HistoryEntry, SettingsApplied, SettingsShown};
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, AuditEntry, By, Changed, errors};
-use events::Draft;
 use secrecy::SecretString;
 use settings::{Imported, Plan};
 use tasks::blocking;
 
-use crate::extract::{Body, Names};
-use crate::limits;
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     // A request with a settings document may be larger than others.
@@ -31,25 +24,22 @@ pub(super) fn routes() -> Routes {
         .on(op::roll_back(), roll_back)
 }
 
-async fn show(State(admin): State<Admin>) -> Answer<SettingsShown> {
+async fn show(admin: Admin) -> Result<SettingsShown> {
     let current = admin.current()?;
     shown(current.generation.number, current.text.clone()).await
 }
 
-async fn shown(generation: u64, text: String) -> Answer<SettingsShown> {
+async fn shown(generation: u64, text: String) -> Result<SettingsShown> {
     // A document can be several megabytes long.
     let shown = blocking(move || SettingsShown {
         generation,
         standard_text: settings::standard_text(&text),
         text,
     });
-    Ok(Json(shown.await?))
+    shown.await
 }
 
-async fn of_generation(
-    State(admin): State<Admin>,
-    Names(number): Names<u64>,
-) -> Answer<SettingsShown> {
+async fn of_generation(admin: Admin, number: u64) -> Result<SettingsShown> {
     let looked = admin.look(move |admin| {
         let loaded = admin.store().generation(number);
         loaded.map_err(|error| errors::generation(&error))
@@ -57,7 +47,7 @@ async fn of_generation(
     shown(number, looked.await?.text).await
 }
 
-async fn history(State(admin): State<Admin>) -> Answer<Vec<HistoryEntry>> {
+async fn history(admin: Admin) -> Result<Vec<HistoryEntry>> {
     let looked = admin.look(|admin| {
         let entries = admin.store().history();
         entries.map_err(|error| errors::generation(&error))
@@ -79,14 +69,10 @@ async fn history(State(admin): State<Admin>) -> Answer<Vec<HistoryEntry>> {
             active: entry.current,
         }
     });
-    Ok(Json(views.collect()))
+    Ok(views.collect())
 }
 
-async fn export(
-    State(admin): State<Admin>,
-    by: By,
-    Body(Export { passphrase }): Body<Export>,
-) -> Answer<SettingsShown> {
+async fn export(admin: Admin, by: By, Export { passphrase }: Export) -> Result<SettingsShown> {
     let current = admin.current()?;
     let generation = current.generation.number;
     let Some(passphrase) = passphrase else {
@@ -97,45 +83,24 @@ async fn export(
     let exporting = admin.clone();
     let text = blocking(move || exporting.export(&current.document, &passphrase)).await??;
     // Before it is handed out: nobody takes secrets away without a trace.
-    let deed = AuditEntry {
-        code: "secrets-exported",
-        subject: format!("generation {generation}"),
-        what: "exported the settings with all secrets, encrypted with a passphrase".to_owned(),
-    };
+    let done = "exported the settings with all secrets, encrypted with a passphrase";
+    let subject = format!("generation {generation}");
+    let deed = AuditEntry::new("secrets-exported", &subject, done);
     admin.audit(&by, &deed, None);
-    traced(&admin, &deed).await?;
+    admin.sync_audit(&deed).await?;
     shown(generation, text).await
 }
 
-/// The event of a deed is on disk; where it is not, an event more says that nothing was handed out.
-pub(super) async fn traced(admin: &Admin, deed: &AuditEntry) -> Result<(), Problem> {
-    let events = admin.events().clone();
-    // It has a bound of its own.
-    let synced = blocking(move || events.sync(limits::EVENTS_SYNC_MAX)).await?;
-    let Err(error) = synced else { return Ok(()) };
-    let what = "the secrets were not exported: the audit event could not be written to disk";
-    let next = "check the disk of the data directory and its free space, then export again";
-    let draft = Draft::warning("secrets-not-exported", &deed.subject, what);
-    let draft = draft.cause(&error.to_string()).next_step(next);
-    admin.events().record(draft);
-    let problem = Problem::new(Code::Refused, what).detail(error.to_string());
-    Err(problem.next(next))
-}
-
-async fn diff(State(admin): State<Admin>, Body(body): Body<SettingsText>) -> Answer<Difference> {
+async fn diff(admin: Admin, body: SettingsText) -> Result<Difference> {
     let imported = blocking(move || import(&body)).await??;
     let foreseen = admin.look(move |admin| {
         let plan = plan_for(admin, &imported)?;
         admin.foresee(&plan, imported.secrets)
     });
-    Ok(Json(foreseen.await?))
+    foreseen.await
 }
 
-async fn apply(
-    State(admin): State<Admin>,
-    by: By,
-    Body(body): Body<SettingsText>,
-) -> Answer<SettingsApplied> {
+async fn apply(admin: Admin, by: By, body: SettingsText) -> Result<SettingsApplied> {
     let what = match &body.file {
         Some(file) => format!("apply {}", file.display()),
         None => "apply a settings document".to_owned(),
@@ -145,11 +110,11 @@ async fn apply(
         let plan = plan_for(admin, &imported)?;
         Ok((plan, imported.secrets))
     });
-    told(changed.await?)
+    changed.await.map(told)
 }
 
 /// Plans a document that was read, as if its secrets were there.
-fn plan_for(admin: &Admin, imported: &Imported) -> Result<Plan, Problem> {
+fn plan_for(admin: &Admin, imported: &Imported) -> Result<Plan> {
     let plan = admin.store().propose_import(imported, &|document| {
         admin.check_with(document, &imported.secrets)
     });
@@ -157,7 +122,7 @@ fn plan_for(admin: &Admin, imported: &Imported) -> Result<Plan, Problem> {
 }
 
 /// Reads a document; one with secrets needs its passphrase.
-fn import(body: &SettingsText) -> Result<Imported, Problem> {
+fn import(body: &SettingsText) -> Result<Imported> {
     let passphrase = body
         .passphrase
         .as_ref()
@@ -166,11 +131,8 @@ fn import(body: &SettingsText) -> Result<Imported, Problem> {
         .map_err(|error| errors::import(&error))
 }
 
-async fn roll_back(
-    State(admin): State<Admin>,
-    by: By,
-    Body(Rollback { generation }): Body<Rollback>,
-) -> Answer<SettingsApplied> {
+async fn roll_back(admin: Admin, by: By, request: Rollback) -> Result<SettingsApplied> {
+    let Rollback { generation } = request;
     let what = format!("roll back to revision {generation}");
     let changed = admin.carry_out(by, what, move |admin| {
         let plan = admin.store().propose_rollback(generation, &|document| {
@@ -179,34 +141,33 @@ async fn roll_back(
         let plan = plan.map_err(|error| errors::propose(&error))?;
         Ok((plan, Vec::new()))
     });
-    told(changed.await?)
+    changed.await.map(told)
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "what handlers give")]
-pub(super) fn told(changed: Changed<()>) -> Result<Json<SettingsApplied>, Failed> {
-    Ok(Json(SettingsApplied {
+pub(super) fn told(changed: Changed<()>) -> SettingsApplied {
+    SettingsApplied {
         generation: changed.generation,
         changed: changed.made,
         text: changed.diff,
         secrets: changed.secrets,
         secrets_removed: changed.secrets_removed,
         notes: changed.notes,
-    }))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use api::Code;
     use changes::StopBounds;
     use changes::testing::{by, serving_with};
 
-    async fn exported(admin: &Admin) -> Result<String, Problem> {
+    use super::*;
+
+    async fn exported(admin: &Admin) -> Result<String> {
         let passphrase = serde_json::from_str(r#"{"passphrase":"correct horse battery"}"#);
-        let asked = Body(passphrase.unwrap());
-        let answer = export(State(admin.clone()), by(), asked).await;
-        answer
-            .map(|Json(shown)| shown.text)
-            .map_err(|failed| failed.0)
+        let asked = passphrase.unwrap();
+        let answer = export(admin.clone(), by(), asked).await;
+        answer.map(|shown| shown.text)
     }
 
     #[tokio::test]

@@ -5,23 +5,19 @@ use api::sign_in::{
     ClusterFingerprints, DirectoryChange, DirectoryTest, DirectoryTested, DirectoryView,
     DisableTotp, EnableTotp, RecoveryCodes, TotpKey,
 };
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret, problem};
 use auth::accounts::{Accounts, User};
 use auth::directory::Directory;
 use auth::totp::{self, Totp};
 use auth::{Address, Caller, Credential};
-use axum::extract::State;
-use axum::{Extension, Json};
-use changes::By;
+use axum::Extension;
+use changes::{AuditEntry, By};
+use host_ops::accounts;
 use jiff::Timestamp;
 
 use super::login;
-use super::users::{change_accounts, deed};
-use crate::accounts;
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
+use super::users::change_accounts;
+use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -37,21 +33,13 @@ pub(super) fn routes() -> Routes {
         .on(op::cluster_fingerprints(), cluster_fingerprints)
 }
 
-async fn directory(State(app): State<App>) -> Answer<DirectoryView> {
-    let settings = app
-        .auth()
-        .book()
-        .directory
-        .clone()
-        .map(|directory| directory.settings);
-    Ok(Json(DirectoryView { settings }))
+async fn directory(app: App) -> Result<DirectoryView> {
+    let directory = app.auth().book().directory.clone();
+    let settings = directory.map(|directory| directory.settings);
+    Ok(DirectoryView { settings })
 }
 
-async fn set_directory(
-    State(app): State<App>,
-    by: By,
-    Body(mut change): Body<DirectoryChange>,
-) -> Answer<DirectoryView> {
+async fn set_directory(app: App, by: By, mut change: DirectoryChange) -> Result<DirectoryView> {
     let old = app.auth().book().directory.clone();
     let new = &mut change.settings;
     if old
@@ -73,42 +61,33 @@ async fn set_directory(
         .iter()
         .map(|mapping| format!("; a member of {} is {}", mapping.group, mapping.role.name()))
         .collect();
+    let servers = settings.servers.join(", ");
     let what = format!(
         "set the directory {} at {}{}",
         settings.domain,
-        settings.servers.join(", "),
+        servers,
         groups.concat()
     );
-    let deed = deed("directory-changed", "directory", what);
+    let deed = AuditEntry::new("directory-changed", "directory", what);
     change_accounts(&app, by, deed, move |book| book.set_directory(new.clone())).await?;
-    directory(State(app)).await
+    directory(app).await
 }
 
-async fn remove_directory(State(app): State<App>, by: By) -> Answer<()> {
-    let deed = deed(
-        "directory-removed",
-        "directory",
-        "deleted the directory settings".to_owned(),
-    );
-    Ok(Json(
-        change_accounts(&app, by, deed, Accounts::remove_directory).await?,
-    ))
+async fn remove_directory(app: App, by: By) -> Result<()> {
+    let done = "deleted the directory settings";
+    let deed = AuditEntry::new("directory-removed", "directory", done);
+    change_accounts(&app, by, deed, Accounts::remove_directory).await
 }
 
-async fn test_directory(
-    State(app): State<App>,
-    Body(test): Body<DirectoryTest>,
-) -> Answer<DirectoryTested> {
+async fn test_directory(app: App, test: DirectoryTest) -> Result<DirectoryTested> {
     let book = app.auth().book();
-    Ok(Json(
-        book.configured_directory()?
-            .test(test.user.as_deref())
-            .await?,
-    ))
+    book.configured_directory()?
+        .test(test.user.as_deref())
+        .await
 }
 
 /// A second factor is set up by its user, or on the management socket.
-fn check_own(caller: &Caller, name: &str) -> Result<(), Problem> {
+fn check_own(caller: &Caller, name: &str) -> Result<()> {
     if caller.proof == Credential::Here || caller.proof.user() == Some(name) {
         return Ok(());
     }
@@ -125,15 +104,13 @@ async fn confirm(
     name: &str,
     password: Secret,
     code: Option<Secret>,
-) -> Result<(), Problem> {
+) -> Result<()> {
     if by.caller.proof == Credential::Here {
         return Ok(());
     }
     match login::authenticate(app, from, name, password, code).await {
         Ok(User { name: found, .. }) if found == name => Ok(()),
-        Ok(_) => {
-            Err(Problem::new(Code::Forbidden, "the account was renamed").next("sign in again"))
-        }
+        Ok(_) => Err(problem!(Forbidden, "the account was renamed").next("sign in again")),
         // To a client, `unauthorized` means that its session has ended.
         Err(problem) if problem.code == Code::Unauthorized => Err(Problem {
             code: Code::Forbidden,
@@ -144,109 +121,88 @@ async fn confirm(
 }
 
 async fn new_totp_key(
-    State(app): State<App>,
-    Names(name): Names<String>,
+    app: App,
+    name: String,
     Extension(caller): Extension<Caller>,
-) -> Answer<TotpKey> {
+) -> Result<TotpKey> {
     check_own(&caller, &name)?;
     app.auth().book().can_enable_totp(&name)?;
     let site = accounts::cluster_name(&app).unwrap_or_else(|| app.cluster().options().name);
-    Ok(Json(totp::generate(&site, &name)?))
+    totp::generate(&site, &name)
 }
 
 async fn enable_totp(
-    State(app): State<App>,
-    Names(name): Names<String>,
+    app: App,
+    name: String,
     Extension(from): Extension<Address>,
     by: By,
-    Body(EnableTotp {
+    request: EnableTotp,
+) -> Result<RecoveryCodes> {
+    let EnableTotp {
         key,
         code,
         password,
-    }): Body<EnableTotp>,
-) -> Answer<RecoveryCodes> {
+    } = request;
     check_own(&by.caller, &name)?;
     app.auth().book().can_enable_totp(&name)?;
     let (totp, recovery_codes) = Totp::enroll(key, &code, Timestamp::now())?;
-    confirm(
-        &app,
-        &by,
-        from,
-        &name,
-        password.unwrap_or_else(|| Secret::new("")),
-        None,
-    )
-    .await?;
-    let deed = deed(
-        "totp-enabled",
-        &name,
-        format!("enabled two-factor authentication for {name}"),
-    );
+    let password = password.unwrap_or_else(|| Secret::new(""));
+    confirm(&app, &by, from, &name, password, None).await?;
+    let done = format!("enabled two-factor authentication for {name}");
+    let deed = AuditEntry::new("totp-enabled", &name, done);
     change_accounts(&app, by, deed, move |book| {
         book.enable_totp(&name, totp.clone())
     })
     .await?;
-    Ok(Json(RecoveryCodes { recovery_codes }))
+    Ok(RecoveryCodes { recovery_codes })
 }
 
 async fn disable_totp(
-    State(app): State<App>,
-    Names(name): Names<String>,
+    app: App,
+    name: String,
     Extension(from): Extension<Address>,
     by: By,
-    Body(DisableTotp { password, code }): Body<DisableTotp>,
-) -> Answer<()> {
+    DisableTotp { password, code }: DisableTotp,
+) -> Result<()> {
     check_own(&by.caller, &name)?;
     confirm(&app, &by, from, &name, password, Some(code)).await?;
-    reset_totp(State(app), Names(name), by).await
+    reset_totp(app, name, by).await
 }
 
-async fn reset_totp(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
-    let deed = deed(
-        "totp-disabled",
-        &name,
-        format!("disabled two-factor authentication for {name}"),
-    );
-    Ok(Json(
-        change_accounts(&app, by, deed, move |book| book.disable_totp(&name)).await?,
-    ))
+async fn reset_totp(app: App, name: String, by: By) -> Result<()> {
+    let done = format!("disabled two-factor authentication for {name}");
+    let deed = AuditEntry::new("totp-disabled", &name, done);
+    change_accounts(&app, by, deed, move |book| book.disable_totp(&name)).await
 }
 
-async fn acknowledge_clashes(State(app): State<App>, by: By) -> Answer<()> {
-    let deed = deed(
-        "clashes-acknowledged",
-        "users",
-        "acknowledged the name clashes of users and tokens".to_owned(),
-    );
+async fn acknowledge_clashes(app: App, by: By) -> Result<()> {
+    let done = "acknowledged the name clashes of users and tokens";
+    let deed = AuditEntry::new("clashes-acknowledged", "users", done);
     let clear = |book: &mut Accounts| {
         if book.clashes.is_empty() {
-            return Err(
-                Problem::new(Code::NotFound, "there is no name clash to acknowledge")
-                    .next("see `sanctum health`"),
-            );
+            return Err(problem!(NotFound, "there is no name clash to acknowledge")
+                .next("see `sanctum health`"));
         }
         book.clashes.clear();
         Ok(())
     };
-    Ok(Json(change_accounts(&app, by, deed, clear).await?))
+    change_accounts(&app, by, deed, clear).await
 }
 
-async fn cluster_fingerprints(State(app): State<App>) -> Answer<ClusterFingerprints> {
+async fn cluster_fingerprints(app: App) -> Result<ClusterFingerprints> {
     let node = app.node()?;
-    Ok(Json(node.member().voter().look(|state| {
-        ClusterFingerprints {
-            addresses: state
-                .settings
-                .addresses
-                .iter()
-                .map(|net| net.addr())
-                .collect(),
-            fingerprints: state
-                .nodes
-                .values()
-                .map(|node| node.host.clone())
-                .filter(|host| !host.is_empty())
-                .collect(),
-        }
-    })))
+    Ok(node.member().voter().look(|state| ClusterFingerprints {
+        addresses: state
+            .settings
+            .addresses
+            .iter()
+            .map(|net| net.addr())
+            .collect(),
+        fingerprints: state
+            .nodes
+            .values()
+            .map(|node| node.host.clone())
+            .filter(|host| !host.is_empty())
+            .collect(),
+    }))
 }

@@ -1,20 +1,17 @@
 //! `/status`
 
-use api::operations::table as op;
+use api::Result;
 use api::view::{Count, DeviceState, ServiceRole, Status};
-use axum::Json;
-use axum::extract::State;
 use changes::Admin;
 use settings::Role;
 
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default().on(op::status(), show)
 }
 
-async fn show(State(admin): State<Admin>) -> Answer<Status> {
+async fn show(admin: Admin) -> Result<Status> {
     let service = admin.san();
     let status = service.status();
     let config = service.config();
@@ -54,7 +51,7 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
         ));
     }
     let current = admin.current()?;
-    Ok(Json(Status {
+    Ok(Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         role: service_role(current.document.service.role),
         pid: std::process::id(),
@@ -79,7 +76,7 @@ async fn show(State(admin): State<Admin>) -> Answer<Status> {
         luns: config.targets.iter().map(|target| target.luns.len()).sum(),
         sessions: status.sessions,
         attention,
-    }))
+    })
 }
 
 const fn service_role(role: Role) -> ServiceRole {

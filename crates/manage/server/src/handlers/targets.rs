@@ -1,20 +1,15 @@
 //! `/targets`
 
-use api::Problem;
+use api::Result;
 use api::config::{PortalGroup, Target};
-use api::operations::table as op;
 use api::request::{Page, TargetChange};
 use api::view::{Applied, TargetView};
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, By};
 use settings::Document;
 
 use super::{fresh, named};
-use crate::extract::{Body, Names, Params};
 use crate::paging::{Part, part};
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -25,10 +20,7 @@ pub(super) fn routes() -> Routes {
         .on(op::remove_target(), remove)
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Params(page): Params<Page>,
-) -> Result<Part<TargetView>, Failed> {
+async fn list(admin: Admin, page: Page) -> Result<Part<TargetView>> {
     let sessions = admin.san().sessions();
     let document = &admin.current()?.document;
     let views = document.iscsi.targets.iter().map(|target| TargetView {
@@ -42,7 +34,7 @@ async fn list(
     Ok(part(views.collect(), &page, name))
 }
 
-async fn show(State(admin): State<Admin>, Names(name): Names<String>) -> Answer<TargetView> {
+async fn show(admin: Admin, name: String) -> Result<TargetView> {
     let mut document = admin.current()?.document.clone();
     let target = find(&mut document, &name)?.clone();
     let sessions = admin.san().sessions();
@@ -50,14 +42,10 @@ async fn show(State(admin): State<Admin>, Names(name): Names<String>) -> Answer<
         .iter()
         .filter(|session| session.target == target.name)
         .count();
-    Ok(Json(TargetView { target, sessions }))
+    Ok(TargetView { target, sessions })
 }
 
-async fn add(
-    State(admin): State<Admin>,
-    by: By,
-    Body(mut target): Body<Target>,
-) -> Answer<Applied> {
+async fn add(admin: Admin, by: By, mut target: Target) -> Result<Applied> {
     let rules: Result<Vec<_>, _> = target.access.iter().map(super::access::as_meant).collect();
     target.access = rules?.concat();
     let what = format!("create target {}", target.name);
@@ -71,15 +59,10 @@ async fn add(
         document.iscsi.targets.push(target);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn change(
-    State(admin): State<Admin>,
-    Names(name): Names<String>,
-    by: By,
-    Body(to): Body<TargetChange>,
-) -> Answer<Applied> {
+async fn change(admin: Admin, name: String, by: By, to: TargetChange) -> Result<Applied> {
     let what = format!("change target {name}: {}", super::fields(&to));
     let changed = admin.edit(by, what, move |document| {
         if let Some(PortalGroup { tag, .. }) = to.group {
@@ -90,21 +73,21 @@ async fn change(
         to.apply_to(find(document, &name)?);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-async fn remove(State(admin): State<Admin>, Names(name): Names<String>, by: By) -> Answer<Applied> {
+async fn remove(admin: Admin, name: String, by: By) -> Result<Applied> {
     let what = format!("delete target {name}");
     let changed = admin.edit(by, what, move |document| {
         let name = find(document, &name)?.name.clone();
         document.iscsi.targets.retain(|target| target.name != name);
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 /// A target by its name; iSCSI names compare in lower case.
-pub(super) fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Target, Problem> {
+pub(super) fn find<'a>(document: &'a mut Document, name: &str) -> Result<&'a mut Target> {
     let lower = user_text::trim(name).to_lowercase();
     let mut targets = document.iscsi.targets.iter_mut();
     let found = targets.find(|target| target.name == lower);

@@ -1,46 +1,55 @@
 //! `/tasks`
 
-use api::operations::table as op;
+use api::Result;
 use api::request::TaskQuery;
+use api::task::HostTasks;
 use api::view::{Task, TaskState};
-use axum::Json;
-use axum::extract::State;
-use changes::{Admin, AuditEntry, By};
+use changes::{Admin, By};
+use host_ops::cluster_tasks;
 
-use crate::extract::{Names, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{App, Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .on(op::tasks(), list)
         .on(op::task(), show)
         .on(op::cancel_task(), cancel)
+        .on(op::cluster_tasks(), list_all)
+        .on(op::host_task(), show_of_host)
+        .on(op::cancel_host_task(), cancel_of_host)
 }
 
-async fn list(State(admin): State<Admin>) -> Answer<Vec<Task>> {
-    Ok(Json(admin.tasks().list()))
+async fn list(admin: Admin) -> Result<Vec<Task>> {
+    Ok(admin.tasks().list())
 }
 
-async fn show(
-    State(admin): State<Admin>,
-    Names(id): Names<u64>,
-    Params(query): Params<TaskQuery>,
-) -> Answer<Task> {
-    Ok(Json(admin.tasks().wait(id, query.after).await?))
+async fn show(admin: Admin, id: u64, query: TaskQuery) -> Result<Task> {
+    admin.tasks().wait(id, query.after).await
 }
 
-async fn cancel(State(admin): State<Admin>, Names(id): Names<u64>, by: By) -> Answer<Task> {
+async fn cancel(admin: Admin, id: u64, by: By) -> Result<Task> {
     let task = admin.tasks().cancel(id)?;
-    if task.state != TaskState::Running {
-        // Nothing was cancelled: it is over.
-        return Ok(Json(task));
+    Ok(audited(&admin, &by, &format!("task {id}"), task))
+}
+
+async fn list_all(app: App) -> Result<Vec<HostTasks>> {
+    Ok(cluster_tasks::list(&app).await)
+}
+
+async fn show_of_host(app: App, (host, id): (String, u64), query: TaskQuery) -> Result<Task> {
+    cluster_tasks::show(&app, &host, id, query.after).await
+}
+
+async fn cancel_of_host(app: App, (host, id): (String, u64), by: By) -> Result<Task> {
+    let task = cluster_tasks::cancel(&app, &host, id).await?;
+    Ok(audited(&app, &by, &format!("task {host}:{id}"), task))
+}
+
+/// Records a request to cancel, unless the task had ended.
+fn audited(admin: &Admin, by: &By, subject: &str, task: Task) -> Task {
+    if task.state == TaskState::Running {
+        let what = format!("asked to cancel the task: {}", task.what);
+        admin.record(by, "task-cancelled", subject, what);
     }
-    let deed = AuditEntry {
-        code: "task-cancelled",
-        subject: format!("task {id}"),
-        what: format!("canceled the task: {}", task.what),
-    };
-    admin.audit(&by, &deed, None);
-    Ok(Json(task))
+    task
 }

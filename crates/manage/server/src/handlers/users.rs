@@ -1,24 +1,18 @@
 //! `/users` and `/tokens`
 
-use api::operations::table as op;
 use api::people::{
     AccessMade, NewAccess, NewUser, TokenView, UserChange, UserMade, UserRole, UserView,
 };
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret};
 use auth::accounts::{Accounts, Token, User, check_new_name};
 use auth::{Caller, Credential, TOKEN_MARK, password, sessions};
-use axum::Json;
-use axum::extract::State;
 use changes::{AuditEntry, By, errors};
+use host_ops::accounts;
 use jiff::{SignedDuration, Timestamp};
 use secrecy::ExposeSecret;
 use tasks::blocking;
 
-use crate::accounts;
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{App, Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -31,7 +25,7 @@ pub(super) fn routes() -> Routes {
         .on(op::remove_token(), remove_token)
 }
 
-async fn list(State(app): State<App>) -> Answer<Vec<UserView>> {
+async fn list(app: App) -> Result<Vec<UserView>> {
     let book = app.auth().book();
     let views = book.users.iter().map(|user| UserView {
         name: user.name.clone(),
@@ -45,18 +39,15 @@ async fn list(State(app): State<App>) -> Answer<Vec<UserView>> {
             .map(|token| token.name.clone())
             .collect(),
     });
-    Ok(Json(views.collect()))
+    Ok(views.collect())
 }
 
-async fn add(
-    State(app): State<App>,
-    by: By,
-    Body(NewUser {
+async fn add(app: App, by: By, request: NewUser) -> Result<UserMade> {
+    let NewUser {
         name,
         role,
         password,
-    }): Body<NewUser>,
-) -> Answer<UserMade> {
+    } = request;
     check_new_name("user", &name)?;
     let (password, shown) = match password {
         Some(password) => (password, None),
@@ -67,38 +58,23 @@ async fn add(
         }
     };
     let user = User::local(&name, role, hashed(password).await?);
-    let deed = deed(
-        "user-added",
-        &name,
-        format!("created user {name} as {}", role.name()),
-    );
+    let done = format!("created user {name} as {}", role.name());
+    let deed = AuditEntry::new("user-added", &name, done);
     change_accounts(&app, by, deed, move |book| book.add_user(user.clone())).await?;
-    Ok(Json(UserMade {
+    Ok(UserMade {
         name,
         password: shown,
-    }))
-}
-
-pub(super) fn deed(code: &'static str, subject: &str, what: String) -> AuditEntry {
-    AuditEntry {
-        code,
-        subject: subject.to_owned(),
-        what,
-    }
+    })
 }
 
 /// On a thread of its own: it takes some time on purpose.
-pub(super) async fn hashed(new: Secret) -> Result<Secret, Problem> {
+pub(super) async fn hashed(new: Secret) -> Result<Secret> {
     password::check(&new)?;
     blocking(move || password::hash(&new)).await?
 }
 
-async fn change(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(UserChange { role, password }): Body<UserChange>,
-) -> Answer<()> {
+async fn change(app: App, name: String, by: By, request: UserChange) -> Result<()> {
+    let UserChange { role, password } = request;
     let hash = match password {
         Some(new) => Some(hashed(new).await?),
         None => None,
@@ -109,9 +85,9 @@ async fn change(
             format!("made user {name} {} and changed the password", role.name())
         }
         (None, Some(_)) => format!("changed the password of user {name}"),
-        (None, None) => return Ok(Json(())),
+        (None, None) => return Ok(()),
     };
-    let deed = deed("user-changed", &name, what);
+    let deed = AuditEntry::new("user-changed", &name, what);
     change_accounts(&app, by, deed, move |book| {
         if let Some(hash) = hash.clone() {
             book.set_password(&name, hash)?;
@@ -119,34 +95,26 @@ async fn change(
         role.map_or(Ok(()), |role| book.set_role(&name, role))
     })
     .await?;
-    Ok(Json(()))
+    Ok(())
 }
 
-pub(super) async fn set_password(
-    app: &App,
-    by: By,
-    name: String,
-    new: Secret,
-) -> Result<(), Problem> {
+pub(super) async fn set_password(app: &App, by: By, name: String, new: Secret) -> Result<()> {
     let hash = hashed(new).await?;
-    let deed = deed(
-        "user-changed",
-        &name,
-        format!("changed the password of user {name}"),
-    );
+    let done = format!("changed the password of user {name}");
+    let deed = AuditEntry::new("user-changed", &name, done);
     change_accounts(app, by, deed, move |book| {
         book.set_password(&name, hash.clone())
     })
     .await
 }
 
-async fn remove(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
-    let deed = deed("user-removed", &name, format!("deleted user {name}"));
+async fn remove(app: App, name: String, by: By) -> Result<()> {
+    let deed = AuditEntry::new("user-removed", &name, format!("deleted user {name}"));
     change_accounts(&app, by, deed, move |book| book.remove_user(&name)).await?;
-    Ok(Json(()))
+    Ok(())
 }
 
-async fn tokens(State(app): State<App>) -> Answer<Vec<TokenView>> {
+async fn tokens(app: App) -> Result<Vec<TokenView>> {
     let book = app.auth().book();
     let views = book.tokens.iter().map(|token| TokenView {
         name: token.name.clone(),
@@ -156,7 +124,7 @@ async fn tokens(State(app): State<App>) -> Answer<Vec<TokenView>> {
         expires: token.expires.map(|end| end.to_string()),
         expired: token.expired(),
     });
-    Ok(Json(views.collect()))
+    Ok(views.collect())
 }
 
 /// A token to be, and whose.
@@ -167,21 +135,18 @@ pub(super) struct NewToken {
     pub(super) user: Option<String>,
 }
 
-async fn add_token(
-    State(app): State<App>,
-    by: By,
-    Body(NewAccess { name, role, days }): Body<NewAccess>,
-) -> Answer<AccessMade> {
+async fn add_token(app: App, by: By, request: NewAccess) -> Result<AccessMade> {
+    let NewAccess { name, role, days } = request;
     let new = NewToken {
         name,
         role,
         days,
         user: None,
     };
-    Ok(Json(make_token(&app, by, new).await?))
+    make_token(&app, by, new).await
 }
 
-pub(super) async fn make_token(app: &App, by: By, new: NewToken) -> Result<AccessMade, Problem> {
+pub(super) async fn make_token(app: &App, by: By, new: NewToken) -> Result<AccessMade> {
     let NewToken {
         name,
         role,
@@ -199,14 +164,11 @@ pub(super) async fn make_token(app: &App, by: By, new: NewToken) -> Result<Acces
         made_by: maker(app, &by.caller),
         expires: days.map(end_of).transpose()?,
     };
-    let deed = deed(
-        "token-added",
-        &name,
-        format!(
-            "created API token {name} with the rights of {}",
-            role.name()
-        ),
+    let done = format!(
+        "created API token {name} with the rights of {}",
+        role.name()
     );
+    let deed = AuditEntry::new("token-added", &name, done);
     change_accounts(app, by, deed, move |book| book.add_token(token.clone())).await?;
     Ok(AccessMade {
         name,
@@ -229,25 +191,23 @@ fn maker(app: &App, caller: &Caller) -> String {
 }
 
 /// So many days from now.
-fn end_of(days: u32) -> Result<Timestamp, Problem> {
+fn end_of(days: u32) -> Result<Timestamp> {
     let length = SignedDuration::from_hours(24 * i64::from(days));
     let end = Timestamp::now().checked_add(length);
     end.map_err(|_| {
-        Problem::new(
-            Code::InvalidRequest,
-            format!("a token lifetime of {days} days is too long"),
-        )
-        .next("omit --days to create a token that never expires")
+        let what = format!("a token lifetime of {days} days is too long");
+        Problem::new(Code::InvalidRequest, what)
+            .next("omit --days to create a token that never expires")
     })
 }
 
-async fn remove_token(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
+async fn remove_token(app: App, name: String, by: By) -> Result<()> {
     end_token(&app, by, name).await?;
-    Ok(Json(()))
+    Ok(())
 }
 
-pub(super) async fn end_token(app: &App, by: By, name: String) -> Result<(), Problem> {
-    let deed = deed("token-removed", &name, format!("deleted API token {name}"));
+pub(super) async fn end_token(app: &App, by: By, name: String) -> Result<()> {
+    let deed = AuditEntry::new("token-removed", &name, format!("deleted API token {name}"));
     change_accounts(app, by, deed, move |book| book.remove_token(&name)).await
 }
 
@@ -256,8 +216,8 @@ pub(super) async fn change_accounts<T: Send + 'static>(
     app: &App,
     by: By,
     deed: AuditEntry,
-    edit: impl Fn(&mut Accounts) -> Result<T, Problem> + Send + Sync + 'static,
-) -> Result<T, Problem> {
+    edit: impl Fn(&mut Accounts) -> Result<T> + Send + Sync + 'static,
+) -> Result<T> {
     if by.expect.is_some() {
         let what = "changes to users and tokens do not support a precondition";
         return Err(Problem::new(Code::InvalidRequest, what)

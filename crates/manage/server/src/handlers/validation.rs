@@ -1,17 +1,13 @@
 //! `/validation`: cluster validation.
 
+use api::Result;
 use api::cluster::{
     NewValidation, ValidationEntry, ValidationQuery, ValidationStarted, ValidationView,
 };
-use api::operations::table as op;
-use axum::Json;
-use axum::extract::State;
+use changes::By;
+use host_ops::validator;
 
-use crate::app::App;
-use crate::extract::{Body, Names, Params};
-use crate::response::Answer;
-use crate::routes::Routes;
-use crate::validator;
+use crate::{App, Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -21,28 +17,19 @@ pub(super) fn routes() -> Routes {
         .on(op::validations(), list)
 }
 
-async fn begin(
-    State(app): State<App>,
-    Body(new): Body<NewValidation>,
-) -> Answer<ValidationStarted> {
-    let id = validator::begin(app.validator(), new).await?;
-    Ok(Json(ValidationStarted { id }))
+async fn begin(app: App, by: By, new: NewValidation) -> Result<ValidationStarted> {
+    let id = validator::begin(&app.validator, &by.caller.name, new).await?;
+    Ok(ValidationStarted { id })
 }
 
-async fn follow(
-    State(app): State<App>,
-    Names(id): Names<u64>,
-    Params(query): Params<ValidationQuery>,
-) -> Answer<ValidationView> {
-    Ok(Json(
-        validator::follow(app.validator(), id, query.after).await?,
-    ))
+async fn follow(app: App, id: u64, query: ValidationQuery) -> Result<ValidationView> {
+    validator::follow(&app.validator, id, query.after).await
 }
 
-async fn give_up(State(app): State<App>, Names(id): Names<u64>) -> Answer<()> {
-    Ok(Json(validator::give_up(app.validator(), id)?))
+async fn give_up(app: App, id: u64) -> Result<()> {
+    validator::give_up(&app.validator, id)
 }
 
-async fn list(State(app): State<App>) -> Answer<Vec<ValidationEntry>> {
-    Ok(Json(validator::list(app.validator()).await?))
+async fn list(app: App) -> Result<Vec<ValidationEntry>> {
+    validator::list(&app.validator).await
 }

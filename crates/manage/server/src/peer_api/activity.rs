@@ -1,24 +1,13 @@
 //! Tells a host that is about to restore a cluster whether that cluster is still running.
 
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use api::Result;
 use node::node::{Activity, initiator_prefix};
-use node::trust::Caller;
 
-use super::{Answer, PeerState, refused};
+use super::Call;
 
 /// The caller is not in the database. It has certified itself with the keys in the backup.
-pub(super) async fn activity(
-    State(peer): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-) -> Answer<Activity> {
-    if !matches!(&caller, Caller::Member { cluster: shown, .. } if *shown == cluster) {
-        return Err(refused(
-            "this request requires a certificate of the cluster",
-        ));
-    }
-    let (host, san) = (&peer.clustered, peer.app.san());
+pub(super) async fn activity(Call { app, cluster, .. }: Call, (): ()) -> Result<Activity> {
+    let (host, san) = (app.cluster(), app.san());
     let (name, witness) = (host.options().name, host.witness().member(&cluster));
     let running = if host.node().is_some_and(|node| node.cluster() == cluster) {
         Some(format!("{name} is still one of its nodes"))
@@ -48,9 +37,9 @@ pub(super) async fn activity(
     let known = host.rosters().get(&cluster);
     let restored = known.as_ref().and_then(|known| Some(known.restore?.epoch));
     let epoch = epochs.chain(restored).fold(voted, u32::max);
-    Ok(Json(Activity {
+    Ok(Activity {
         running,
         epoch,
         known,
-    }))
+    })
 }

@@ -1,39 +1,38 @@
 //! Reports of nodes about their cluster's members and their own addresses.
 
-use axum::body::Bytes;
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use api::Result;
 use cluster::Command;
-use node::roster::Response;
+use cluster::command::Hello;
+use node::roster::{Report, Response};
 use node::trust::{Caller, Office};
 
-use super::{Answer, PeerState, member, parsed, refused};
-use crate::app::App;
+use super::{Call, member, refused};
+use crate::App;
 
 /// Former nodes may ask too: this is how they learn of a restore.
-pub(super) async fn roster(
-    State(peer): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<Response> {
-    if !matches!(&caller, Caller::Member { cluster: shown, office: Office::Voter, .. } if *shown == cluster)
-    {
+pub(super) async fn roster(request: Call, report: Report) -> Result<Response> {
+    let Call {
+        app,
+        caller,
+        cluster,
+        ..
+    } = request;
+    if !matches!(&caller, Caller::Member { office, .. } if *office == Office::Voter) {
         return Err(refused("only nodes of the cluster may send this request"));
     }
-    let host = peer.clustered;
+    let host = app.cluster().clone();
     let own = host
         .node()
         .filter(|node| node.cluster() == cluster)
         .and_then(|node| node.last_restore());
-    let response = host.rosters().receive(&cluster, &parsed(&body)?, own);
-    boxed::spawn(refuse_former_nodes(peer.app));
+    let response = host.rosters().receive(&cluster, &report, own);
+    boxed::spawn(refuse_former_nodes(app));
     boxed::spawn_blocking(move || {
         if let Err(error) = host.rosters().save() {
             tracing::warn!(%error, "cannot save the list of former cluster members; the next report tries again");
         }
     });
-    Ok(Json(response))
+    Ok(response)
 }
 
 /// Makes this host's SAN refuse the former nodes that its clusters have reported.
@@ -51,13 +50,14 @@ pub async fn refuse_former_nodes(app: App) {
 }
 
 /// Commits the new addresses of a node that the leader cannot reach.
-pub(super) async fn addresses(
-    State(peer): State<PeerState>,
-    Extension(caller): Extension<Caller>,
-    Path(cluster): Path<String>,
-    body: Bytes,
-) -> Answer<()> {
-    let (member, host) = member(&peer, &caller, &cluster)?;
+pub(super) async fn addresses(request: Call, hello: Hello) -> Result<()> {
+    let Call {
+        app,
+        caller,
+        cluster,
+        ..
+    } = request;
+    let (member, host) = member(&app, &caller, &cluster)?;
     let node = member.voter().look(|state| {
         let is_barred = matches!(&caller, Caller::Member { certificate, .. } if state.is_barred(&certificate.to_string()));
         let (id, _) = state.nodes.iter().find(|(_, node)| !is_barred && node.host == host.to_string())?;
@@ -65,11 +65,8 @@ pub(super) async fn addresses(
     });
     let node = node.ok_or_else(|| refused("only nodes of the cluster may send this request"))?;
     member
-        .ask(Command::Hello {
-            node,
-            hello: parsed(&body)?,
-        })
+        .ask(Command::Hello { node, hello })
         .await
         .map_err(refused)?;
-    Ok(Json(()))
+    Ok(())
 }

@@ -14,26 +14,25 @@ use node::trust::Caller;
 use tokio::io::{AsyncRead, AsyncWrite, copy, split};
 use tokio::time::{sleep, timeout};
 
-use super::{PeerState, of_node};
-use crate::limits;
-use crate::response::Failed;
+use super::of_node;
+use crate::{App, Failed, limits};
 
 /// Who may look was asked at the other node, where they have signed in.
 pub(super) async fn give(
-    State(machine): State<PeerState>,
+    State(app): State<App>,
     Extension(caller): Extension<Caller>,
     Path((cluster, epoch)): Path<(String, u32)>,
     request: Request<Body>,
 ) -> Result<Response, Failed> {
-    of_node(&machine, &caller, &cluster)?;
+    of_node(&app, &caller, &cluster)?;
     let asked = request.headers().get(header::UPGRADE);
     let asked = asked.and_then(|asked| named(asked.to_str().ok()?));
     let to = asked.ok_or_else(|| {
         let what = "this node does not support the requested type of VM console";
         Problem::new(Code::InvalidRequest, what).next("run the same release on all hosts")
     })?;
-    let node = machine.clustered.needed()?;
-    let places = &machine.app.auth().screens_of_nodes;
+    let node = app.cluster().needed()?;
+    let places = &app.auth().screens_of_nodes;
     let place = places.take_as("the cluster".to_owned())?;
     let connected = node.connect_here(Epoch(epoch), to).await;
     let connected = connected.map_err(|error| match error {
@@ -50,7 +49,7 @@ pub(super) async fn give(
             let passed = pass(TokioIo::new(connection), connected);
             tokio::select! {
                 _ = timeout(limits::SCREEN_TIME_MAX, passed) => {}
-                () = put_out(&machine, &caller, &cluster) => {}
+                () = put_out(&app, &caller, &cluster) => {}
             }
         }
     });
@@ -62,8 +61,8 @@ pub(super) async fn give(
 }
 
 /// Ends when a host is no node of the cluster any more.
-async fn put_out(machine: &PeerState, caller: &Caller, cluster: &str) {
-    while of_node(machine, caller, cluster).is_ok() {
+async fn put_out(app: &App, caller: &Caller, cluster: &str) {
+    while of_node(app, caller, cluster).is_ok() {
         sleep(limits::STAY_ASKS).await;
     }
 }

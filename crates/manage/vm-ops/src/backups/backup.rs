@@ -1,160 +1,129 @@
 //! Backs up a VM. Its owner node freezes the guest while the SAN takes temporary snapshots.
 
-use api::view::Task;
+use api::task::Task;
 use api::vm_backups::NewVmBackup;
-use api::{Code, Problem};
+use api::{Result, problem};
 use backup_jobs::sets;
 use cluster::State;
-use cluster_ops::members::look;
-use node::node::Node;
-use pool_ops::volume_of;
+use peer_api::backups::{Backup, BackupDisk, BackupOrder, Backups, task_ref};
+use peer_api::{FREEZE_BACKUP, FREEZE_TIME_MAX};
 use san_config::snapshot::Consistency;
-use serde::{Deserialize, Serialize};
 use tasks::Running;
 use user_text::size;
 
 use super::catalog;
 use super::definition::Definition;
-use super::remote::{BackupDisk, BackupOrder, Remote, Request};
-use crate::limits::FREEZE_REQUEST_TIME_MAX;
-
-/// A backup that is ready to run.
-#[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Backup {
-    pub(super) remote: Remote,
-    pub(super) order: BackupOrder,
-}
+use crate::database::volume_of;
+use crate::goal::Goal;
+use crate::{Node, San, database, look};
 
 /// The SAN's task, and why the guest was not frozen.
 type Cut = (Task, Option<String>);
 
-impl Backup {
-    pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Self, Problem> {
-        let definition = look(node, |state| Definition::of(state, vm))?;
-        let (pool, disks) = look(node, |state| disks(state, vm, &definition))?;
-        let found = catalog::repositories(node, Some(&pool), new.repository.as_deref()).await?;
-        let repository = found
-            .first()
-            .ok_or_else(|| catalog::not_granted(Some(&pool), None))?;
-        if let Some(other) = found.iter().find(|other| other.name != repository.name) {
-            return Err(Problem::new(
-                Code::InvalidRequest,
-                format!("pool {pool} has several repositories"),
-            )
-            .next(format!(
+pub(crate) async fn plan(node: &Node, vm: &str, new: &NewVmBackup) -> Result<Backup> {
+    let definition = look(node, |state| Definition::of(state, vm))?;
+    let (pool, disks) = look(node, |state| disks(state, vm, &definition))?;
+    let found = catalog::repositories(node, Some(&pool), new.repository.as_deref()).await?;
+    let repository = found
+        .first()
+        .ok_or_else(|| catalog::not_granted(Some(&pool), None))?;
+    if let Some(other) = found.iter().find(|other| other.name != repository.name) {
+        return Err(
+            problem!(InvalidRequest, "pool {pool} has several repositories").next(format!(
                 "choose one with --repository, such as {} or {}",
                 repository.name, other.name
-            )));
+            )),
+        );
+    }
+    let order = BackupOrder {
+        repository: repository.name.clone(),
+        vm: vm.to_owned(),
+        uuid: definition.machine.identity,
+        schedule: None,
+        definition: serde_json::to_string(&definition.role)
+            .map_err(|error| tasks::internal(&error))?,
+        disks,
+        full: new.full,
+        task: Some(tasks::new_uuid()?),
+    };
+    Ok(Backup {
+        remote: catalog::host(repository),
+        order,
+    })
+}
+
+/// Runs the backup, and describes the result.
+pub(crate) async fn run(node: &Node, backup: &Backup, running: &Running) -> Result<String> {
+    let BackupOrder { vm, repository, .. } = &backup.order;
+    running.step(&format!("freezing VM {vm}"));
+    // A schedule's task has more to do than this backup.
+    let set_goal = async |task| {
+        if backup.order.schedule.is_none() {
+            let goal = Goal::SanTask(backup.remote.clone(), task);
+            running.set_goal(&goal).await;
         }
-        let order = BackupOrder {
-            repository: repository.name.clone(),
-            vm: vm.to_owned(),
-            uuid: definition.machine.identity,
-            schedule: None,
-            definition: serde_json::to_string(&definition.role)
-                .map_err(|error| tasks::internal(&error))?,
-            disks,
-            full: new.full,
-        };
-        Ok(Self {
-            remote: repository.into(),
-            order,
-        })
-    }
+    };
+    set_goal((0, backup.order.task.clone().unwrap_or_default())).await;
+    let (task, not_frozen) = cut_on_owner(node, backup).await?;
+    set_goal(task_ref(&task)).await;
+    let is_stopped = look(node, |state| node::guests::owner(state, vm).is_none());
+    running.step(&format!("backing up VM {vm}"));
+    let san = San::at(node, backup.remote.clone());
+    let report = san.wait(Ok(task), running).await?.report;
+    let report = report.unwrap_or_default();
+    let backup = sets::complete(&report.backups).pop();
+    let backup =
+        backup.ok_or_else(|| problem!(Internal, "the SAN reported an incomplete backup"))?;
+    let how = match (backup.consistency, not_frozen) {
+        (Consistency::Frozen, _) => "with the guest's file systems frozen".to_owned(),
+        _ if is_stopped => "while the VM was stopped".to_owned(),
+        (_, Some(why)) => format!("crash-consistent: {why}"),
+        (_, None) => "crash-consistent: the SAN did not learn of the thaw in time".to_owned(),
+    };
+    let read = size::show(report.read_bytes.unwrap_or_default());
+    let stored = size::show(backup.stored_bytes);
+    let id = backup.short_id();
+    let mut lines = vec![format!(
+        "backed up VM {vm} to repository {repository} as {id} ({read} read, {stored} stored), {how}"
+    )];
+    let summary = report.summary.iter().cloned();
+    lines.extend(summary.filter(|line| line.starts_with("warning:")));
+    running.report(|own| {
+        *own.read_bytes.get_or_insert(0) += report.read_bytes.unwrap_or_default();
+        own.backups.extend(report.backups);
+    });
+    Ok(lines.join("; "))
+}
 
-    /// Runs the backup, and describes the result.
-    pub(crate) async fn run(&self, node: &Node, running: &Running) -> Result<String, Problem> {
-        let BackupOrder { vm, repository, .. } = &self.order;
-        running.step(&format!("freezing VM {vm}"));
-        let (task, not_frozen) = self.cut_on_owner(node).await?;
-        let is_stopped = look(node, |state| node::guests::owner(state, vm).is_none());
-        running.step(&format!("backing up VM {vm}"));
-        let report = self
-            .remote
-            .follow(node, task, running)
-            .await?
-            .report
-            .unwrap_or_default();
-        let backup = sets::complete(&report.backups).pop();
-        let backup = backup
-            .ok_or_else(|| Problem::new(Code::Internal, "the SAN reported an incomplete backup"))?;
-        let how = match (backup.consistency, not_frozen) {
-            (Consistency::Frozen, _) => "with the guest's file systems frozen".to_owned(),
-            _ if is_stopped => "while the VM was stopped".to_owned(),
-            (_, Some(why)) => format!("crash-consistent: {why}"),
-            (_, None) => "crash-consistent: the SAN did not learn of the thaw in time".to_owned(),
-        };
-        let (read, stored) = (
-            size::show(report.read_bytes.unwrap_or_default()),
-            size::show(backup.stored_bytes),
-        );
-        let id = backup.short_id();
-        let mut lines = vec![format!(
-            "backed up VM {vm} to repository {repository} as {id} ({read} read, {stored} stored), {how}"
-        )];
-        lines.extend(
-            report
-                .summary
-                .iter()
-                .filter(|line| line.starts_with("warning:"))
-                .cloned(),
-        );
-        running.report(|own| {
-            *own.read_bytes.get_or_insert(0) += report.read_bytes.unwrap_or_default();
-            own.backups.extend(report.backups);
-        });
-        Ok(lines.join("; "))
-    }
-
-    async fn cut_on_owner(&self, node: &Node) -> Result<Cut, Problem> {
-        let owner = look(node, |state| node::guests::owner(state, &self.order.vm));
-        let Some((_, owner)) = owner.filter(|(id, _)| Some(*id) != node.id()) else {
-            return self.freeze_and_cut(node).await;
-        };
-        let path = format!(
-            "/api/v1/machine/clusters/{}/vm-backup-freeze",
-            node.cluster()
-        );
-        let answer = node
-            .member()
-            .links()
-            .call(&owner, &path, self, FREEZE_REQUEST_TIME_MAX)
-            .await;
-        answer.map_err(|error| {
-            Problem::new(
-                Code::Refused,
-                format!("the VM's owner node did not respond: {error}"),
-            )
+async fn cut_on_owner(node: &Node, backup: &Backup) -> Result<Cut> {
+    let owner = look(node, |state| node::guests::owner(state, &backup.order.vm));
+    let Some((_, owner)) = owner.filter(|(id, _)| Some(*id) != node.id()) else {
+        return freeze_and_cut(node.clone(), backup.clone()).await;
+    };
+    let answer = node.call(owner, FREEZE_BACKUP, backup, FREEZE_TIME_MAX);
+    answer.await.map_err(|error| {
+        problem!(Refused, "the VM's owner node did not respond: {error}")
             .next("check `sanctum cluster status`")
-        })?
-    }
+    })?
+}
 
-    /// The part of the VM's owner node.
-    pub(crate) async fn freeze_and_cut(&self, node: &Node) -> Result<Cut, Problem> {
-        let cut = self
-            .remote
-            .ask::<Task>(node, Request::BackUp(Box::new(self.order.clone())));
-        let (task, not_frozen) = Box::pin(node.while_frozen(&self.order.vm, cut)).await;
-        let task = task?;
-        let thawed = Request::Thawed {
-            task: (task.id, task.what.clone()),
-            frozen: not_frozen.is_none(),
-        };
-        // Without this report, the backup continues as crash-consistent.
-        let _ = self.remote.ask::<()>(node, thawed).await;
-        Ok((task, not_frozen))
-    }
+/// The part of the VM's owner node in a backup.
+#[boxed::future]
+pub async fn freeze_and_cut(node: Node, backup: Backup) -> Result<Cut> {
+    let (san, vm) = (San::at(&node, backup.remote), backup.order.vm.clone());
+    let (task, not_frozen) = node
+        .frozen(&vm, Box::pin(san.back_up(Box::new(backup.order))))
+        .await?;
+    // Without this report, the backup continues as crash-consistent.
+    let _ = san.thawed(task_ref(&task), not_frozen.is_none()).await;
+    Ok((task, not_frozen))
 }
 
 /// The pool of the first disk, and the disks to back up. A CD-ROM with its own volume, such as the cloud-init disk, is one.
-fn disks(
-    state: &State,
-    vm: &str,
-    definition: &Definition,
-) -> Result<(String, Vec<BackupDisk>), Problem> {
+fn disks(state: &State, vm: &str, definition: &Definition) -> Result<(String, Vec<BackupDisk>)> {
     state
         .check_rollback(vm, &format!("back up VM {vm}"))
-        .map_err(pool_ops::refusal)?;
+        .map_err(database::refusal)?;
     let (mut first, mut disks) = (None, Vec::new());
     for (on, disk) in definition.disks() {
         let volume = match volume_of(state, disk) {
@@ -163,19 +132,13 @@ fn disks(
             _ => continue,
         };
         let pool = state.pools.get(&volume.pool);
-        let pool = pool.ok_or_else(|| {
-            Problem::new(
-                Code::NotFound,
-                format!("pool {} does not exist", volume.pool),
-            )
-        })?;
+        let pool = pool.ok_or_else(|| problem!(NotFound, "pool {} does not exist", volume.pool))?;
         let (_, sans) = first.get_or_insert((volume.pool, &pool.sans));
         if !pool.sans.iter().any(|san| sans.contains(san)) {
-            return Err(Problem::new(
-                Code::Refused,
-                format!("the disks of VM {vm} are on different SANs"),
-            )
-            .next("put them on one SAN with `sanctum vm disk move`"));
+            return Err(
+                problem!(Refused, "the disks of VM {vm} are on different SANs")
+                    .next("put them on one SAN with `sanctum vm disk move`"),
+            );
         }
         disks.push(BackupDisk {
             resource: on.to_owned(),
@@ -183,7 +146,6 @@ fn disks(
             volume: volume.id,
         });
     }
-    let (pool, _) = first
-        .ok_or_else(|| Problem::new(Code::Refused, format!("VM {vm} has no disks to back up")))?;
+    let (pool, _) = first.ok_or_else(|| problem!(Refused, "VM {vm} has no disks to back up"))?;
     Ok((pool, disks))
 }

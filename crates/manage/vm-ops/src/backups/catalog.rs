@@ -3,23 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::vm_backups::{PoolRepository, VmBackup};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use changes::limits::CLOCK_JUMP_SECONDS;
-use cluster_ops::members::look;
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use node::node::Node;
+use peer_api::backups::{Backups, PoolHost, task_ref};
 use tasks::Running;
 
 use super::limits::ID_DIGITS_MIN;
-use super::remote::{Remote, Request};
+use crate::goal::Goal;
+use crate::{Node, San, look};
 
-impl From<&PoolRepository> for Remote {
-    fn from(repository: &PoolRepository) -> Self {
-        Self {
-            pool: repository.pool.clone(),
-            san: repository.san.clone(),
-        }
+pub(super) fn host(repository: &PoolRepository) -> PoolHost {
+    PoolHost {
+        pool: repository.pool.clone(),
+        san: repository.san.clone(),
     }
 }
 
@@ -28,7 +26,7 @@ pub(crate) async fn repositories(
     node: &Node,
     pool: Option<&str>,
     name: Option<&str>,
-) -> Result<Vec<PoolRepository>, Problem> {
+) -> Result<Vec<PoolRepository>> {
     Ok(search(node, pool, name).await?.0)
 }
 
@@ -37,11 +35,11 @@ pub(super) async fn search(
     node: &Node,
     pool: Option<&str>,
     name: Option<&str>,
-) -> Result<(Vec<PoolRepository>, Vec<String>), Problem> {
+) -> Result<(Vec<PoolRepository>, Vec<String>)> {
     let mut pools = look(node, |state| state.pools.clone());
     pools.retain(|own, _| pool.is_none_or(|pool| pool == own));
     let searches = pools.iter().map(|(pool, known)| async {
-        let hosts = known.sans.iter().map(|san| Remote {
+        let hosts = known.sans.iter().map(|san| PoolHost {
             pool: pool.clone(),
             san: san.clone(),
         });
@@ -74,15 +72,16 @@ pub(super) async fn search(
 
 /// What one host of a pool says about the pool's repositories.
 struct Offer {
-    host: Remote,
+    host: PoolHost,
     usable: Vec<String>,
     /// All of them, and whether each is connected.
     granted: Vec<(String, bool)>,
 }
 
-async fn ask(node: &Node, host: Remote) -> Result<Offer, Problem> {
-    let usable = host.ask(node, Request::Repositories).await?;
-    let granted = match host.ask(node, Request::GrantedRepositories).await {
+async fn ask(node: &Node, host: PoolHost) -> Result<Offer> {
+    let san = San::at(node, host.clone());
+    let usable = san.repositories().await?;
+    let granted = match san.granted_repositories().await {
         // Release 30bc503b cannot decode this request, and counts every connected repository as usable.
         Err(problem) if problem.code == Code::InvalidRequest => Vec::new(),
         answer => answer?,
@@ -96,9 +95,9 @@ async fn ask(node: &Node, host: Remote) -> Result<Offer, Problem> {
 
 /// The matching repositories of one pool, and those that no host has connected. Fails if none matches and a host failed.
 fn merge(
-    answers: Vec<Result<Offer, Problem>>,
+    answers: Vec<Result<Offer>>,
     wanted: Option<&str>,
-) -> Result<(Vec<PoolRepository>, BTreeSet<String>), Problem> {
+) -> Result<(Vec<PoolRepository>, BTreeSet<String>)> {
     let offers = Vec::from_iter(answers.iter().flatten());
     let matches = |name: &String| wanted.is_none_or(|wanted| wanted == name);
     let place = |offer: &Offer, name: &String| PoolRepository {
@@ -141,21 +140,15 @@ pub(super) fn not_granted(pool: Option<&str>, name: Option<&str>) -> Problem {
         .next("on the SAN, create one with `sanctum backup repository create`, and run `sanctum pool set POOL --repository NAME`")
 }
 
-/// The backups, oldest first, each with the pools that reach it.
-pub(crate) async fn list(
-    node: &Node,
-    repositories: &[PoolRepository],
-) -> Result<Vec<(VmBackup, Vec<PoolRepository>)>, Problem> {
+/// A backup with the pools that reach it.
+type Located = (VmBackup, Vec<PoolRepository>);
+
+/// The backups, oldest first.
+pub(crate) async fn list(node: &Node, repositories: &[PoolRepository]) -> Result<Vec<Located>> {
     let mut all = BTreeMap::new();
     // Pools differ in the backups that they may read.
     for one in repositories {
-        let request = Request::Backups {
-            repository: one.name.clone(),
-        };
-        for backup in Remote::from(one)
-            .ask::<Vec<VmBackup>>(node, request)
-            .await?
-        {
+        for backup in San::at(node, host(one)).backups(one.name.clone()).await? {
             let key = (backup.created, backup.id.clone(), backup.repository.clone());
             let (_, pools) = all
                 .entry(key)
@@ -173,7 +166,7 @@ pub(super) fn has_id(backup: &VmBackup, id: &str) -> bool {
 }
 
 /// The backup with this ID, or the newest backup of the VM with this name.
-pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T), Problem> {
+pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBackup, T)> {
     let by_id = all.iter().any(|(backup, _)| has_id(backup, wanted));
     all.retain(|(backup, _)| {
         if by_id {
@@ -183,7 +176,7 @@ pub(super) fn find<T>(mut all: Vec<(VmBackup, T)>, wanted: &str) -> Result<(VmBa
         }
     });
     let (newest, place) = all.pop().ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("no VM backup matches {wanted}")).next(format!(
+        problem!(NotFound, "no VM backup matches {wanted}").next(format!(
             "see `sanctum vm backup list`; an ID needs at least {ID_DIGITS_MIN} digits. For the backups of another cluster, run \
              `sanctum pool set POOL --other-clusters true` on the SAN"
         ))
@@ -212,14 +205,21 @@ pub(crate) async fn delete(
     repository: String,
     id: &str,
     running: &Running,
-) -> Result<VmBackup, Problem> {
-    let mut all = list(node, &repositories(node, None, Some(&repository)).await?).await?;
+) -> Result<VmBackup> {
+    let mut all = all(node, Some(&repository)).await?;
     all.retain(|(backup, _)| has_id(backup, id));
     let (backup, places) = find(all, id)?;
-    let request = Request::DeleteBackup {
-        repository,
-        id: backup.id.clone(),
-    };
-    Remote::from(&places[0]).run(node, request, running).await?;
+    let goal = Goal::NoBackup(repository.clone(), backup.id.clone());
+    running.set_goal(&goal).await;
+    let san = San::at(node, host(&places[0]));
+    let task = san.delete_backup(repository, backup.id.clone()).await?;
+    let goal = Goal::SanTask(host(&places[0]), task_ref(&task));
+    running.set_goal(&goal).await;
+    san.wait(Ok(task), running).await?;
     Ok(backup)
+}
+
+/// The backups in all repositories, or in the named one.
+pub(crate) async fn all(node: &Node, repository: Option<&str>) -> Result<Vec<Located>> {
+    list(node, &repositories(node, None, repository).await?).await
 }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use api::Result;
 use api::cluster::RoleText;
-use api::{Code, Problem};
 use cluster::State;
 use cluster::machine::{Bus, Machine};
 use cluster::model::{Kind, Resource};
-use pool_ops::volume_of;
+use host_ops::cluster_view;
 
-use crate::cluster_view;
+use crate::database::volume_of;
+use crate::role_definition::unknown_vm;
 
 #[derive(Clone, Debug)]
 pub(super) struct Definition {
@@ -20,27 +21,22 @@ pub(super) struct Definition {
 
 impl Definition {
     fn new(role: RoleText) -> Option<Self> {
-        let machine = role
-            .resources
-            .values()
-            .find_map(|resource| match &resource.kind {
-                Kind::Machine { machine } => Some(Machine::clone(machine)),
-                _ => None,
-            })?;
+        let mut resources = role.resources.values();
+        let machine = resources.find_map(|resource| match &resource.kind {
+            Kind::Machine { machine } => Some(Machine::clone(machine)),
+            _ => None,
+        })?;
         Some(Self { role, machine })
     }
 
     /// The definition in effect, without changes that wait for a restart and without the parameters of agents.
-    pub(super) fn of(state: &State, vm: &str) -> Result<Self, Problem> {
+    pub(super) fn of(state: &State, vm: &str) -> Result<Self> {
         let found = state.roles.get(vm).and_then(|standing| {
             let mut role = cluster_view::text(state, &standing.role);
             cluster_view::without_parameters(&mut role);
             Self::new(role)
         });
-        found.ok_or_else(|| {
-            Problem::new(Code::NotFound, format!("VM {vm} does not exist"))
-                .next("check the name with `sanctum vm list`")
-        })
+        found.ok_or_else(|| unknown_vm(vm))
     }
 
     pub(super) fn parse(json: &str) -> Option<Self> {
@@ -96,9 +92,9 @@ impl Definition {
     }
 
     /// Tells the guest that it has gone back in time.
-    pub(super) fn renew_generation(&mut self) -> Result<(), Problem> {
+    pub(super) fn renew_generation(&mut self) -> Result<()> {
         if let Some(id) = &mut self.machine.generation_id {
-            *id = pool_ops::new_uuid()?;
+            *id = tasks::new_uuid()?;
         }
         Ok(())
     }

@@ -1,34 +1,28 @@
-//! Health checks of VM schedules and rollbacks.
+//! Health checks of pools, VM schedules and rollbacks.
 
 use std::collections::BTreeMap;
 
-use api::health::{HealthCheck, HealthStatus};
+use api::health::HealthCheck;
+use api::health::HealthStatus::{Critical, Warning};
 use api::vm_backups::VmScheduleView;
 use cluster::State;
-use cluster_ops::members::look;
+use cluster::pool::Lock;
 use jiff::Timestamp;
 
 use super::{scheduled_run, schedules};
-use crate::app::App;
+use crate::{VmOps, look};
 
 /// The failing checks, from this node's replica.
-pub(crate) fn checks(app: &App) -> Vec<HealthCheck> {
-    let Some(node) = app.cluster().node() else {
+pub fn checks(ops: &VmOps) -> Vec<HealthCheck> {
+    let Ok(node) = ops.node() else {
         return Vec::new();
     };
-    let mut checks = look(&node, rollbacks);
+    let mut checks = [ops.monitor.checks(), look(&node, rollbacks)].concat();
     let views = schedules::views(&node).unwrap_or_else(|problem| {
-        let check = HealthCheck::new(
-            HealthStatus::Warning,
-            "vm-schedule-failed",
-            "schedules",
-            "no VM schedule can run".to_owned(),
-        );
-        checks.push(
-            check
-                .cause(&problem.what)
-                .remedy("run the same release on all nodes"),
-        );
+        let message = "no VM schedule can run".to_owned();
+        let check = HealthCheck::new(Warning, "vm-schedule-failed", "schedules", message);
+        let remedy = "run the same release on all nodes";
+        checks.push(check.cause(&problem.what).remedy(remedy));
         Vec::new()
     });
     let mut skipped = BTreeMap::new();
@@ -39,15 +33,11 @@ pub(crate) fn checks(app: &App) -> Vec<HealthCheck> {
             "fix the cause, then run `sanctum vm schedule run {}`",
             view.schedule.name
         );
-        checks.extend(
-            failed(view)
-                .into_iter()
-                .chain(overdue(view))
-                .map(|check| check.remedy(&remedy)),
-        );
+        let found = failed(view).into_iter().chain(overdue(view));
+        checks.extend(found.map(|check| check.remedy(&remedy)));
     }
     checks.extend(skipped.iter().map(|(vm, schedule)| {
-        HealthCheck::new(HealthStatus::Warning, "vm-unprotected", vm, format!("VM schedule {schedule} is for all VMs, but skips VM {vm}"))
+        HealthCheck::new(Warning, "vm-unprotected", vm, format!("VM schedule {schedule} is for all VMs, but skips VM {vm}"))
             .cause("its disks are not in a pool")
             .remedy("move them with `sanctum vm disk move`, or protect them on their SAN and mute this check")
     }));
@@ -57,19 +47,17 @@ pub(crate) fn checks(app: &App) -> Vec<HealthCheck> {
 fn failed(view: &VmScheduleView) -> Option<HealthCheck> {
     let (name, cause) = (&view.schedule.name, view.problem.as_ref()?);
     let message = format!("the last run of VM schedule {name} failed");
-    Some(HealthCheck::new(HealthStatus::Warning, "vm-schedule-failed", name, message).cause(cause))
+    Some(HealthCheck::new(Warning, "vm-schedule-failed", name, message).cause(cause))
 }
 
 fn overdue(view: &VmScheduleView) -> Option<HealthCheck> {
-    let (name, since) = (
-        &view.schedule.name,
-        view.last_success.unwrap_or(view.created),
-    );
+    let name = &view.schedule.name;
+    let since = view.last_success.unwrap_or(view.created);
     let age = u64::try_from(Timestamp::now().as_second() - since.as_second()).ok()?;
     let period = view.schedule.every.seconds();
     (age > period + period.min(health::limits::SCHEDULE_GRACE_MAX.as_secs())).then(|| {
         let message = format!("VM schedule {name} has had no successful run since {since:.0}");
-        HealthCheck::new(HealthStatus::Warning, "vm-schedule-overdue", name, message)
+        HealthCheck::new(Warning, "vm-schedule-overdue", name, message)
             .cause("its runs failed, were canceled or have not ended")
     })
 }
@@ -77,14 +65,19 @@ fn overdue(view: &VmScheduleView) -> Option<HealthCheck> {
 fn rollbacks(state: &State) -> Vec<HealthCheck> {
     let check = |(name, disk): (&String, &cluster::model::Disk)| {
         let snapshot = disk.volume.as_ref()?.rollback.as_ref()?;
-        let task = format!(" to snapshot {snapshot}");
+        // A rollback holds this lock, and creates no volumes.
+        let lock = state
+            .roles_of_disk(name)
+            .next()
+            .map_or(Lock::None, |role| Lock::Stopped(role.to_owned()));
         let is_running = state
             .intents
             .values()
-            .any(|intent| !intent.discard && intent.what.ends_with(&task));
-        let message =
-            format!("the rollback of disk {name}{task} is unfinished, so its role cannot start");
-        let check = HealthCheck::new(HealthStatus::Critical, "rollback-unfinished", name, message)
+            .any(|it| !it.discard && it.lock == lock && it.volumes.is_empty());
+        let message = format!(
+            "the rollback of disk {name} to snapshot {snapshot} is unfinished, so its role cannot start"
+        );
+        let check = HealthCheck::new(Critical, "rollback-unfinished", name, message)
             .cause("a node or the SAN failed, or the pool became full, during the rollback")
             .remedy("repeat `sanctum vm rollback` or `sanctum cluster disk snapshot rollback`");
         (!is_running).then_some(check)

@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-/// How long a SAN waits to learn whether the guest was frozen. After that, the backup is labeled crash-consistent.
-pub(super) const THAW_REPORT_TIME: Duration = Duration::from_secs(60);
-
 /// Shortest accepted prefix of a backup ID.
 pub(super) const ID_DIGITS_MIN: usize = 8;
 
@@ -28,12 +25,3 @@ pub(super) const BUSY_PAUSE: Duration = Duration::from_secs(60);
 
 /// Attempts to update a shared record that other nodes change at the same time.
 pub(super) const RECORD_ATTEMPTS: usize = 8;
-
-/// How long a node waits for a SAN that has become unreachable during one of its tasks.
-pub(super) const SAN_OUTAGE_MAX: Duration = Duration::from_secs(300);
-
-/// Further runs of a schedule for the VMs that failed, before its next regular run.
-pub(super) const RUN_RETRIES: u8 = 3;
-
-/// Pause before such a run.
-pub(super) const RUN_RETRY_PAUSE: Duration = Duration::from_secs(900);

@@ -4,50 +4,35 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::cluster::RoleText;
 use api::vm_backups::{RestoreVm, VmBackup};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::machine::Machine;
 use cluster::model::Kind;
 use cluster::pool::Lock;
-use cluster_ops::members::look;
-use node::node::Node;
 use node::pool::Source;
-use pool_ops::Operation;
+use peer_api::backups::Backups;
 use tasks::Running;
 
 use super::catalog;
 use super::definition::{Definition, drop_missing_needs, is_iso};
-use super::remote::{Remote, Request};
-use crate::vm_create::Draft;
+use crate::create::Draft;
+use crate::{Node, Operation, San, database, look};
 
 /// Returns a description of the result.
-pub(crate) async fn run(
-    node: &Node,
-    request: RestoreVm,
-    running: &Running,
-) -> Result<String, Problem> {
+pub(crate) async fn run(node: &Node, request: RestoreVm, running: &Running) -> Result<String> {
     running.step("reading the backup");
-    let (backup, remote, warnings) = locate(node, &request).await?;
-    let describe = Request::Describe {
-        repository: backup.repository.clone(),
-        id: backup.id.clone(),
-    };
-    let report = remote.run(node, describe, running).await?.report;
+    let (backup, san, warnings) = locate(node, &request).await?;
+    let task = san.describe(backup.repository.clone(), backup.id.clone());
+    let report = san.wait(task.await, running).await?.report;
     let mut stored = report
         .and_then(|report| Definition::parse(&report.vm_definition?))
         .ok_or_else(|| {
-            Problem::new(
-                Code::Refused,
-                "the VM definition in the backup cannot be read",
-            )
-            .next("upgrade to the release that made the backup")
+            problem!(Refused, "the VM definition in the backup cannot be read")
+                .next("upgrade to the release that made the backup")
         })?;
     if stored.machine.template && request.start {
-        return Err(Problem::new(
-            Code::InvalidRequest,
-            format!("{} is a template, which cannot be started", backup.vm),
-        )
-        .next("omit --start"));
+        let what = format!("{} is a template, which cannot be started", backup.vm);
+        return Err(Problem::new(Code::InvalidRequest, what).next("omit --start"));
     }
     stored.renew_generation()?;
     let disks = sources(&backup, &stored.machine);
@@ -64,23 +49,22 @@ pub(crate) async fn run(
         .find(|(on, _)| stored.has_data(on) && !disks.contains_key(*on))
     {
         return Err(
-            Problem::new(Code::Refused, format!("the backup lacks disk {disk}"))
-                .next("restore another backup"),
+            problem!(Refused, "the backup lacks disk {disk}").next("restore another backup")
         );
     }
     let role = look(node, |state| adapt(state, &stored, &mut notes));
     let name = request
         .name
         .unwrap_or_else(|| look(node, |state| free_name(state, &backup.vm)));
-    let mut draft = Draft::of_role(node, &name, Some(&remote.pool), role, disks, request.start)?;
+    let mut draft = Draft::of_role(node, &name, Some(&san.pool), role, disks, request.start)?;
     if is_copy {
         draft.renew_identity()?;
     }
     let mut operation = Operation::begin(node, &format!("restore VM {name}"), Lock::None).await?;
-    operation.san = Some(remote.san);
+    operation.san = Some(san);
     Box::pin(draft.create_in(operation, node, running))
         .await?
-        .commit()
+        .commit(running)
         .await?;
     let identity = if is_copy {
         "a new UUID and new"
@@ -107,40 +91,34 @@ fn free_name(state: &State, vm: &str) -> String {
 }
 
 /// The backup, the host that has it, and warnings if it may not be the newest.
-async fn locate(
-    node: &Node,
-    request: &RestoreVm,
-) -> Result<(VmBackup, Remote, Vec<String>), Problem> {
+async fn locate(node: &Node, request: &RestoreVm) -> Result<(VmBackup, San, Vec<String>)> {
     let pool = request.pool.as_deref();
     if pool.is_some() {
-        pool_ops::choose(node, pool)?;
+        database::choose(node, pool)?;
     }
     let (repositories, mut skipped) =
         catalog::search(node, pool, request.repository.as_deref()).await?;
     if repositories.is_empty() {
         return Err(catalog::not_granted(pool, None));
     }
-    let (backup, places) =
-        catalog::find(catalog::list(node, &repositories).await?, &request.backup).map_err(
-            |problem| {
-                let details = skipped.iter().map(|it| format!("not searched: {it}"));
-                details.fold(problem, Problem::detail)
-            },
-        )?;
+    let all = catalog::list(node, &repositories).await?;
+    let (backup, places) = catalog::find(all, &request.backup).map_err(|problem| {
+        let details = skipped.iter().map(|it| format!("not searched: {it}"));
+        details.fold(problem, Problem::detail)
+    })?;
     if catalog::has_id(&backup, &request.backup) {
         skipped.clear();
     }
     if let [only] = &places[..] {
         let warn = |it| format!("warning: a newer backup may exist; not searched: {it}");
-        return Ok((backup, only.into(), skipped.iter().map(warn).collect()));
+        let warnings = skipped.iter().map(warn).collect();
+        return Ok((backup, San::at(node, catalog::host(only)), warnings));
     }
     let pools = Vec::from_iter(places.into_iter().map(|place| place.pool)).join(", ");
-    Err(Problem::new(
-        Code::InvalidRequest,
-        format!(
-            "several pools have repository {}: {pools}",
-            backup.repository
-        ),
+    Err(problem!(
+        InvalidRequest,
+        "several pools have repository {}: {pools}",
+        backup.repository
     )
     .next("choose the pool for the disks with --pool"))
 }
@@ -167,14 +145,11 @@ fn map_bridges(
     state: &State,
     machine: &mut Machine,
     bridges: &BTreeMap<String, String>,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let used = Vec::from_iter(machine.cards.iter().map(|card| card.bridge.clone()));
     if let Some(unused) = bridges.keys().find(|old| !used.contains(old)) {
-        return Err(Problem::new(
-            Code::InvalidRequest,
-            format!("the VM in the backup has no NIC on bridge {unused}"),
-        )
-        .next(format!(
+        let what = format!("the VM in the backup has no NIC on bridge {unused}");
+        return Err(Problem::new(Code::InvalidRequest, what).next(format!(
             "correct --bridge; the VM's bridges are [{}]",
             used.join(", ")
         )));
@@ -187,12 +162,10 @@ fn map_bridges(
     for card in &mut machine.cards {
         let new = bridges.get(&card.bridge).unwrap_or(&card.bridge).clone();
         if !known.contains(&new) {
-            return Err(
-                Problem::new(Code::Refused, format!("no node has bridge {new}")).next(format!(
-                    "create the bridge, or choose another with `--bridge {}=BRIDGE`",
-                    card.bridge
-                )),
-            );
+            return Err(problem!(Refused, "no node has bridge {new}").next(format!(
+                "create the bridge, or choose another with `--bridge {}=BRIDGE`",
+                card.bridge
+            )));
         }
         card.bridge = new;
     }

@@ -8,19 +8,17 @@
 mod safety;
 
 use api::vm_backups::PoolRollback;
-use api::{Code, Problem};
+use api::{Problem, Result, problem};
 use cluster::model::Role;
 use cluster::pool::{Lock, PoolCommand};
 use cluster::{Command, State};
-use cluster_ops::members::look;
 use iscsi_target::{Advance, Hex, Signed};
-use node::node::Node;
-use pool_ops::Operation;
+use peer_api::backups::Backups;
 use tasks::Running;
 
 use super::definition::{Definition, drop_missing_needs, is_iso};
-use super::remote::{Remote, Request};
 use super::snapshots::{self, Snapshot};
+use crate::{Node, Operation, San, database, goal, look};
 
 /// Returns notes about the safety snapshot, and about disks that differ from the snapshot's.
 pub(crate) async fn vm(
@@ -29,7 +27,7 @@ pub(crate) async fn vm(
     name: &str,
     options: PoolRollback,
     running: &Running,
-) -> Result<Vec<String>, Problem> {
+) -> Result<Vec<String>> {
     look(node, |state| Definition::of(state, vm))?;
     let what = format!("roll back VM {vm} to snapshot {name}");
     let operation = Operation::begin(node, &what, Lock::Stopped(vm.to_owned())).await?;
@@ -37,7 +35,7 @@ pub(crate) async fn vm(
     let stored = snapshot
         .definition
         .take()
-        .ok_or_else(|| Problem::new(Code::Internal, "the snapshot has no VM definition"))?;
+        .ok_or_else(|| problem!(Internal, "the snapshot has no VM definition"))?;
     snapshot.parts.retain(|part| {
         stored
             .disks()
@@ -48,17 +46,8 @@ pub(crate) async fn vm(
         name: vm.to_owned(),
         role: Box::new(role),
     };
-    notes.extend(
-        run(
-            node,
-            operation,
-            &snapshot,
-            Some((vm, set)),
-            options,
-            running,
-        )
-        .await?,
-    );
+    let vm = Some((vm, set));
+    notes.extend(run(node, operation, &snapshot, vm, options, running).await?);
     Ok(notes)
 }
 
@@ -68,7 +57,7 @@ pub(crate) async fn disk(
     name: &str,
     options: PoolRollback,
     running: &Running,
-) -> Result<Option<String>, Problem> {
+) -> Result<Option<String>> {
     look(node, |state| snapshots::single_volume(state, disk))?;
     let lock = look(node, |state| {
         state.roles_of_disk(disk).next().map(str::to_owned)
@@ -80,24 +69,17 @@ pub(crate) async fn disk(
     run(node, operation, &snapshot, None, options, running).await
 }
 
-fn usable(all: Vec<Snapshot>, name: &str) -> Result<Snapshot, Problem> {
+fn usable(all: Vec<Snapshot>, name: &str) -> Result<Snapshot> {
     let snapshot = snapshots::find(all, name)?;
     match &snapshot.view.problem {
         None => Ok(snapshot),
-        Some(why) => Err(Problem::new(
-            Code::Refused,
-            format!("snapshot {name} is incomplete: {why}"),
-        )
-        .next("choose another snapshot, or restore a backup")),
+        Some(why) => Err(problem!(Refused, "snapshot {name} is incomplete: {why}")
+            .next("choose another snapshot, or restore a backup")),
     }
 }
 
 /// The VM's role with the stored hardware. Its placement and other resources stay.
-fn redefine(
-    state: &State,
-    vm: &str,
-    mut stored: Definition,
-) -> Result<(Role, Vec<String>), Problem> {
+fn redefine(state: &State, vm: &str, mut stored: Definition) -> Result<(Role, Vec<String>)> {
     let current = Definition::of(state, vm)?;
     let other_user = |disk: &str| {
         state
@@ -117,11 +99,10 @@ fn redefine(
     });
     for (on, disk) in stored.disks().filter(|(on, _)| stored.has_data(on)) {
         if let Some(other) = other_user(disk) {
-            return Err(Problem::new(
-                Code::InUse,
-                format!("disk {disk} of the snapshot is in use by {other}"),
-            )
-            .next(format!("detach the disk from {other} first")));
+            return Err(
+                problem!(InUse, "disk {disk} of the snapshot is in use by {other}")
+                    .next(format!("detach the disk from {other} first")),
+            );
         }
         if !is_attached(disk) {
             notes.push(format!("disk {disk} is attached again as {on}"));
@@ -151,35 +132,29 @@ async fn run(
     vm: Option<(&str, Command)>,
     options: PoolRollback,
     running: &Running,
-) -> Result<Option<String>, Problem> {
+) -> Result<Option<String>> {
     let (vm, set) = vm.unzip();
     let name = &snapshot.view.name;
     let mark = |name: Option<&String>| {
         Command::from(PoolCommand::MarkRollback {
             intent: operation.id().to_owned(),
-            disks: snapshot
-                .parts
-                .iter()
-                .map(|part| part.disk.clone())
-                .collect(),
+            disks: snapshot.parts.iter().map(|it| it.disk.clone()).collect(),
             snapshot: name.cloned(),
         })
     };
     // The marks need the open intent, and the new definition needs its lock released.
     let close = PoolCommand::Commit(operation.id().to_owned()).into();
-    let finish = Command::Each {
-        commands: [mark(None), close].into_iter().chain(set).collect(),
-    };
+    let finish = Command::each([mark(None), close].into_iter().chain(set));
     // A definition that the cluster would refuse must not cost the current data.
     look(node, State::clone)
         .apply(0, &finish)
-        .map_err(pool_ops::refusal)?;
+        .map_err(database::refusal)?;
     safety::check_room(node, snapshot).await?;
     let safety = match options.no_safety_snapshot {
         true => None,
         false => Box::pin(safety::take(node, vm, snapshot, running)).await?,
     };
-    pool_ops::ask(node, mark(Some(name))).await?;
+    database::ask(node, mark(Some(name))).await?;
     // Only the marks keep the snapshot from being deleted, so check it again before any data changes.
     if let Err(problem) = check_parts(node, snapshot).await {
         if snapshot
@@ -187,7 +162,7 @@ async fn run(
             .iter()
             .all(|part| part.volume.rollback.is_none())
         {
-            pool_ops::ask(node, mark(None)).await?;
+            database::ask(node, mark(None)).await?;
         }
         return Err(problem);
     }
@@ -197,27 +172,22 @@ async fn run(
     for part in &snapshot.parts {
         running.step(&format!("rolling back disk {}", part.disk));
         let fence = Box::new(fence(node, &part.disk, operation.epoch().0));
-        let request = Request::RollBack {
-            volume: part.volume.id.clone(),
-            name: name.clone(),
-            fence,
-        };
-        let remote = Remote::of(node, &part.volume.pool).await;
-        remote
-            .run(node, request, running)
-            .await
-            .map_err(unfinished)?;
+        let san = San::of(node, &part.volume.pool);
+        let task = san
+            .roll_back(part.volume.id.clone(), name.clone(), fence)
+            .await;
+        san.wait(task, running).await.map_err(unfinished)?;
     }
-    pool_ops::ask(node, finish).await.map_err(unfinished)?;
+    goal::complete(node, finish, running)
+        .await
+        .map_err(unfinished)?;
     Ok(safety.map(|name| format!("snapshot {name} has the previous data")))
 }
 
-async fn check_parts(node: &Node, snapshot: &Snapshot) -> Result<(), Problem> {
+async fn check_parts(node: &Node, snapshot: &Snapshot) -> Result<()> {
     for part in &snapshot.parts {
-        usable(
-            snapshots::of_disk(node, &part.disk).await?,
-            &snapshot.view.name,
-        )?;
+        let all = snapshots::of_disk(node, &part.disk).await?;
+        usable(all, &snapshot.view.name)?;
     }
     Ok(())
 }

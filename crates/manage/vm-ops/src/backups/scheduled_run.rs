@@ -2,21 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use ::schedules::expiry::{self, Candidate, Content};
+use api::schedule::{Expiring, Retention};
 use api::vm_backups::{NewVmBackup, PoolSnapshot, VmSchedule};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::State;
-use cluster_ops::members::look;
-use jiff::Timestamp;
-use node::node::Node;
-use pool_ops::volume_of;
+use events::Draft;
+use peer_api::backups::{Backup, Backups};
+use peer_api::snapshots::GroupSnapshot;
 use tasks::Running;
 use tokio::time::timeout;
 
-use super::backup::Backup;
 use super::definition::Definition;
-use super::remote::Request;
-use super::{limits, schedules, snapshots};
-use crate::vm_snapshot::Group;
+use super::{backup, catalog, limits, schedules, snapshots};
+use crate::database::volume_of;
+use crate::snapshot::VmSnapshot;
+use crate::{Node, San, look};
 
 /// The VMs of a schedule, and those with data that a schedule for all VMs must skip because none of it is in a pool.
 pub(super) fn vms(state: &State, schedule: &VmSchedule) -> (Vec<String>, Vec<String>) {
@@ -35,26 +36,30 @@ pub(super) fn vms(state: &State, schedule: &VmSchedule) -> (Vec<String>, Vec<Str
     (covered, skipped)
 }
 
-/// Whether the policy still applies. It can change during a long run.
-fn may_expire(node: &Node, schedule: &VmSchedule) -> bool {
+/// Whether the schedule is active and unchanged. It can change during a long run.
+fn is_current(node: &Node, schedule: &VmSchedule) -> bool {
     !schedule.paused
-        && !schedule.keep.keeps_all()
         && schedules::view(node, &schedule.name).is_ok_and(|view| view.schedule == *schedule)
+}
+
+fn may_expire(node: &Node, schedule: &VmSchedule) -> bool {
+    !schedule.keep.keeps_all() && is_current(node, schedule)
 }
 
 /// A VM that fails does not stop the others. If it got no snapshot or backup, it is added to `retry`.
 pub(super) async fn run(
     node: &Node,
+    events: &events::Store,
     schedule: &VmSchedule,
     vms: &[String],
     retry: &mut schedules::Retry,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let (mut failures, mut by_san) = (Vec::new(), BTreeMap::new());
     let mut retries = 0..limits::BUSY_RETRIES;
     for vm in vms {
         let result = loop {
-            let result = attempt(node, schedule, vm, running).await;
+            let result = attempt(node, events, schedule, vm, running).await;
             if !result
                 .as_ref()
                 .is_err_and(|problem| problem.code == Code::Busy)
@@ -71,10 +76,13 @@ pub(super) async fn run(
             }
         };
         if running.is_cancelled() {
-            return Err(Problem::new(Code::Cancelled, "the run was canceled"));
+            return Err(problem!(Cancelled, "the run was canceled"));
         }
         let problem = match result {
-            Ok(Made::Snapshot(name)) => expire(node, schedule, vm, Some(&name)).await.err(),
+            Ok(Made::Snapshot(name)) => lock(node, schedule, vm, &name)
+                .await
+                .and(expire(node, schedule, vm, Some(&name)).await)
+                .err(),
             Ok(Made::Backup(backup)) => {
                 let (_, uuids) = by_san
                     .entry(backup.remote.san.clone())
@@ -94,13 +102,9 @@ pub(super) async fn run(
             && may_expire(node, schedule)
         {
             running.step("deleting old backups");
-            let request = Request::Expire {
-                repository,
-                schedule: schedule.name.clone(),
-                uuids,
-                keep: schedule.keep,
-            };
-            let failure = remote.run(node, request, running).await.err();
+            let san = San::at(node, remote);
+            let task = san.expire(repository, schedule.name.clone(), uuids, schedule.keep);
+            let failure = san.wait(task.await, running).await.err();
             failures.extend(
                 failure.map(|problem| format!("cannot delete old backups: {}", problem.what)),
             );
@@ -125,10 +129,11 @@ enum Made {
 
 async fn attempt(
     node: &Node,
+    events: &events::Store,
     schedule: &VmSchedule,
     vm: &str,
     running: &Running,
-) -> Result<Made, Problem> {
+) -> Result<Made> {
     if schedule.repository.is_some() {
         return Ok(Made::Backup(Box::new(
             back_up(node, schedule, vm, running).await?,
@@ -145,6 +150,25 @@ async fn attempt(
     {
         result = snapshot(node, schedule, vm, running).await;
     }
+    if let Err(problem) = &mut result
+        && problem.code == Code::NoSpace
+        && schedule.delete_when_full
+        && is_current(node, schedule)
+    {
+        let only_newest = Retention {
+            last: 1,
+            ..Retention::default()
+        };
+        let all = expired(node, schedule, &only_newest, vm, None).await?;
+        if let Some(oldest) = all.first() {
+            oldest.delete(node, true).await?;
+            let (by, name) = (&schedule.name, &oldest.view.name);
+            let what = format!("Schedule {by} deleted snapshot {name} of VM {vm} early, for space");
+            events.record(Draft::warning("snapshot-expired-early", vm, &what));
+            // One for each attempt: file systems report freed space with a delay.
+            problem.code = Code::Busy;
+        }
+    }
     result.map(Made::Snapshot)
 }
 
@@ -153,14 +177,14 @@ async fn back_up(
     schedule: &VmSchedule,
     vm: &str,
     running: &Running,
-) -> Result<Backup, Problem> {
+) -> Result<Backup> {
     let new = NewVmBackup {
         repository: schedule.repository.clone(),
         full: false,
     };
-    let mut backup = Backup::plan(node, vm, &new).await?;
+    let mut backup = backup::plan(node, vm, &new).await?;
     backup.order.schedule = Some(schedule.name.clone());
-    backup.run(node, running).await?;
+    backup::run(node, &backup, running).await?;
     Ok(backup)
 }
 
@@ -170,7 +194,7 @@ async fn snapshot(
     schedule: &VmSchedule,
     vm: &str,
     running: &Running,
-) -> Result<String, Problem> {
+) -> Result<String> {
     // The cluster could never delete the snapshot of a disk outside its pools.
     look(node, |state| {
         let vm = Definition::of(state, vm)?;
@@ -178,60 +202,110 @@ async fn snapshot(
             .filter(|(on, _)| !vm.is_cdrom(on))
             .try_for_each(|(_, disk)| volume_of(state, disk).map(drop))
     })?;
-    let name = format!(
-        "{}-{}",
-        schedule.name,
-        Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ")
-    );
-    let mut group = Group::of(node, vm, &name).await?;
-    group.schedule = Some(schedule.name.clone());
-    group.check(node).await?;
-    group.create(node, running).await?;
+    let time = node.now().strftime("%Y%m%dT%H%M%S%.3fZ");
+    let name = format!("{}-{}", schedule.name, time);
+    let mut snapshot = VmSnapshot::of(node, vm, &name).await?;
+    snapshot.group.schedule = Some(schedule.name.clone());
+    snapshot.check().await?;
+    snapshot.create(running).await?;
     Ok(name)
 }
 
+async fn lock(node: &Node, schedule: &VmSchedule, vm: &str, name: &str) -> Result<()> {
+    if schedule.lock_days == 0 {
+        return Ok(());
+    }
+    let until = node.now() + jiff::SignedDuration::from_hours(24 * i64::from(schedule.lock_days));
+    let locked = async {
+        snapshots::find(snapshots::of_vm(node, vm).await?, name)?
+            .lock(node, until)
+            .await
+    };
+    locked
+        .await
+        .map_err(|problem| problem.context(&format!("snapshot {name} is not locked")))
+}
+
 /// Deletes the snapshots that the policy does not keep, and returns their number. `new` was just taken.
-async fn expire(
-    node: &Node,
-    schedule: &VmSchedule,
-    vm: &str,
-    new: Option<&str>,
-) -> Result<usize, Problem> {
+async fn expire(node: &Node, schedule: &VmSchedule, vm: &str, new: Option<&str>) -> Result<usize> {
     if !may_expire(node, schedule) {
         return Ok(0);
     }
-    let mut own = snapshots::of_vm(node, vm).await?;
-    own.retain(|one| one.view.schedule.as_ref() == Some(&schedule.name));
-    // Snapshots that a wrong clock dated after the newest good one must not displace it.
-    let now = Timestamp::now();
-    let is_newest = |view: &PoolSnapshot| {
-        view.problem.is_none() && new.map_or(view.created <= now, |name| view.name == name)
-    };
-    let newest = own
-        .iter()
-        .rfind(|one| is_newest(&one.view))
-        .map(|one| one.view.created);
-    own.retain(|one| Some(one.view.created) <= newest);
-    let (good, incomplete): (Vec<_>, Vec<_>) =
-        own.iter().partition(|one| one.view.problem.is_none());
-    let expired_of = |all: &[&snapshots::Snapshot]| {
-        tasks::retention::expired(
-            &schedule.keep,
-            &Vec::from_iter(all.iter().map(|one| one.view.created)),
-        )
-    };
-    let mut expired = Vec::from_iter(expired_of(&good).into_iter().map(|index| good[index]));
-    // An incomplete snapshot displaces no other. It stays as long as it would have, for the disks that it still has.
-    if !incomplete.is_empty() {
-        let aged = expired_of(&Vec::from_iter(&own))
-            .into_iter()
-            .map(|index| &own[index]);
-        expired.extend(aged.filter(|one| one.view.problem.is_some()));
-    }
-    expired.retain(|one| look(node, |state| one.check_deletable(state)).is_ok());
+    let expired = expired(node, schedule, &schedule.keep, vm, new).await?;
     let mut result = Ok(());
     for one in &expired {
         result = result.and(one.delete(node, true).await);
     }
     result.map(|()| expired.len())
+}
+
+/// The schedule's snapshots of a VM that `keep` does not keep and that can be deleted, oldest first.
+#[boxed::future]
+async fn expired(
+    node: &Node,
+    schedule: &VmSchedule,
+    keep: &Retention,
+    vm: &str,
+    new: Option<&str>,
+) -> Result<Vec<snapshots::Snapshot>> {
+    let (mut own, now) = (snapshots::of_vm(node, vm).await?, node.now());
+    own.retain(|one| one.view.schedule.as_ref() == Some(&schedule.name));
+    // The SAN's clock dates the snapshots, so the new one shows the present time.
+    let is_newest = |view: &PoolSnapshot| {
+        view.problem.is_none() && new.map_or(view.created <= now, |name| view.name == name)
+    };
+    let Some(newest) = own.iter().rfind(|one| is_newest(&one.view)) else {
+        return Ok(Vec::new());
+    };
+    let candidates = own.iter().map(|one| Candidate {
+        subject: vm,
+        name: &one.view.name,
+        created: one.view.created,
+        content: if one.view.problem.is_none() {
+            Content::Complete
+        } else {
+            Content::Partial
+        },
+        is_protected: look(node, |state| one.check_deletable(state, now)).is_err(),
+    });
+    let names = expiry::expired(keep, &Vec::from_iter(candidates), newest.view.created);
+    own.retain(|one| names.contains(&one.view.name));
+    Ok(own)
+}
+
+/// What the policy `keep` would delete now.
+pub(crate) async fn preview(
+    node: &Node,
+    schedule: &VmSchedule,
+    keep: &Retention,
+) -> Result<Vec<Expiring>> {
+    let (mut all, mut backups) = (Vec::new(), Vec::new());
+    if let Some(repository) = &schedule.repository {
+        backups = catalog::all(node, Some(repository)).await?;
+        backups.retain(|(it, _)| {
+            it.cluster == node.cluster() && it.schedule.as_ref() == Some(&schedule.name)
+        });
+    }
+    for vm in look(node, |state| vms(state, schedule)).0 {
+        let Ok(definition) = look(node, |state| Definition::of(state, &vm)) else {
+            continue;
+        };
+        let expiring = |name: &str, created| Expiring {
+            device: vm.clone(),
+            name: name.to_owned(),
+            created,
+        };
+        if schedule.repository.is_none() {
+            for snapshot in expired(node, schedule, keep, &vm, None).await? {
+                all.push(expiring(&snapshot.view.name, snapshot.view.created));
+            }
+        }
+        let mut own = Vec::from_iter(backups.iter().map(|(it, _)| it));
+        own.retain(|it| it.uuid == definition.machine.identity);
+        let indices =
+            ::schedules::retention::expired(keep, &Vec::from_iter(own.iter().map(|it| it.created)));
+        let old = indices.into_iter().map(|index| own[index]);
+        all.extend(old.map(|it| expiring(it.short_id(), it.created)));
+    }
+    Ok(all)
 }

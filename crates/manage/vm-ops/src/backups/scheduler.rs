@@ -5,86 +5,79 @@
 
 use std::sync::{Arc, Weak};
 
-use api::view::Task;
+use ::schedules::{Entry, Source};
+use api::task::{ObjectType, Task, TaskKind};
 use api::vm_backups::VmSchedule;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use changes::By;
-use cluster_ops::members::look;
-use jiff::Timestamp;
-use node::node::Node;
+use host_ops::accounts::by_service;
 
 use super::schedules::{self, RUNS, Retry, Runs};
 use super::{limits, scheduled_run};
-use crate::app::App;
-use crate::schedules::by_service;
-use crate::vm_create;
+use crate::service::{VmOps, task};
+use crate::{Node, look};
 
 /// Runs the cluster's VM schedules until the future is dropped.
 #[boxed::future]
-pub async fn follow(app: App) {
-    let mut ticks = tasks::ticks(limits::SCHEDULE_TICK);
-    loop {
-        ticks.tick().await;
-        if let Some(node) = app.cluster().node()
-            && let Err(error) = Box::pin(tick(&app, &node)).await
-        {
-            tracing::debug!(%error, "cannot start the VM schedules");
-        }
-    }
+pub(crate) async fn follow(ops: VmOps) {
+    ::schedules::run(Schedules(ops, tasks::ticks(limits::SCHEDULE_TICK))).await;
 }
 
-async fn tick(app: &App, node: &Node) -> Result<(), Problem> {
-    release_abandoned(app, node).await?;
-    if !node.member().voter().watch().borrow().leads() {
-        return Ok(());
-    }
-    let views = schedules::views(node)?;
-    // One snapshot schedule and one backup schedule run at a time.
-    for backs_up in [false, true] {
-        let alike = || {
-            views
-                .iter()
-                .filter(|view| view.schedule.repository.is_some() == backs_up)
+struct Schedules(VmOps, tokio::time::Interval);
+
+impl Source for Schedules {
+    const RUNS_MAX: usize = 1;
+
+    async fn next(&mut self) -> Vec<Entry> {
+        self.1.tick().await;
+        let Ok(node) = self.0.node() else {
+            return Vec::new();
         };
-        let due = alike().filter(|view| view.next_run.is_some_and(|next| next <= Timestamp::now()));
-        if let Some(view) = due.min_by_key(|view| view.next_run)
-            && alike().all(|view| view.running_on.is_none())
-        {
-            let by = by_service(format!("VM schedule {}", view.schedule.name));
-            start(
-                app,
-                by,
-                view.schedule.clone(),
-                schedules::due_retry(node, &view.schedule),
-            )
-            .await?;
+        if let Err(error) = release_abandoned(&self.0, &node).await {
+            tracing::debug!(%error, "cannot start the VM schedules");
+            return Vec::new();
         }
+        let entries = schedules::views(&node)
+            .into_iter()
+            .flatten()
+            .map(|view| Entry {
+                is_snapshot: view.schedule.repository.is_none(),
+                due: view.next_run.filter(|_| node.leads()),
+                is_running: view.running_on.is_some(),
+                resources: Vec::new(),
+                name: view.schedule.name,
+            });
+        entries.collect()
     }
-    Ok(())
+
+    async fn start(&self, name: &str) -> bool {
+        let Ok(node) = self.0.node() else {
+            return false;
+        };
+        let Ok(view) = schedules::view(&node, name) else {
+            return false;
+        };
+        let by = by_service(format!("VM schedule {name}"));
+        let retry = schedules::due_retry(&node, &view.schedule);
+        start(&self.0, by, view.schedule, retry).await.is_ok()
+    }
 }
 
 /// Releases this node's claims that have no task, as after a restart of the service.
-async fn release_abandoned(app: &App, node: &Node) -> Result<(), Problem> {
+async fn release_abandoned(ops: &VmOps, node: &Node) -> Result<()> {
     let release = |runs: &mut Runs| {
-        let mut active = app.schedules().vm_runs.lock();
+        let mut active = ops.runs.lock();
         active.retain(|run| run.strong_count() > 0);
         let mut released = false;
         for (name, run) in runs {
-            if run.node == node.id()
-                && !active
-                    .iter()
-                    .filter_map(Weak::upgrade)
-                    .any(|own| *own == **name)
-            {
+            let mut running = active.iter().filter_map(Weak::upgrade);
+            if run.node == node.id() && !running.any(|own| *own == **name) {
                 released |= run.node.take().is_some();
             }
         }
         released
     };
-    if node
-        .record(RUNS)
-        .is_ok_and(|(_, mut runs)| release(&mut runs))
-    {
+    if schedules::read(node, RUNS).is_ok_and(|(_, mut runs)| release(&mut runs)) {
         schedules::update(node, RUNS, &|runs| {
             release(runs);
             Ok(())
@@ -96,77 +89,71 @@ async fn release_abandoned(app: &App, node: &Node) -> Result<(), Problem> {
 
 /// Starts a run as a task of this node, unless the schedule is running. A retry covers only the VMs that failed.
 pub(crate) async fn start(
-    app: &App,
+    ops: &VmOps,
     by: By,
     schedule: VmSchedule,
     retry: Option<Retry>,
-) -> Result<Task, Problem> {
-    let (node, name) = (app.node()?, Arc::<str>::from(schedule.name.as_str()));
-    app.schedules().vm_runs.lock().push(Arc::downgrade(&name));
+) -> Result<Task> {
+    let (node, name) = (ops.node()?, Arc::<str>::from(schedule.name.as_str()));
+    ops.runs.lock().push(Arc::downgrade(&name));
     schedules::update(&node, RUNS, &|runs: &mut Runs| {
         let run = runs.entry(schedule.name.clone()).or_default();
         if let Some(runner) = run.running_on(&node) {
-            return Err(Problem::new(
-                Code::InUse,
-                format!("VM schedule {name} is already running on {runner}"),
-            )
-            .next("wait for the run to end"));
+            return Err(
+                problem!(InUse, "VM schedule {name} is already running on {runner}")
+                    .next("wait for the run to end"),
+            );
         }
         run.node = node.id();
         Ok(())
     })
     .await?;
-    let (tasks, subject) = (app.tasks().clone(), schedule.name.clone());
-    vm_create::spawn(
-        app,
-        by,
-        &subject,
-        format!("run VM schedule {name}"),
-        |running| async move {
-            let (mut vms, skipped) = look(&node, |state| scheduled_run::vms(state, &schedule));
-            vms.retain(|vm| retry.as_ref().is_none_or(|retry| retry.vms.contains(vm)));
-            let mut next = Retry {
-                vms: Vec::new(),
-                after: Timestamp::now(),
-                is_partial: retry.as_ref().is_some_and(|retry| retry.is_partial),
-                number: retry.map_or(1, |retry| retry.number + 1),
-            };
-            let result = Box::pin(scheduled_run::run(
-                &node, &schedule, &vms, &mut next, &running,
-            ))
-            .await;
-            // A run that a stop of the service interrupts stays due.
-            if result.is_ok() || !tasks.is_closed() {
-                record(&node, &name, result.as_ref().err(), &next).await?;
+    let (own, objects) = (ops.clone(), [ObjectType::VmSchedule.named(&name)]);
+    let new_task = task(TaskKind::Run, objects, format!("run VM schedule {name}"));
+    ops.spawn(by, new_task, |node, running| async move {
+        let (mut vms, skipped) = look(&node, |state| scheduled_run::vms(state, &schedule));
+        vms.retain(|vm| retry.as_ref().is_none_or(|retry| retry.vms.contains(vm)));
+        let mut next = Retry {
+            vms: Vec::new(),
+            after: node.now(),
+            is_partial: retry.as_ref().is_some_and(|retry| retry.is_partial),
+            number: retry.map_or(1, |retry| retry.number + 1),
+        };
+        let run = scheduled_run::run(&node, &own.events, &schedule, &vms, &mut next, &running);
+        let result = Box::pin(run).await;
+        // A run that a stop of the service interrupts stays due.
+        if result.is_ok() || !own.tasks.is_closed() {
+            if schedules::timing(&schedule)
+                .next_run(next.after)
+                .is_some_and(|due| due <= node.now())
+            {
+                let what = format!(
+                    "VM schedule {name} skipped a run, because its previous run had not ended"
+                );
+                own.events
+                    .record(events::Draft::warning("schedule-skipped", &name, &what));
             }
-            let mut lines = vec![format!(
-                "ran VM schedule {name} for {} VM{}",
-                vms.len(),
-                if vms.len() == 1 { "" } else { "s" }
-            )];
-            lines.extend(
-                skipped
-                    .iter()
-                    .map(|vm| format!("warning: skipped VM {vm}, whose disks are not in a pool")),
-            );
-            result.map(|()| lines.join("; "))
-        },
-    )
+            record(&node, &name, result.as_ref().err(), &next).await?;
+        }
+        let mut lines = vec![format!(
+            "ran VM schedule {name} for {} VM{}",
+            vms.len(),
+            if vms.len() == 1 { "" } else { "s" }
+        )];
+        let warn = |vm| format!("warning: skipped VM {vm}, whose disks are not in a pool");
+        lines.extend(skipped.iter().map(warn));
+        result.map(|()| lines.join("; "))
+    })
 }
 
 /// Ends a run. `next` is the retry that would follow it.
-async fn record(
-    node: &Node,
-    name: &str,
-    problem: Option<&Problem>,
-    next: &Retry,
-) -> Result<(), Problem> {
+async fn record(node: &Node, name: &str, problem: Option<&Problem>, next: &Retry) -> Result<()> {
     let retries = !next.vms.is_empty()
-        && next.number <= limits::RUN_RETRIES
+        && ::schedules::retry_time(next.number.into(), next.after).is_some()
         && problem.is_some_and(|problem| problem.code != Code::Cancelled);
     schedules::update(node, RUNS, &|runs: &mut Runs| {
         if let Some(run) = runs.get_mut(name).filter(|run| run.node == node.id()) {
-            let now = Timestamp::now();
+            let now = node.now();
             run.node = None;
             run.retry = retries.then(|| Retry {
                 after: now,
@@ -177,13 +164,8 @@ async fn record(
                 run.ended = Some(now);
             }
             if let Some(problem) = problem {
-                run.problem = Some(
-                    problem
-                        .what
-                        .chars()
-                        .take(limits::PROBLEM_CHARS_MAX)
-                        .collect(),
-                );
+                let start = problem.what.chars().take(limits::PROBLEM_CHARS_MAX);
+                run.problem = Some(start.collect());
             } else if !next.is_partial {
                 (run.problem, run.last_success) = (None, Some(now));
             }

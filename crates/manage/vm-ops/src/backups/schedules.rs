@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use ::schedules::{Timing, retry_time};
 use api::vm_backups::{VmSchedule, VmScheduleView};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::model::{Life, NodeId};
-use cluster_ops::members::look;
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
-use node::node::Node;
 use node::records::RecordError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
 use super::{catalog, limits};
+use crate::{Node, look};
 
 const SCHEDULES: &str = "vm-schedules";
 pub(super) const RUNS: &str = "vm-schedules-state";
@@ -53,10 +52,9 @@ pub(crate) struct Retry {
 
 /// The retry of a due schedule, unless its regular run is due too.
 pub(super) fn due_retry(node: &Node, schedule: &VmSchedule) -> Option<Retry> {
-    let run = node.record::<Runs>(RUNS).ok()?.1.remove(&schedule.name)?;
-    let regular =
-        tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, run.ended?)?;
-    run.retry.filter(|_| regular > Timestamp::now())
+    let run = read::<Runs>(node, RUNS).ok()?.1.remove(&schedule.name)?;
+    let regular = timing(schedule).next_run(run.ended?)?;
+    run.retry.filter(|_| regular > node.now())
 }
 
 impl Run {
@@ -74,16 +72,33 @@ fn problem(error: &RecordError) -> Problem {
         .next("check `sanctum cluster status`, then try again")
 }
 
+pub(super) const fn timing(schedule: &VmSchedule) -> Timing {
+    Timing(schedule.every, schedule.at, schedule.paused)
+}
+
+/// The revision and content of a record.
+pub(super) fn read<T: Default + DeserializeOwned>(node: &Node, name: &str) -> Result<(u64, T)> {
+    let (revision, json) = node.record(name).map_err(|error| problem(&error))?;
+    let content = json
+        .map(serde_json::from_value)
+        .transpose()
+        .map_err(|_| problem(&RecordError::Unreadable(name.to_owned())))?;
+    Ok((revision, content.unwrap_or_default()))
+}
+
 /// Changes a record by compare-and-swap.
 pub(super) async fn update<T: Default + DeserializeOwned + Serialize + Send + Sync>(
     node: &Node,
-    record: &str,
-    edit: &(dyn Fn(&mut T) -> Result<(), Problem> + Sync),
-) -> Result<(), Problem> {
+    record: &'static str,
+    edit: &(dyn Fn(&mut T) -> Result<()> + Sync),
+) -> Result<()> {
     for _ in 0..limits::RECORD_ATTEMPTS {
-        let (revision, mut content) = node.record(record).map_err(|error| problem(&error))?;
+        let (revision, mut content) = read(node, record)?;
         edit(&mut content)?;
-        match node.set_record(record, revision, &content).await {
+        match node
+            .set_record(record, revision, serde_json::json!(content))
+            .await
+        {
             Err(RecordError::Conflict(_)) => {}
             result => return result.map_err(|error| problem(&error)),
         }
@@ -92,30 +107,17 @@ pub(super) async fn update<T: Default + DeserializeOwned + Serialize + Send + Sy
 }
 
 /// All schedules, from this node's replica.
-pub(crate) fn views(node: &Node) -> Result<Vec<VmScheduleView>, Problem> {
-    let (_, schedules) = node
-        .record::<Schedules>(SCHEDULES)
-        .map_err(|error| problem(&error))?;
-    let (_, mut runs) = node.record::<Runs>(RUNS).map_err(|error| problem(&error))?;
+pub(crate) fn views(node: &Node) -> Result<Vec<VmScheduleView>> {
+    let (_, schedules) = read::<Schedules>(node, SCHEDULES)?;
+    let (_, mut runs) = read::<Runs>(node, RUNS)?;
     let view = |Stored { schedule, created }| {
         let run = runs.remove(&schedule.name).unwrap_or_default();
-        let (since, now) = (run.ended.unwrap_or(created), Timestamp::now());
-        // A time far in the future is from a wrong clock, and must not hold the schedule up.
-        let next_run = match since.as_second() - now.as_second()
-            > changes::limits::CLOCK_JUMP_SECONDS
-        {
-            true => Some(now),
-            false => {
-                tasks::calendar::next_run(&TimeZone::system(), schedule.every, schedule.at, since)
-            }
-        };
         let retry = run
             .retry
             .as_ref()
-            .and_then(|retry| retry.after.checked_add(limits::RUN_RETRY_PAUSE).ok());
-        let next_run = next_run.into_iter().chain(retry).min();
+            .and_then(|retry| retry_time(retry.number.into(), retry.after));
         VmScheduleView {
-            next_run: next_run.filter(|_| !schedule.paused),
+            next_run: timing(&schedule).due(run.ended.unwrap_or(created), retry, node.now()),
             running_on: run.running_on(node),
             last_success: run.last_success,
             problem: run.problem,
@@ -126,7 +128,7 @@ pub(crate) fn views(node: &Node) -> Result<Vec<VmScheduleView>, Problem> {
     Ok(schedules.into_values().map(view).collect())
 }
 
-pub(crate) fn view(node: &Node, name: &str) -> Result<VmScheduleView, Problem> {
+pub(crate) fn view(node: &Node, name: &str) -> Result<VmScheduleView> {
     views(node)?
         .into_iter()
         .find(|view| view.schedule.name == name)
@@ -134,18 +136,36 @@ pub(crate) fn view(node: &Node, name: &str) -> Result<VmScheduleView, Problem> {
 }
 
 fn unknown(name: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("VM schedule {name} does not exist"))
+    problem!(NotFound, "VM schedule {name} does not exist")
         .next("check the name with `sanctum vm schedule list`")
 }
 
 /// Checks only what differs from `old`, so that a schedule can be paused while its SAN is down.
-async fn check(node: &Node, new: &VmSchedule, old: Option<&VmSchedule>) -> Result<(), Problem> {
+async fn check(node: &Node, new: &VmSchedule, old: Option<&VmSchedule>) -> Result<()> {
+    if new.lock_days > 0 || new.delete_when_full {
+        let max = settings::limits::LOCK_DAYS_MAX;
+        if new.repository.is_some() || new.lock_days > max {
+            let what = format!(
+                "only a snapshot schedule can lock snapshots, for at most {max} days, or delete them when the pool is full"
+            );
+            return Err(Problem::new(Code::InvalidRequest, what));
+        }
+        // Those releases cannot read a schedule with these settings.
+        let outdated = look(node, |state| {
+            state
+                .nodes
+                .values()
+                .find(|it| it.version.starts_with("0.1."))
+                .map(|it| it.name.clone())
+        });
+        if let Some(name) = outdated {
+            let what = format!("node {name} runs a release without these schedule options");
+            return Err(Problem::new(Code::Refused, what).next("upgrade all nodes first"));
+        }
+    }
     for (index, vm) in new.vms.iter().enumerate() {
         if new.vms[..index].contains(vm) {
-            return Err(Problem::new(
-                Code::InvalidRequest,
-                format!("VM {vm} is listed twice"),
-            ));
+            return Err(problem!(InvalidRequest, "VM {vm} is listed twice"));
         }
         if old.is_none_or(|old| !old.vms.contains(vm)) {
             look(node, |state| Definition::of(state, vm))?;
@@ -157,52 +177,44 @@ async fn check(node: &Node, new: &VmSchedule, old: Option<&VmSchedule>) -> Resul
     Ok(())
 }
 
-pub(crate) async fn add(node: &Node, schedule: &VmSchedule) -> Result<(), Problem> {
+pub(crate) async fn add(node: &Node, schedule: &VmSchedule) -> Result<()> {
     let (name, max) = (&schedule.name, limits::SCHEDULE_NAME_MAX);
     if name.len() > max || san_config::snapshot::check_name(name).is_err() {
-        return Err(Problem::new(Code::InvalidRequest, format!("invalid schedule name {name:?}"))
+        return Err(problem!(InvalidRequest, "invalid schedule name {name:?}")
             .next(format!("use 1 to {max} letters, digits, \"-\", \"_\" and \".\", starting with a letter or digit")));
     }
     if look(node, |state| state.pools.is_empty()) {
-        return Err(Problem::new(Code::Refused, "VM schedules need a pool")
+        return Err(problem!(Refused, "VM schedules need a pool")
             .next("add one with `sanctum cluster pool add`"));
     }
     check(node, schedule, None).await?;
     update(node, SCHEDULES, &|all: &mut Schedules| {
         if all.contains_key(name) {
-            return Err(Problem::new(
-                Code::AlreadyExists,
-                format!("VM schedule {name} already exists"),
-            )
-            .next("change it with `sanctum vm schedule set`"));
+            return Err(problem!(AlreadyExists, "VM schedule {name} already exists")
+                .next("change it with `sanctum vm schedule set`"));
         }
         if all.len() >= limits::SCHEDULES_MAX {
-            return Err(Problem::new(
-                Code::Refused,
-                format!(
-                    "too many VM schedules: the limit is {}",
-                    limits::SCHEDULES_MAX
-                ),
+            return Err(problem!(
+                Refused,
+                "too many VM schedules: the limit is {}",
+                limits::SCHEDULES_MAX
             )
             .next("put several VMs in one schedule"));
         }
-        all.insert(
-            name.clone(),
-            Stored {
-                schedule: schedule.clone(),
-                created: Timestamp::now(),
-            },
-        );
+        let stored = Stored {
+            schedule: schedule.clone(),
+            created: node.now(),
+        };
+        all.insert(name.clone(), stored);
         Ok(())
     })
     .await
 }
 
-pub(crate) async fn replace(node: &Node, name: &str, schedule: &VmSchedule) -> Result<(), Problem> {
+pub(crate) async fn replace(node: &Node, name: &str, schedule: &VmSchedule) -> Result<()> {
     if schedule.name != name {
         return Err(
-            Problem::new(Code::InvalidRequest, "a schedule cannot be renamed")
-                .next("create a new schedule"),
+            problem!(InvalidRequest, "a schedule cannot be renamed").next("create a new schedule")
         );
     }
     check(node, schedule, Some(&view(node, name)?.schedule)).await?;
@@ -216,7 +228,7 @@ pub(crate) async fn replace(node: &Node, name: &str, schedule: &VmSchedule) -> R
     .await
 }
 
-pub(crate) async fn remove(node: &Node, name: &str) -> Result<(), Problem> {
+pub(crate) async fn remove(node: &Node, name: &str) -> Result<()> {
     update(node, SCHEDULES, &|all: &mut Schedules| {
         all.remove(name).map(drop).ok_or_else(|| unknown(name))
     })

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::vm_backups::PoolSnapshot;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::pool::Volume;
-use cluster_ops::members::look;
-use node::node::Node;
-use pool_ops::volume_of;
+use jiff::Timestamp;
+use peer_api::backups::Backups;
+use peer_api::snapshots::SCHEDULE_PREFIX;
 use san_config::snapshot::{Consistency, SnapshotInfo, SnapshotState};
 use tasks::Running;
 
 use super::definition::Definition;
-use super::remote::{Remote, Request};
-use crate::vm_snapshot::SCHEDULE_PREFIX;
+use crate::database::volume_of;
+use crate::goal::Subject;
+use crate::{Node, San, look};
 
 /// Start of the name of the snapshot that a rollback takes first.
 pub(super) const SAFETY_PREFIX: &str = "before-rollback-";
@@ -82,11 +83,31 @@ impl Snapshot {
         })
     }
 
+    /// Whether the SAN is still creating or deleting a part.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.parts.iter().any(|part| {
+            matches!(
+                part.info.state,
+                SnapshotState::Filling | SnapshotState::Deleting
+            )
+        })
+    }
+
+    /// Keeps all parts from being deleted before `until`.
+    pub(super) async fn lock(&self, node: &Node, until: Timestamp) -> Result<()> {
+        for Part { volume, info, .. } in &self.parts {
+            San::of(node, &volume.pool)
+                .lock_snapshot(volume.id.clone(), info.name.clone(), until)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Refuses before any part is deleted if one of them must stay.
-    pub(super) fn check_deletable(&self, state: &State) -> Result<(), Problem> {
+    pub(super) fn check_deletable(&self, state: &State, now: Timestamp) -> Result<()> {
         for Part { disk, info, .. } in &self.parts {
             let why = match info.locked_until {
-                Some(until) if until > jiff::Timestamp::now() => {
+                Some(until) if until > now => {
                     format!("is locked on the SAN until {until:.0}")
                 }
                 _ if volume_of(state, disk)?.rollback.as_ref() == Some(&info.name) => {
@@ -100,28 +121,21 @@ impl Snapshot {
                 _ if info.in_use => "is in use by a task or an export on the SAN".to_owned(),
                 _ => continue,
             };
-            return Err(Problem::new(
-                Code::InUse,
-                format!("snapshot {} of disk {disk} {why}", info.name),
-            )
-            .next("try again afterwards"));
+            return Err(
+                problem!(InUse, "snapshot {} of disk {disk} {why}", info.name)
+                    .next("try again afterwards"),
+            );
         }
         Ok(())
     }
 
     /// `expired` says that a retention policy asks, not a user.
-    pub(crate) async fn delete(&self, node: &Node, expired: bool) -> Result<(), Problem> {
-        look(node, |state| self.check_deletable(state))?;
+    pub(crate) async fn delete(&self, node: &Node, expired: bool) -> Result<()> {
+        look(node, |state| self.check_deletable(state, node.now()))?;
         // Detached disks go first, so that the VM still lists a partly deleted snapshot.
         for part in self.parts.iter().rev() {
-            let request = Request::DeleteSnapshot {
-                volume: part.volume.id.clone(),
-                name: part.info.name.clone(),
-                expired,
-            };
-            Remote::of(node, &part.volume.pool)
-                .await
-                .ask::<()>(node, request)
+            San::of(node, &part.volume.pool)
+                .delete_snapshot(part.volume.id.clone(), part.info.name.clone(), expired)
                 .await?;
         }
         Ok(())
@@ -129,7 +143,7 @@ impl Snapshot {
 }
 
 /// The snapshots of those `disks` that are in a pool.
-async fn parts(node: &Node, disks: &BTreeSet<String>) -> Result<Vec<Part>, Problem> {
+async fn parts(node: &Node, disks: &BTreeSet<String>) -> Result<Vec<Part>> {
     let mut pools = BTreeMap::<_, Vec<_>>::new();
     for disk in disks {
         if let Ok(volume) = look(node, |state| volume_of(state, disk))
@@ -144,10 +158,7 @@ async fn parts(node: &Node, disks: &BTreeSet<String>) -> Result<Vec<Part>, Probl
     let mut parts = Vec::new();
     for (pool, disks) in pools {
         let volumes = disks.iter().map(|(_, volume)| volume.id.clone()).collect();
-        let lists: Vec<Vec<SnapshotInfo>> = Remote::of(node, &pool)
-            .await
-            .ask(node, Request::Snapshots { volumes })
-            .await?;
+        let lists = San::of(node, &pool).snapshots(volumes).await?;
         for ((disk, volume), list) in disks.into_iter().zip(lists) {
             parts.extend(list.into_iter().map(|info| Part {
                 disk: disk.clone(),
@@ -160,18 +171,15 @@ async fn parts(node: &Node, disks: &BTreeSet<String>) -> Result<Vec<Part>, Probl
 }
 
 fn cluster_disks(definition: Definition) -> impl Iterator<Item = String> {
-    definition
-        .role
-        .resources
-        .into_values()
-        .filter_map(|resource| match resource.kind {
-            cluster::model::Kind::Disk { disk } => Some(disk),
-            _ => None,
-        })
+    let resources = definition.role.resources.into_values();
+    resources.filter_map(|resource| match resource.kind {
+        cluster::model::Kind::Disk { disk } => Some(disk),
+        _ => None,
+    })
 }
 
 /// The snapshots of a VM, oldest first, with their parts on disks that were detached since.
-pub(crate) async fn of_vm(node: &Node, vm: &str) -> Result<Vec<Snapshot>, Problem> {
+pub(crate) async fn of_vm(node: &Node, vm: &str) -> Result<Vec<Snapshot>> {
     let current = look(node, |state| {
         let current = Definition::of(state, vm)?;
         let volumes = current
@@ -205,7 +213,7 @@ pub(crate) async fn of_vm(node: &Node, vm: &str) -> Result<Vec<Snapshot>, Proble
 }
 
 /// The snapshots of a pool disk, oldest first.
-pub(crate) async fn of_disk(node: &Node, disk: &str) -> Result<Vec<Snapshot>, Problem> {
+pub(crate) async fn of_disk(node: &Node, disk: &str) -> Result<Vec<Snapshot>> {
     look(node, |state| volume_of(state, disk))?;
     let parts = parts(node, &[disk.to_owned()].into()).await?;
     Ok(parts
@@ -214,32 +222,36 @@ pub(crate) async fn of_disk(node: &Node, disk: &str) -> Result<Vec<Snapshot>, Pr
         .collect())
 }
 
-pub(crate) fn find(all: Vec<Snapshot>, name: &str) -> Result<Snapshot, Problem> {
+/// The snapshots of a VM or disk, oldest first.
+#[boxed::future]
+pub(crate) async fn of(node: &Node, subject: &Subject) -> Result<Vec<Snapshot>> {
+    match subject {
+        Subject::Vm(vm) => of_vm(node, vm).await,
+        Subject::Disk(disk) => of_disk(node, disk).await,
+    }
+}
+
+pub(crate) fn find(all: Vec<Snapshot>, name: &str) -> Result<Snapshot> {
     all.into_iter().rfind(|snapshot| snapshot.view.name == name).ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("snapshot {name} does not exist"))
+        problem!(NotFound, "snapshot {name} does not exist")
             .next("check the name with `sanctum vm snapshots` or `sanctum cluster disk snapshot list`")
     })
 }
 
 /// The volume of a disk that can be snapshotted and rolled back by itself.
-pub(super) fn single_volume(state: &State, disk: &str) -> Result<Volume, Problem> {
+pub(super) fn single_volume(state: &State, disk: &str) -> Result<Volume> {
     let volume = volume_of(state, disk)?;
     if volume.iso {
-        return Err(Problem::new(
-            Code::Refused,
-            format!("disk {disk} is an ISO image, which never changes"),
-        ));
+        let what = format!("disk {disk} is an ISO image, which never changes");
+        return Err(Problem::new(Code::Refused, what));
     }
     match state
         .roles_of_disk(disk)
         .find(|role| state.roles[*role].role.machine().is_some())
     {
         None => Ok(volume),
-        Some(vm) => Err(
-            Problem::new(Code::Refused, format!("disk {disk} belongs to VM {vm}")).next(
-                "use `sanctum vm snapshot` and `sanctum vm rollback`, or detach the disk first",
-            ),
-        ),
+        Some(vm) => Err(problem!(Refused, "disk {disk} belongs to VM {vm}")
+            .next("use `sanctum vm snapshot` and `sanctum vm rollback`, or detach the disk first")),
     }
 }
 
@@ -248,35 +260,23 @@ pub(crate) async fn create_of_disk(
     disk: &str,
     name: String,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let volume = look(node, |state| single_volume(state, disk))?;
     if let Some(snapshot) = volume.rollback {
-        return Err(Problem::new(
-            Code::InUse,
-            format!("the rollback of disk {disk} to snapshot {snapshot} is unfinished"),
-        )
-        .next("repeat the rollback"));
+        let what = format!("the rollback of disk {disk} to snapshot {snapshot} is unfinished");
+        return Err(Problem::new(Code::InUse, what).next("repeat the rollback"));
     }
-    let request = Request::Snapshot {
-        volume: volume.id,
-        name,
-    };
-    Remote::of(node, &volume.pool)
-        .await
-        .run(node, request, running)
-        .await
-        .map(drop)
+    let san = San::of(node, &volume.pool);
+    let task = san.snapshot(volume.id, name).await;
+    san.wait(task, running).await.map(drop)
 }
 
 /// Refuses to delete disks with a locked snapshot. If the SAN does not respond now, it enforces the lock later.
-pub(crate) async fn check_no_locks(node: &Node, disks: &[String]) -> Result<(), Problem> {
+pub(crate) async fn check_no_locks(node: &Node, disks: &[String]) -> Result<()> {
     let disks = disks.iter().cloned().collect();
-    let listed = tokio::time::timeout(pool_ops::limits::STATUS_TIME, parts(node, &disks)).await;
+    let listed = tokio::time::timeout(crate::limits::STATUS_TIME, parts(node, &disks)).await;
     for Part { disk, info, .. } in listed.into_iter().flatten().flatten() {
-        if let Some(until) = info
-            .locked_until
-            .filter(|until| *until > jiff::Timestamp::now())
-        {
+        if let Some(until) = info.locked_until.filter(|until| *until > node.now()) {
             let what = format!(
                 "cannot delete disk {disk}: its snapshot {} is locked on the SAN until {until:.0}",
                 info.name

@@ -3,41 +3,37 @@
 use std::collections::BTreeMap;
 
 use api::machine::{CloudInit, NewVmClone};
-use api::{Code, Problem};
+use api::{Result, problem};
 use cluster::State;
 use cluster::machine::Bus;
 use cluster::model::Kind;
-use cluster_ops::members::look;
-use node::node::Node;
+use cluster::pool::Lock;
+use host_ops::cluster_view;
 use node::pool::Source;
-use pool_ops::{Lock, Operation};
 use tasks::Running;
 
 use super::draft::{Draft, SEED, machine_of};
-use crate::cluster_view;
 use crate::role_definition::unknown_vm;
+use crate::{Node, Operation, database, look};
 
 pub(crate) async fn clone_vm(
     node: &Node,
     source: &str,
     new: NewVmClone,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let what = format!("clone VM {source} to {}", new.name);
     let operation = Operation::begin(node, &what, Lock::Shared(source.to_owned())).await?;
     let draft = draft(node, &look(node, State::clone), source, new)?;
     Box::pin(draft.create_in(operation, node, running))
         .await?
-        .commit()
+        .commit(running)
         .await
 }
 
-fn draft(node: &Node, state: &State, source: &str, new: NewVmClone) -> Result<Draft, Problem> {
-    let original = state
-        .roles
-        .get(source)
-        .ok_or_else(|| unknown_vm(source))?
-        .wanted();
+fn draft(node: &Node, state: &State, source: &str, new: NewVmClone) -> Result<Draft> {
+    let standing = state.roles.get(source).ok_or_else(|| unknown_vm(source))?;
+    let original = standing.wanted();
     let machine = original.machine().ok_or_else(|| unknown_vm(source))?;
     let (mut disks, mut omitted, mut pool) = (BTreeMap::new(), Vec::new(), None);
     for (name, resource) in &original.resources {
@@ -45,16 +41,17 @@ fn draft(node: &Node, state: &State, source: &str, new: NewVmClone) -> Result<Dr
             continue;
         };
         if machine.kept(name).is_some() && state.roles_of_disk(disk).any(|role| role != source) {
-            let what = format!("cannot clone VM {source}: it shares disk {disk} with another VM");
-            return Err(
-                Problem::new(Code::Refused, what).next("remove that disk from the VM first")
-            );
+            return Err(problem!(
+                Refused,
+                "cannot clone VM {source}: it shares disk {disk} with another VM"
+            )
+            .next("remove that disk from the VM first"));
         }
         let is_optical = machine
             .drives
             .iter()
             .any(|drive| drive.on == *name && drive.bus == Bus::Optical);
-        let volume = pool_ops::volume_of(state, disk);
+        let volume = database::volume_of(state, disk);
         if name == SEED || is_optical && volume.is_err() {
             omitted.push(name);
             continue;
@@ -62,11 +59,8 @@ fn draft(node: &Node, state: &State, source: &str, new: NewVmClone) -> Result<Dr
         let volume = volume?;
         if !volume.iso {
             // A clone must not have the source's TPM keys or saved memory.
-            let is_private = machine
-                .tpm
-                .iter()
-                .chain(&machine.memory_on)
-                .any(|own| own == name);
+            let mut private = machine.tpm.iter().chain(&machine.memory_on);
+            let is_private = private.any(|own| own == name);
             let content = if is_private {
                 Source::Blank
             } else {

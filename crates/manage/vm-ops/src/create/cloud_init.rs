@@ -1,7 +1,7 @@
 //! The files of a NoCloud disk. They are written as JSON, which is valid YAML, so that user text stays text.
 
 use api::machine::{CLOUD_INIT_BYTES_MAX, CloudInit, Machine};
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret};
 use serde_json::json;
 
 fn invalid(what: impl Into<String>, next: &str) -> Problem {
@@ -13,7 +13,7 @@ pub(super) fn files(
     config: &CloudInit,
     vm: &str,
     machine: &Machine,
-) -> Result<Vec<(&'static str, String)>, Problem> {
+) -> Result<Vec<(&'static str, String)>> {
     let hostname = config.hostname.as_deref().map_or_else(
         || vm.replace('_', "-"),
         |name| user_text::trim(name).to_owned(),
@@ -31,12 +31,8 @@ pub(super) fn files(
         ));
     }
     let meta = json!({"instance-id": machine.identity, "local-hostname": hostname, "public-keys": ssh_keys(&config.ssh_keys)?});
-    let user_data = clean(
-        config
-            .user_data
-            .as_ref()
-            .map_or("#cloud-config\n{}", Secret::expose),
-    );
+    let user_data = config.user_data.as_ref();
+    let user_data = clean(user_data.map_or("#cloud-config\n{}", Secret::expose));
     let lowercase = user_data.to_lowercase();
     if ![
         "#cloud-",
@@ -81,7 +77,7 @@ fn clean(text: &str) -> String {
     )
 }
 
-fn ssh_keys(texts: &[String]) -> Result<Vec<&str>, Problem> {
+fn ssh_keys(texts: &[String]) -> Result<Vec<&str>> {
     let lines = texts
         .iter()
         .flat_map(|text| text.split(['\r', '\n']))
@@ -101,7 +97,7 @@ fn ssh_keys(texts: &[String]) -> Result<Vec<&str>, Problem> {
     Ok(keys)
 }
 
-fn network(config: &CloudInit, machine: &Machine) -> Result<Option<String>, Problem> {
+fn network(config: &CloudInit, machine: &Machine) -> Result<Option<String>> {
     let Some(address) = &config.address else {
         if config.gateway.is_some() || !config.dns.is_empty() {
             return Err(invalid(

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::cluster::RoleText;
 use api::machine::{CloudInit, NewVm, Os};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::limits::{DRIVES_MAX, EFI_DISK_BYTES, SATA_PORTS, TPM_DISK_BYTES};
 use cluster::machine::{Bus, Drive, Firmware, Mac, Machine, NicModel};
 use cluster::model::{Disk, Kind, Life, Resource, Role, Wish};
+use cluster::pool::Lock;
 use cluster::{Command, State};
-use cluster_ops::members::look;
-use node::node::Node;
 use node::pool::Source;
-use pool_ops::limits::{REPORT_WAIT, SEED_BYTES};
-use pool_ops::{Lock, NewDisk, Operation, new_uuid};
-use tasks::Running;
+use tasks::{Running, new_uuid};
 
 use super::cloud_init;
+use crate::limits::{REPORT_WAIT, SEED_BYTES};
+use crate::operation::{NewDisk, Operation};
 use crate::role_definition::{role, role_of, unknown_vm};
+use crate::{Node, database, look};
 
 /// The resource name of a VM's cloud-init disk.
 pub(super) const SEED: &str = "cloud-init";
@@ -48,8 +48,8 @@ pub(crate) struct Created {
 }
 
 /// Waits a limited time for nodes that have just joined to report their QEMU.
-pub(crate) async fn await_reports(node: &Node) {
-    let mut changes = node.member().voter().watch();
+#[boxed::future]
+pub async fn await_reports(node: &Node) {
     let is_waiting = |state: &State| {
         state.settings.feature_level >= cluster::MACHINES
             && state
@@ -57,24 +57,29 @@ pub(crate) async fn await_reports(node: &Node) {
                 .values()
                 .any(|node| node.life != Life::Down && node.capacity.is_none())
     };
-    let reported = async { while look(node, is_waiting) && changes.changed().await.is_ok() {} };
+    let reported = async {
+        loop {
+            let changed = node.changed();
+            if !look(node, is_waiting) || !changed.await {
+                break;
+            }
+        }
+    };
     let _ = tokio::time::timeout(REPORT_WAIT, reported).await;
 }
 
-pub(super) fn machine_of(role: &mut RoleText) -> Result<&mut Machine, Problem> {
-    let found = role
-        .resources
-        .values_mut()
-        .find_map(|resource| match &mut resource.kind {
-            Kind::Machine { machine } => Some(&mut **machine),
-            _ => None,
-        });
-    found.ok_or_else(|| Problem::new(Code::InvalidRequest, "the definition contains no VM"))
+pub(super) fn machine_of(role: &mut RoleText) -> Result<&mut Machine> {
+    let mut resources = role.resources.values_mut();
+    let found = resources.find_map(|resource| match &mut resource.kind {
+        Kind::Machine { machine } => Some(&mut **machine),
+        _ => None,
+    });
+    found.ok_or_else(|| problem!(InvalidRequest, "the definition contains no VM"))
 }
 
 impl Draft {
     /// Applies the preset, and plans the data, EFI, TPM and cloud-init disks.
-    pub(crate) fn new(node: &Node, new: NewVm) -> Result<Self, Problem> {
+    pub(crate) fn new(node: &Node, new: NewVm) -> Result<Self> {
         let mut wanted = new.machine;
         let is_windows = matches!(new.os, Some(Os::Windows | Os::Windows11));
         let is_windows11 = new.os == Some(Os::Windows11);
@@ -94,14 +99,9 @@ impl Draft {
         wanted
             .disks
             .extend(new.new_disks.iter().map(|_| String::new()));
-        let mut draft = Self::of_role(
-            node,
-            &name,
-            new.pool.as_deref(),
-            role_of(wanted)?,
-            BTreeMap::new(),
-            start,
-        )?;
+        let role = role_of(wanted)?;
+        let pool = new.pool.as_deref();
+        let mut draft = Self::of_role(node, &name, pool, role, BTreeMap::new(), start)?;
 
         let machine = machine_of(&mut draft.role)?;
         // A new VM gets the latest revision.
@@ -144,13 +144,13 @@ impl Draft {
         mut role: RoleText,
         disks: BTreeMap<String, (u64, Source)>,
         start: bool,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self> {
         // A VM of the first release has no revision, and must not get the latest: its devices would change their addresses.
         machine_of(&mut role)?.hardware.get_or_insert(0);
         Ok(Self {
             name: name.to_owned(),
             pool: pool
-                .map(|pool| pool_ops::choose(node, Some(pool)))
+                .map(|pool| database::choose(node, Some(pool)))
                 .transpose()?,
             role,
             disks: disks
@@ -163,7 +163,7 @@ impl Draft {
     }
 
     /// Gives the VM a new UUID, new MAC addresses and a new generation ID.
-    pub(crate) fn renew_identity(&mut self) -> Result<(), Problem> {
+    pub(crate) fn renew_identity(&mut self) -> Result<()> {
         let machine = machine_of(&mut self.role)?;
         machine.identity = new_uuid()?;
         if let Some(id) = &mut machine.generation_id {
@@ -175,7 +175,7 @@ impl Draft {
         Ok(())
     }
 
-    pub(super) fn set_cloud_init(&mut self, config: Option<CloudInit>) -> Result<(), Problem> {
+    pub(super) fn set_cloud_init(&mut self, config: Option<CloudInit>) -> Result<()> {
         self.cloud_init = config;
         if self.cloud_init.is_none() {
             return Ok(());
@@ -188,11 +188,8 @@ impl Draft {
         };
         let number = (0..limit).rfind(|number| drives.iter().all(|drive| drive.number != *number));
         let number = number.ok_or_else(|| {
-            Problem::new(
-                Code::InvalidRequest,
-                "the VM has no free slot for a cloud-init disk",
-            )
-            .next("remove a disk or CD-ROM drive")
+            let what = "the VM has no free slot for a cloud-init disk";
+            Problem::new(Code::InvalidRequest, what).next("remove a disk or CD-ROM drive")
         })?;
         drives.push(Drive {
             number,
@@ -206,19 +203,15 @@ impl Draft {
     }
 
     /// Names the new disks, and tries the VM on a copy of the database, so that no data is copied in vain.
-    fn plan(&mut self, node: &Node) -> Result<(Role, Vec<PlannedDisk>), Problem> {
+    fn plan(&mut self, node: &Node) -> Result<(Role, Vec<PlannedDisk>)> {
         let (mut state, mut planned) = (look(node, State::clone), Vec::new());
         for (resource, size, source) in std::mem::take(&mut self.disks) {
             let mut volumes = state.disks.values().filter_map(|disk| disk.volume.as_ref());
             let original =
                 volumes.find(|volume| matches!(&source, Source::Volume { id } if *id == volume.id));
-            let pool = pool_ops::choose(
-                node,
-                original
-                    .map(|volume| volume.pool.as_str())
-                    .or(self.pool.as_deref()),
-            )?;
-            let name = pool_ops::free_name(&state, &format!("{}-{resource}", self.name));
+            let own = original.map(|volume| volume.pool.as_str());
+            let pool = database::choose(node, own.or(self.pool.as_deref()))?;
+            let name = database::free_name(&state, &format!("{}-{resource}", self.name));
             let kind = Kind::Disk { disk: name.clone() };
             let entry = self.role.resources.entry(resource.clone());
             entry
@@ -241,7 +234,7 @@ impl Draft {
             name: self.name.clone(),
             role: Box::new(role.clone()),
         };
-        state.apply(0, &add).map_err(pool_ops::refusal)?;
+        state.apply(0, &add).map_err(database::refusal)?;
         Ok((role, planned))
     }
 
@@ -251,7 +244,7 @@ impl Draft {
         node: &Node,
         lock: Lock,
         running: &Running,
-    ) -> Result<Created, Problem> {
+    ) -> Result<Created> {
         let operation = Operation::begin(node, &format!("create VM {}", self.name), lock).await?;
         Box::pin(self.create_in(operation, node, running)).await
     }
@@ -261,13 +254,12 @@ impl Draft {
         mut operation: Operation,
         node: &Node,
         running: &Running,
-    ) -> Result<Created, Problem> {
+    ) -> Result<Created> {
         await_reports(node).await;
         let (role, planned) = self.plan(node)?;
         let machine = role.machine().ok_or_else(|| unknown_vm(&self.name))?;
-        let seed = self
-            .cloud_init
-            .as_ref()
+        let seed = self.cloud_init.as_ref();
+        let seed = seed
             .map(|config| cloud_init::files(config, &self.name, machine))
             .transpose()?;
 
@@ -311,31 +303,25 @@ struct PlannedDisk {
 
 impl Created {
     /// Adds the VM and its disks to the cluster, and starts the VM if that was requested.
-    pub(crate) async fn commit(self) -> Result<(), Problem> {
+    pub(crate) async fn commit(mut self, running: &Running) -> Result<()> {
         let name = self.name;
-        Box::pin(self.operation.commit(vec![Command::AddRole {
+        // The VM starts only once the cluster knows all paths to its disks.
+        let start = self.start.then(|| Command::WishRole {
+            name: name.clone(),
+            wish: Wish::Online,
+        });
+        self.operation.later.clone_from(&start);
+        let add = Command::AddRole {
             name: name.clone(),
             role: Box::new(self.role),
-        }]))
-        .await?;
-        if !self.start {
-            return Ok(());
-        }
-        // The VM starts only now that the cluster knows all paths to its disks.
-        let started = pool_ops::ask(
-            &self.node,
-            Command::WishRole {
-                name: name.clone(),
-                wish: Wish::Online,
-            },
-        )
-        .await;
+        };
+        self.operation.commit(vec![add], running).await?;
+        let Some(start) = start else { return Ok(()) };
+        let started = crate::goal::commit(&self.node, start, None, None).await;
         started.map_err(|problem| {
-            Problem::new(
-                problem.code,
-                format!("VM {name} was created, but not started: {problem}"),
-            )
-            .next(format!("run `sanctum vm start {name}`"))
+            problem
+                .context(&format!("VM {name} was created, but not started"))
+                .next(format!("run `sanctum vm start {name}`"))
         })
     }
 }

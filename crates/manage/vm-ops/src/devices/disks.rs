@@ -1,27 +1,27 @@
 //! Adds, removes, grows and moves the disks of a VM.
 
 use api::vm_devices::{AddVmDisk, MoveVmDisk};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::Command;
 use cluster::devices::{Edit, Phase, Step};
 use cluster::machine::Bus;
 use cluster::model::Disk;
-use cluster_ops::members::look;
-use node::pool::{Request, Source, Status};
-use pool_ops::{Lock, NewDisk, Operation};
+use cluster::pool::Lock;
+use peer_api::volumes::Volumes;
 
 use super::{CANCELED, Vm};
+use crate::disk_copy::{cancelable, report};
+use crate::operation::{NewDisk, Operation};
+use crate::{San, database, look};
 
 impl Vm {
-    pub(crate) async fn add_disk(
-        self,
-        AddVmDisk {
+    pub(crate) async fn add_disk(self, new: AddVmDisk) -> Result<String> {
+        let AddVmDisk {
             disk,
             size,
             pool,
             bus,
-        }: AddVmDisk,
-    ) -> Result<String, Problem> {
+        } = new;
         if let Some(size) = size.filter(|size| *size < 1 << 20) {
             let what = format!("a disk of {size} bytes is too small: the minimum is 1 MiB");
             return Err(Problem::new(Code::InvalidRequest, what)
@@ -30,13 +30,11 @@ impl Vm {
         if let (None, Some(disk)) = (size, &disk)
             && !look(&self.node, |state| state.disks.contains_key(disk))
         {
-            return Err(Problem::new(
-                Code::NotFound,
-                format!("cluster disk {disk} does not exist"),
-            )
-            .next(
-                "create a disk with `--size`, or import an image file with `sanctum vm import`",
-            ));
+            return Err(
+                problem!(NotFound, "cluster disk {disk} does not exist").next(
+                    "create a disk with `--size`, or import an image file with `sanctum vm import`",
+                ),
+            );
         }
         if size.is_none() && (disk.is_none() || pool.is_some()) {
             let what = "give the name of an existing cluster disk, or the size of a new disk";
@@ -65,23 +63,23 @@ impl Vm {
             return self.change(edit).await.map(|()| done);
         };
         self.check(&edit)?;
-        let pool = pool_ops::choose(&self.node, pool.as_deref())?;
+        let pool = database::choose(&self.node, pool.as_deref())?;
         let what = format!("add a disk to VM {}", self.name);
         let mut operation =
             Operation::begin(&self.node, &what, Lock::Role(self.name.clone())).await?;
         self.create(&mut operation, &pool, &disk, size).await?;
         operation
-            .commit(vec![self.command(Step::Begin(edit))])
+            .commit(vec![self.command(Step::Begin(edit))], &self.running)
             .await?;
         let added = self.follow().await;
         if added.is_err() {
             // This is refused if the VM has the disk after all.
-            let _ = pool_ops::ask(&self.node, Command::DeleteDisk { name: disk }).await;
+            let _ = database::ask(&self.node, Command::DeleteDisk { name: disk }).await;
         }
         added.map(|()| done)
     }
 
-    pub(crate) async fn remove_disk(self, disk: String) -> Result<String, Problem> {
+    pub(crate) async fn remove_disk(self, disk: String) -> Result<String> {
         let disk = self.disk_name(disk);
         self.standing
             .role
@@ -94,32 +92,26 @@ impl Vm {
         ))
     }
 
-    pub(crate) async fn resize_disk(self, disk: String, size: u64) -> Result<String, Problem> {
+    pub(crate) async fn resize_disk(self, disk: String, size: u64) -> Result<String> {
         let disk = self.disk_name(disk);
         self.disk(&disk)?;
         self.check(&Edit::GrowDisk {
             disk: disk.clone(),
             size,
         })?;
-        pool_ops::grow(&self.node, &disk, size).await?;
-        let size = look(&self.node, |state| pool_ops::volume_of(state, &disk))?.size;
-        let done = format!(
-            "resized disk {disk} of VM {} to {}",
-            self.name,
-            user_text::size::show(size)
-        );
+        let running = Some(&self.running).filter(|_| self.standing.at.is_none());
+        crate::disks::grow(&self.node, &disk, size, running).await?;
+        let size = look(&self.node, |state| database::volume_of(state, &disk))?.size;
+        let shown = user_text::size::show(size);
+        let done = format!("resized disk {disk} of VM {} to {}", self.name, shown);
         self.change(Edit::GrowDisk { disk, size })
             .await
             .map(|()| done)
     }
 
-    pub(crate) async fn move_disk(
-        self,
-        disk: String,
-        request: MoveVmDisk,
-    ) -> Result<String, Problem> {
+    pub(crate) async fn move_disk(self, disk: String, request: MoveVmDisk) -> Result<String> {
         let disk = self.disk_name(disk);
-        let pool = pool_ops::choose(&self.node, Some(&request.pool))?;
+        let pool = database::choose(&self.node, Some(&request.pool))?;
         let [to, old_name] =
             ["new", "old"].map(|suffix| self.free_name(&format!("{disk}-{suffix}")));
         let copied = self.standing.at.is_none();
@@ -137,22 +129,18 @@ impl Vm {
         let lock = if copied { Lock::Stopped } else { Lock::Role };
         let mut operation = Operation::begin(&self.node, &what, lock(self.name.clone())).await?;
         look(&self.node, |state| state.check_rollback(&self.name, &what))
-            .map_err(pool_ops::refusal)?;
+            .map_err(database::refusal)?;
         let (source, size) = self.movable(&disk, &pool).await?;
         for target in self.create(&mut operation, &pool, &to, size).await? {
             if copied {
-                Box::pin(crate::disk_copy::copy_disk(
-                    &self.node,
-                    &operation,
-                    &source,
-                    &target,
-                    &self.running,
-                ))
-                .await?;
+                let progress = report(&self.running, 0, size, size);
+                let epoch = operation.epoch();
+                let copy = self.node.copy(&source, &target, epoch, &progress);
+                cancelable(&self.running, copy).await?;
             }
         }
         operation
-            .commit(vec![self.command(Step::Begin(edit))])
+            .commit(vec![self.command(Step::Begin(edit))], &self.running)
             .await?;
         self.follow().await?;
         let warning = self
@@ -177,7 +165,7 @@ impl Vm {
         ))
     }
 
-    pub(crate) async fn cancel_move(mut self) -> Result<String, Problem> {
+    pub(crate) async fn cancel_move(mut self) -> Result<String> {
         let change = self.standing.changing().filter(|change| {
             change.phase == Phase::Applying && matches!(change.edit, Edit::MoveDisk { .. })
         });
@@ -185,7 +173,7 @@ impl Vm {
             .ok_or_else(|| self.lacks("live disk move in progress"))?
             .id
             .clone();
-        pool_ops::ask(&self.node, self.command(Step::Abort(CANCELED.to_owned()))).await?;
+        database::ask(&self.node, self.command(Step::Abort(CANCELED.to_owned()))).await?;
         match self.follow().await {
             Err(problem) if problem.code != Code::Cancelled => Err(problem),
             _ => Ok(format!("canceled the disk move of VM {}", self.name)),
@@ -193,7 +181,7 @@ impl Vm {
     }
 
     /// A disk that can move to this pool, and its size.
-    async fn movable(&self, name: &str, pool: &str) -> Result<(Disk, u64), Problem> {
+    async fn movable(&self, name: &str, pool: &str) -> Result<(Disk, u64)> {
         let disk = self.disk(name)?;
         let why = if disk.is_iso() {
             "it is in the ISO library. Upload the image to the other pool instead"
@@ -210,21 +198,19 @@ impl Vm {
         } else {
             "this node cannot reach it. Check `sanctum cluster status`"
         };
-        Err(Problem::new(
-            Code::Refused,
-            format!("cannot move disk {name} to pool {pool}: {why}"),
+        Err(problem!(
+            Refused,
+            "cannot move disk {name} to pool {pool}: {why}"
         ))
     }
 
-    async fn delete_old_copy(&self, name: &str, source: &Disk) -> Result<(), Problem> {
-        if !crate::vm_backups::snapshots::of_disk(&self.node, name)
+    async fn delete_old_copy(&self, name: &str, source: &Disk) -> Result<()> {
+        if !crate::backups::snapshots::of_disk(&self.node, name)
             .await?
             .is_empty()
         {
-            return Err(Problem::new(
-                Code::InUse,
-                "it has snapshots; the VM can no longer be rolled back to them",
-            ));
+            let what = "it has snapshots; the VM can no longer be rolled back to them";
+            return Err(Problem::new(Code::InUse, what));
         }
         if look(&self.node, |state| {
             state
@@ -232,30 +218,19 @@ impl Vm {
                 .get(name)
                 .is_some_and(|disk| disk.identity == source.identity)
         }) {
-            pool_ops::ask(
-                &self.node,
-                Command::DeleteDisk {
-                    name: name.to_owned(),
-                },
-            )
-            .await?;
+            let name = name.to_owned();
+            database::ask(&self.node, Command::DeleteDisk { name }).await?;
         }
         Ok(())
     }
 
     /// A warning if the new pool lacks a backup repository of the old one.
     async fn backup_warning(&self, source: &Disk, pool: &str) -> Option<String> {
-        let old: Status = pool_ops::call(
-            &self.node,
-            &source.volume.as_ref()?.pool,
-            "pool",
-            &Request::Status,
-        )
-        .await
-        .ok()?;
-        let new: Status = pool_ops::call(&self.node, pool, "pool", &Request::Status)
+        let old = San::of(&self.node, &source.volume.as_ref()?.pool)
+            .status()
             .await
             .ok()?;
+        let new = San::of(&self.node, pool).status().await.ok()?;
         let lost = old
             .repositories
             .iter()
@@ -277,7 +252,7 @@ impl Vm {
     }
 
     /// A cluster disk that the VM has now.
-    fn disk(&self, name: &str) -> Result<Disk, Problem> {
+    fn disk(&self, name: &str) -> Result<Disk> {
         let disk = look(&self.node, |state| {
             let role = &state.roles.get(&self.name)?.role;
             role.machine()?
@@ -289,7 +264,7 @@ impl Vm {
     }
 
     fn free_name(&self, stem: &str) -> String {
-        look(&self.node, |state| pool_ops::free_name(state, stem))
+        look(&self.node, |state| database::free_name(state, stem))
     }
 
     async fn create(
@@ -298,19 +273,8 @@ impl Vm {
         pool: &str,
         name: &str,
         size: u64,
-    ) -> Result<Vec<Disk>, Problem> {
-        let disk = NewDisk {
-            name: name.to_owned(),
-            size,
-            source: Source::Blank,
-        };
-        operation
-            .create(
-                pool,
-                &self.machine.identity.to_lowercase(),
-                vec![disk],
-                &self.running,
-            )
-            .await
+    ) -> Result<Vec<Disk>> {
+        let (group, disks) = (&self.machine.identity, vec![NewDisk::blank(name, size)]);
+        operation.create(pool, group, disks, &self.running).await
     }
 }

@@ -6,22 +6,21 @@ use std::sync::Arc;
 
 use api::cluster::RoleText;
 use api::vm_images::ExportImport;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::State;
 use cluster::model::{Disk, Kind};
-use node::node::Node;
-use pool_ops::{Lock, Operation};
+use cluster::pool::Lock;
 use tasks::Running;
 use vm_image::{Image, Input, Source};
 
-use crate::disk_copy::{
-    attach_read_only, cancelable, image_problem, pool_size, report, write_images,
-};
+use crate::Operation;
+use crate::create::Draft;
+use crate::disk_copy::{cancelable, pool_size, report, write_images};
+use crate::host::{Node, image_problem, look};
 use crate::role_definition::unknown_vm;
-use crate::vm_create::Draft;
 
 /// The VM without what belongs to this cluster: placement rules, library images, saved memory and other resources.
-pub(crate) fn definition(state: &State, vm: &str) -> Result<RoleText, Problem> {
+pub(crate) fn definition(state: &State, vm: &str) -> Result<RoleText> {
     let role = state.roles.get(vm).ok_or_else(|| unknown_vm(vm))?.wanted();
     let mut machine = role.machine().ok_or_else(|| unknown_vm(vm))?.clone();
     let is_iso = |resource: &str| {
@@ -50,10 +49,7 @@ pub(crate) fn definition(state: &State, vm: &str) -> Result<RoleText, Problem> {
 }
 
 /// The resource name, disk name and file of each disk of an export.
-fn pair<F>(
-    role: &RoleText,
-    mut files: BTreeMap<String, F>,
-) -> Result<Vec<(String, String, F)>, Problem> {
+fn pair<F>(role: &RoleText, mut files: BTreeMap<String, F>) -> Result<Vec<(String, String, F)>> {
     let invalid = |what: String| {
         Problem::new(Code::InvalidRequest, what)
             .next("correct the definition, or export the VM again")
@@ -80,13 +76,8 @@ fn pair<F>(
 }
 
 /// Refuses a VM whose disks another VM can write, or that are inconsistent without its saved memory.
-fn check_at_rest(
-    state: &State,
-    vm: &str,
-    disks: &BTreeMap<String, Arc<File>>,
-) -> Result<(), Problem> {
-    let refused =
-        |why: String| Problem::new(Code::Refused, format!("cannot export VM {vm}: {why}"));
+fn check_at_rest(state: &State, vm: &str, disks: &BTreeMap<String, Arc<File>>) -> Result<()> {
+    let refused = |why: String| problem!(Refused, "cannot export VM {vm}: {why}");
     if let Some(disk) = disks
         .keys()
         .find(|disk| state.roles_of_disk(disk).count() > 1)
@@ -115,41 +106,24 @@ pub(crate) async fn write(
     role: RoleText,
     files: BTreeMap<String, Arc<File>>,
     running: &Running,
-) -> Result<(), Problem> {
-    let operation = Operation::begin(
-        node,
-        &format!("export VM {vm}"),
-        Lock::Shared(vm.to_owned()),
-    )
-    .await?;
-    let (current, disks) = node
-        .member()
-        .voter()
-        .look(|state| (definition(state, vm), state.disks.clone()));
-    let changed = || {
-        Problem::new(
-            Code::Refused,
-            format!("VM {vm} changed when the export began"),
-        )
-        .next("try again")
-    };
+) -> Result<()> {
+    let lock = Lock::Shared(vm.to_owned());
+    let operation = Operation::begin(node, &format!("export VM {vm}"), lock).await?;
+    let (current, disks) = look(node, |state| (definition(state, vm), state.disks.clone()));
+    let changed = || problem!(Refused, "VM {vm} changed when the export began").next("try again");
     if current? != role {
         return Err(changed());
     }
-    node.member()
-        .voter()
-        .look(|state| check_at_rest(state, vm, &files))?;
-    let (mut done, total) = (
-        0,
-        files
-            .keys()
-            .filter_map(|name| pool_size(disks.get(name)?))
-            .sum(),
-    );
+    look(node, |state| check_at_rest(state, vm, &files))?;
+    let mut done = 0;
+    let total = files
+        .keys()
+        .filter_map(|name| pool_size(disks.get(name)?))
+        .sum();
     for (_, name, file) in pair(&role, files)? {
         running.step(&format!("copying {name}"));
         let disk = disks.get(&name).ok_or_else(changed)?;
-        let (attached, size) = (attach_read_only(node, disk).await?, pool_size(disk));
+        let (attached, size) = (node.attach_read_only(disk).await?, pool_size(disk));
         let source = Source::Disk {
             name: &name,
             socket: attached.socket(),
@@ -165,7 +139,7 @@ pub(crate) async fn write(
         done += size.unwrap_or(0);
     }
     // This fails if the lock was lost, in which case the VM may have run during the copy.
-    Box::pin(operation.commit(Vec::new())).await
+    Box::pin(operation.commit(Vec::new(), running)).await
 }
 
 /// Creates a VM from an export.
@@ -174,28 +148,21 @@ pub(crate) async fn import(
     new: ExportImport,
     files: BTreeMap<String, Input>,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let mut role = new.files.role;
     let mut images = BTreeMap::new();
     for (resource, _, file) in pair(&role, files)? {
-        images.insert(
-            resource,
-            tasks::blocking(|| Image::open(file))
-                .await?
-                .map_err(image_problem)?,
-        );
+        let image = tasks::blocking(|| Image::open(file)).await?;
+        images.insert(resource, image.map_err(image_problem)?);
     }
     for resource in role.resources.values_mut() {
         let Kind::Machine { machine } = &mut resource.kind else {
             continue;
         };
         // The guest returns to an earlier state, which a domain controller has to know.
-        machine.generation_id = machine
-            .generation_id
-            .as_ref()
-            .map(|_| pool_ops::new_uuid())
-            .transpose()?;
-        let twin = node.member().voter().look(|state| {
+        let id = machine.generation_id.as_ref().map(|_| tasks::new_uuid());
+        machine.generation_id = id.transpose()?;
+        let twin = look(node, |state| {
             let mut vms = state
                 .roles
                 .iter()
@@ -218,11 +185,10 @@ pub(crate) async fn import(
         draft.renew_identity()?;
     }
     let created = Box::pin(draft.create(node, Lock::None, running)).await?;
-    let pairs = created
-        .disks
-        .iter()
+    let disks = created.disks.iter();
+    let pairs = disks
         .filter_map(|(resource, disk)| Some((images.get(resource)?, disk)))
         .collect();
     write_images(node, &created.operation, pairs, running).await?;
-    created.commit().await
+    created.commit(running).await
 }

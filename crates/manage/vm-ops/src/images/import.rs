@@ -2,32 +2,31 @@
 
 use api::machine::{Firmware, MEMORY, Mac, NewCard, NewVm, Os, PROCESSORS};
 use api::vm_images::{ImageDisk, ImportPlan, cluster_name};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use cluster::State;
-use node::node::Node;
-use pool_ops::Lock;
+use cluster::pool::Lock;
 use tasks::Running;
 use vm_image::{Hardware, Image, Input, Nic, Package, Partitions, Source};
 
-use crate::disk_copy::{cancelable, image_problem, write_images};
-use crate::vm_create::{Draft, await_reports};
+use crate::create::{Draft, await_reports};
+use crate::disk_copy::{cancelable, write_images};
+use crate::host::{Node, image_problem, look};
 
-async fn open(files: Vec<Input>) -> Result<Package, Problem> {
+async fn open(files: Vec<Input>) -> Result<Package> {
     let package = tasks::blocking(|| Package::open(files))
         .await?
         .map_err(image_problem)?;
     if package.disks.is_empty() {
-        return Err(Problem::new(
-            Code::Refused,
-            "the OVF descriptor attaches no disk to its VM",
-        )
-        .next("import the disk files instead"));
+        return Err(
+            problem!(Refused, "the OVF descriptor attaches no disk to its VM")
+                .next("import the disk files instead"),
+        );
     }
     Ok(package)
 }
 
 /// Checks the files, and proposes a VM for them.
-pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan, Problem> {
+pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan> {
     let named = files
         .iter()
         .find(|file| file.name.ends_with(".ovf"))
@@ -55,7 +54,7 @@ pub(crate) async fn plan(node: &Node, files: Vec<Input>) -> Result<ImportPlan, P
     vm.machine.firmware = if uefi { Firmware::Uefi } else { Firmware::Bios };
     vm.machine.processors = hardware.cpus.unwrap_or(PROCESSORS);
     vm.machine.memory = hardware.memory.unwrap_or(MEMORY);
-    vm.machine.cards = node.member().voter().look(|state| cards(state, &hardware));
+    vm.machine.cards = look(node, |state| cards(state, &hardware));
     vm.os = (hardware.windows || partitions.windows).then_some(Os::Windows);
     (vm.secure_boot, vm.tpm) = (hardware.secure_boot, hardware.tpm && uefi);
     let warnings = [
@@ -102,11 +101,8 @@ fn cards(state: &State, hardware: &Hardware) -> Vec<NewCard> {
         .filter_map(|node| node.capacity.as_ref());
     let bridges =
         std::collections::BTreeSet::from_iter(nodes.flat_map(|capacity| &capacity.bridges));
-    let is_obvious = bridges.len() == 1
-        && hardware
-            .nics
-            .windows(2)
-            .all(|pair| pair[0].network == pair[1].network);
+    let mut pairs = hardware.nics.windows(2);
+    let is_obvious = bridges.len() == 1 && pairs.all(|pair| pair[0].network == pair[1].network);
     let default = [Nic::default()];
     let is_bare = hardware.memory.is_none() && hardware.nics.is_empty();
     let nics = if is_bare && is_obvious {
@@ -128,7 +124,7 @@ fn cards(state: &State, hardware: &Hardware) -> Vec<NewCard> {
 }
 
 /// Refuses a second import of one VM onto the same network.
-fn check_addresses(state: &State, new: &[NewCard]) -> Result<(), Problem> {
+fn check_addresses(state: &State, new: &[NewCard]) -> Result<()> {
     for (name, standing) in &state.roles {
         for card in standing
             .role
@@ -152,16 +148,39 @@ fn check_addresses(state: &State, new: &[NewCard]) -> Result<(), Problem> {
     Ok(())
 }
 
+fn network_warnings(state: &State, vm: &str, cards: &[NewCard]) -> Vec<String> {
+    let mut warnings = Vec::from_iter(
+        cards
+            .is_empty()
+            .then(|| format!("VM {vm} has no NIC; add one with `sanctum vm nic add`")),
+    );
+    for NewCard { bridge, .. } in cards {
+        let nodes = state.nodes.values().filter(|node| {
+            node.capacity
+                .as_ref()
+                .is_some_and(|it| !it.bridges.contains(bridge))
+        });
+        warnings.extend(nodes.map(|node| {
+            format!(
+                "the VM cannot run on {}: bridge {bridge} does not exist there",
+                node.name
+            )
+        }));
+    }
+    warnings
+}
+
 /// Creates the VM. It exists only once all its disks are complete and match the manifest.
 pub(crate) async fn run(
     node: &Node,
     files: Vec<Input>,
     mut vm: NewVm,
     running: &Running,
-) -> Result<(), Problem> {
-    node.member()
-        .voter()
-        .look(|state| check_addresses(state, &vm.machine.cards))?;
+) -> Result<()> {
+    look(node, |state| check_addresses(state, &vm.machine.cards))?;
+    running.warn(look(node, |state| {
+        network_warnings(state, &vm.machine.name, &vm.machine.cards)
+    }));
     running.step("checking the files");
     let Package {
         disks, checksums, ..
@@ -173,12 +192,8 @@ pub(crate) async fn run(
         .iter()
         .zip(&created.disks)
         .filter_map(|((_, image), (_, disk))| Some((image.as_ref()?, disk)));
-    let write = Box::pin(write_images(
-        node,
-        &created.operation,
-        images.collect(),
-        running,
-    ));
+    let images = images.collect();
+    let write = Box::pin(write_images(node, &created.operation, images, running));
     let verify = async {
         for checksum in checksums {
             checksum.verify().await.map_err(image_problem)?;
@@ -186,5 +201,5 @@ pub(crate) async fn run(
         Ok(())
     };
     tokio::try_join!(cancelable(running, verify), write)?;
-    created.commit().await
+    created.commit(running).await
 }

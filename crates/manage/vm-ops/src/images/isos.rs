@@ -1,15 +1,16 @@
 //! The ISO library: read-only pool disks that any number of VMs use as CD-ROMs.
 
 use api::vm_images::{ISO_CHECKSUM_BYTES, Iso};
-use api::{Code, Problem};
+use api::{Result, problem};
 use cluster::State;
 use cluster::model::Disk;
-use node::node::Node;
-use pool_ops::{Lock, NewDisk, Operation};
+use cluster::pool::Lock;
 use tasks::Running;
 use vm_image::{Image, Input, Source};
 
-use crate::disk_copy::{attach_read_only, image_problem, pool_size, write_images};
+use crate::disk_copy::{pool_size, write_images};
+use crate::host::{Node, image_problem, look};
+use crate::operation::{NewDisk, Operation};
 
 pub(crate) fn list(state: &State) -> Vec<Iso> {
     let isos = state.disks.iter().filter_map(|(name, disk)| {
@@ -24,13 +25,10 @@ pub(crate) fn list(state: &State) -> Vec<Iso> {
     isos.collect()
 }
 
-pub(crate) fn find(node: &Node, name: &str) -> Result<Disk, Problem> {
-    let disk = node
-        .member()
-        .voter()
-        .look(|state| state.disks.get(name).cloned());
+pub(crate) fn find(node: &Node, name: &str) -> Result<Disk> {
+    let disk = look(node, |state| state.disks.get(name).cloned());
     disk.filter(Disk::is_iso).ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("ISO image {name} does not exist"))
+        problem!(NotFound, "ISO image {name} does not exist")
             .next("check the name with `sanctum vm iso list`")
     })
 }
@@ -41,33 +39,23 @@ pub(crate) async fn add(
     pool: &str,
     file: Input,
     running: &Running,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let image = tasks::blocking(|| Image::open_iso(file))
         .await?
         .map_err(image_problem)?;
     let mut operation =
         Operation::begin(node, &format!("add ISO image {name}"), Lock::None).await?;
-    let disk = NewDisk {
-        name: name.to_owned(),
-        size: image.size.next_multiple_of(1 << 20),
-        source: node::pool::Source::Blank,
-    };
-    let disks =
-        Box::pin(operation.create(pool, &pool_ops::new_uuid()?, vec![disk], running)).await?;
-    write_images(
-        node,
-        &operation,
-        disks.iter().map(|disk| (&image, disk)).collect(),
-        running,
-    )
-    .await?;
+    let disk = NewDisk::blank(name, image.size.next_multiple_of(1 << 20));
+    let disks = Box::pin(operation.create(pool, &tasks::new_uuid()?, vec![disk], running)).await?;
+    let images = disks.iter().map(|disk| (&image, disk)).collect();
+    write_images(node, &operation, images, running).await?;
     operation.make_iso(name).await?;
-    Box::pin(operation.commit(Vec::new())).await
+    Box::pin(operation.commit(Vec::new(), running)).await
 }
 
-pub(crate) async fn checksum(node: &Node, name: &str) -> Result<u32, Problem> {
+pub(crate) async fn checksum(node: &Node, name: &str) -> Result<u32> {
     let disk = find(node, name)?;
-    let attached = attach_read_only(node, &disk).await?;
+    let attached = node.attach_read_only(&disk).await?;
     let source = Source::Disk {
         name,
         socket: attached.socket(),

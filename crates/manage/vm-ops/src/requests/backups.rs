@@ -1,259 +1,268 @@
-//! Snapshots, backups and schedules of VMs and pool disks, below `/cluster`.
+//! Requests about the snapshots, backups and schedules of VMs and pool disks.
 
-use api::Problem;
+use api::Result;
 use api::machine::NewVmSnapshot;
-use api::operations::table::vm_backups as op;
-use api::view::Task;
+use api::schedule::{Expiring, Retention};
+use api::snapshot::SnapshotEstimate;
+use api::task::ObjectType::Vm;
+use api::task::{ObjectType, Task, TaskKind};
 use api::vm_backups::{
     NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery,
     VmSchedule, VmScheduleView,
 };
-use axum::Json;
-use axum::extract::State;
-use axum::middleware::from_fn;
-use changes::By;
-use node::node::Node;
+use changes::{By, Names};
+use peer_api::snapshots::GroupSnapshot;
+use tasks::NewTask;
 
-use crate::app::App;
-use crate::cluster_audit::tell;
-use crate::extract::{Body, Names, Params};
-use crate::middleware::run_to_completion;
-use crate::response::Answer;
-use crate::routes::Routes;
-use crate::vm_backups::backup::Backup;
-use crate::vm_backups::{catalog, restore, rollback, scheduler, schedules, snapshots};
-use crate::vm_create::spawn;
+use crate::backups::{
+    backup, catalog, restore, rollback, scheduled_run, scheduler, schedules, snapshots,
+};
+use crate::goal::{Goal, Subject};
+use crate::service::{VmOps, task, task_on};
+use crate::snapshot::VmSnapshot;
 
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::add_vm_schedule(), add_schedule)
-        .on(op::replace_vm_schedule(), replace_schedule)
-        .on(op::remove_vm_schedule(), remove_schedule)
-        .on(op::run_vm_schedule(), run_schedule)
-        .wrap(|router| router.layer(from_fn(run_to_completion)))
-        .on(op::vm_schedules(), list_schedules)
-        .on(op::vm_snapshots(), vm_snapshots)
-        .on(op::remove_vm_snapshot(), remove_vm_snapshot)
-        .on(op::roll_back_vm(), roll_back_vm)
-        .on(op::disk_snapshots(), disk_snapshots)
-        .on(op::add_disk_snapshot(), add_disk_snapshot)
-        .on(op::remove_disk_snapshot(), remove_disk_snapshot)
-        .on(op::roll_back_disk(), roll_back_disk)
-        .on(op::pool_repositories(), repositories)
-        .on(op::back_up_vm(), back_up)
-        .on(op::vm_backups(), list_backups)
-        .on(op::remove_vm_backup(), remove_backup)
-        .on(op::restore_vm(), restore_vm)
+/// A task on a snapshot, such as "delete snapshot NAME of VM mail".
+fn snapshot_task(kind: TaskKind, action: &str, of: &Subject, name: &str) -> NewTask {
+    let object = match of {
+        Subject::Vm(vm) => Vm.named(vm),
+        Subject::Disk(disk) => ObjectType::ClusterDisk.named(disk),
+    };
+    let objects = [object, ObjectType::Snapshot.named(name)];
+    task(kind, objects, format!("{action} snapshot {name} of {of}"))
 }
 
-/// The node, with a replica that has the changes just made through other nodes. Without quorum, it may be behind.
-async fn current(app: &App) -> Result<Node, Problem> {
-    let node = app.node()?;
-    let _ = Box::pin(node.member().voter().read()).await;
-    Ok(node)
+async fn list_snapshots(ops: VmOps, of: Subject) -> Result<Vec<PoolSnapshot>> {
+    let all = snapshots::of(&ops.current().await?, &of).await?;
+    Ok(all.into_iter().map(|one| one.view).collect())
 }
 
-async fn vm_snapshots(
-    State(app): State<App>,
-    Names(vm): Names<String>,
-) -> Answer<Vec<PoolSnapshot>> {
-    let all = snapshots::of_vm(&current(&app).await?, &vm).await?;
-    Ok(Json(all.into_iter().map(|one| one.view).collect()))
+async fn remove_snapshot(ops: VmOps, by: By, of: Subject, name: String) -> Result<Task> {
+    let snapshot = snapshots::find(snapshots::of(&ops.current().await?, &of).await?, &name)?;
+    let done = format!("deleted snapshot {name} of {of}");
+    let task = snapshot_task(TaskKind::Delete, "delete", &of, &name);
+    ops.spawn(by, task, |node, running| async move {
+        let goal = Goal::NoSnapshot(of, name);
+        running.set_goal(&goal).await;
+        snapshot.delete(&node, false).await.map(|()| done)
+    })
 }
 
-async fn remove_vm_snapshot(
-    State(app): State<App>,
-    Names((vm, name)): Names<(String, String)>,
+async fn roll_back(
+    ops: VmOps,
     by: By,
-) -> Answer<Task> {
-    let node = current(&app).await?;
-    let snapshot = snapshots::find(snapshots::of_vm(&node, &vm).await?, &name)?;
-    remove_snapshot(&app, by, ("VM", &vm), snapshot)
-}
-
-fn remove_snapshot(
-    app: &App,
-    by: By,
-    (kind, subject): (&str, &str),
-    snapshot: snapshots::Snapshot,
-) -> Answer<Task> {
-    let (node, object) = (
-        app.node()?,
-        format!("snapshot {} of {kind} {subject}", snapshot.view.name),
-    );
-    let what = format!("delete {object}");
-    let task = spawn(app, by, subject, what, |_| async move {
-        snapshot.delete(&node, false).await?;
-        Ok(format!("deleted {object}"))
-    });
-    Ok(Json(task?))
-}
-
-async fn roll_back_vm(
-    State(app): State<App>,
-    Params(options): Params<PoolRollback>,
-    Names((vm, name)): Names<(String, String)>,
-    by: By,
-) -> Answer<Task> {
-    let (node, what) = (
-        current(&app).await?,
-        format!("roll back VM {vm} to snapshot {name}"),
-    );
-    let task = spawn(&app, by, &vm.clone(), what, |running| async move {
-        let mut notes = rollback::vm(&node, &vm, &name, options, &running).await?;
-        notes.insert(0, format!("rolled back VM {vm} to snapshot {name}"));
+    of: Subject,
+    name: String,
+    options: PoolRollback,
+) -> Result<Task> {
+    let mut task = snapshot_task(TaskKind::RollBack, "", &of, &name);
+    task.what = format!("roll back {of} to snapshot {name}");
+    ops.current().await?;
+    ops.spawn(by, task, |node, running| async move {
+        let mut notes = vec![format!("rolled back {of} to snapshot {name}")];
+        let (node, running) = (&node, &running);
+        match &of {
+            Subject::Vm(it) => notes.extend(rollback::vm(node, it, &name, options, running).await?),
+            Subject::Disk(it) => {
+                notes.extend(rollback::disk(node, it, &name, options, running).await?)
+            }
+        }
         Ok(notes.join("; "))
-    });
-    Ok(Json(task?))
+    })
 }
 
-async fn disk_snapshots(
-    State(app): State<App>,
-    Names(disk): Names<String>,
-) -> Answer<Vec<PoolSnapshot>> {
-    let all = snapshots::of_disk(&current(&app).await?, &disk).await?;
-    Ok(Json(all.into_iter().map(|one| one.view).collect()))
+/// Lists the snapshots of a VM.
+#[boxed::future]
+pub async fn vm_snapshots(ops: VmOps, vm: String) -> Result<Vec<PoolSnapshot>> {
+    list_snapshots(ops, Subject::Vm(vm)).await
 }
 
-async fn add_disk_snapshot(
-    State(app): State<App>,
-    Names(disk): Names<String>,
+/// Lists the snapshots of a pool disk.
+#[boxed::future]
+pub async fn disk_snapshots(ops: VmOps, disk: String) -> Result<Vec<PoolSnapshot>> {
+    list_snapshots(ops, Subject::Disk(disk)).await
+}
+
+/// Deletes a snapshot of a VM.
+#[boxed::future]
+pub async fn remove_vm_snapshot(ops: VmOps, by: By, names: Names) -> Result<Task> {
+    remove_snapshot(ops, by, Subject::Vm(names.0), names.1).await
+}
+
+/// Deletes a snapshot of a pool disk.
+#[boxed::future]
+pub async fn remove_disk_snapshot(ops: VmOps, by: By, names: Names) -> Result<Task> {
+    remove_snapshot(ops, by, Subject::Disk(names.0), names.1).await
+}
+
+/// Rolls a stopped VM back to a snapshot.
+#[boxed::future]
+pub async fn roll_back_vm(ops: VmOps, by: By, names: Names, options: PoolRollback) -> Result<Task> {
+    roll_back(ops, by, Subject::Vm(names.0), names.1, options).await
+}
+
+/// Rolls a pool disk back to a snapshot.
+#[boxed::future]
+pub async fn roll_back_disk(
+    ops: VmOps,
     by: By,
-    Body(NewVmSnapshot { name }): Body<NewVmSnapshot>,
-) -> Answer<Task> {
-    let (node, object) = (
-        current(&app).await?,
-        format!("snapshot {name} of disk {disk}"),
-    );
-    let what = format!("create {object}");
-    let task = spawn(&app, by, &disk.clone(), what, |running| async move {
-        snapshots::create_of_disk(&node, &disk, name, &running).await?;
-        Ok(format!("created {object}"))
-    });
-    Ok(Json(task?))
+    names: Names,
+    options: PoolRollback,
+) -> Result<Task> {
+    roll_back(ops, by, Subject::Disk(names.0), names.1, options).await
 }
 
-async fn remove_disk_snapshot(
-    State(app): State<App>,
-    Names((disk, name)): Names<(String, String)>,
+/// Estimates the space for a snapshot of a VM.
+#[boxed::future]
+pub async fn estimate_vm_snapshot(ops: VmOps, vm: String) -> Result<Vec<SnapshotEstimate>> {
+    let snapshot = VmSnapshot::of(&ops.node()?, &vm, "").await?;
+    snapshot.estimate().await
+}
+
+/// Takes a snapshot of a VM.
+#[boxed::future]
+pub async fn add_vm_snapshot(ops: VmOps, by: By, vm: String, new: NewVmSnapshot) -> Result<Task> {
+    let (name, of) = (new.name, Subject::Vm(vm.clone()));
+    let snapshot = VmSnapshot::of(&ops.node()?, &vm, &name).await?;
+    snapshot.check().await?;
+    let task = snapshot_task(TaskKind::Snapshot, "create", &of, &name);
+    let task = task.alert("snapshot-failed", &vm);
+    ops.spawn(by, task, |_, running| async move {
+        let goal = Goal::HasSnapshot(of, name.clone());
+        running.set_goal(&goal).await;
+        let how = snapshot.create(&running).await?;
+        Ok(format!("created snapshot {name} of VM {vm} {how}"))
+    })
+}
+
+/// Takes a snapshot of a pool disk.
+#[boxed::future]
+pub async fn add_disk_snapshot(
+    ops: VmOps,
     by: By,
-) -> Answer<Task> {
-    let node = current(&app).await?;
-    let snapshot = snapshots::find(snapshots::of_disk(&node, &disk).await?, &name)?;
-    remove_snapshot(&app, by, ("disk", &disk), snapshot)
+    disk: String,
+    new: NewVmSnapshot,
+) -> Result<Task> {
+    let (name, of) = (new.name, Subject::Disk(disk.clone()));
+    let task = snapshot_task(TaskKind::Snapshot, "create", &of, &name);
+    ops.spawn(by, task, |node, running| async move {
+        // The SAN refuses a name that is taken.
+        if snapshots::find(snapshots::of(&node, &of).await?, &name).is_err() {
+            let goal = Goal::HasSnapshot(of, name.clone());
+            running.set_goal(&goal).await;
+        }
+        snapshots::create_of_disk(&node, &disk, name.clone(), &running).await?;
+        Ok(format!("created snapshot {name} of disk {disk}"))
+    })
 }
 
-async fn roll_back_disk(
-    State(app): State<App>,
-    Params(options): Params<PoolRollback>,
-    Names((disk, name)): Names<(String, String)>,
-    by: By,
-) -> Answer<Task> {
-    let (node, what) = (
-        current(&app).await?,
-        format!("roll back disk {disk} to snapshot {name}"),
-    );
-    let task = spawn(&app, by, &disk.clone(), what, |running| async move {
-        let note = rollback::disk(&node, &disk, &name, options, &running).await?;
-        let note = note.map(|note| format!("; {note}")).unwrap_or_default();
-        Ok(format!("rolled back disk {disk} to snapshot {name}{note}"))
-    });
-    Ok(Json(task?))
+/// Lists the backup repositories of the cluster's pools.
+#[boxed::future]
+pub async fn repositories(ops: VmOps) -> Result<Vec<PoolRepository>> {
+    catalog::repositories(&ops.node()?, None, None).await
 }
 
-async fn repositories(State(app): State<App>) -> Answer<Vec<PoolRepository>> {
-    Ok(Json(catalog::repositories(&app.node()?, None, None).await?))
+/// Backs up a VM.
+#[boxed::future]
+pub async fn back_up(ops: VmOps, by: By, vm: String, new: NewVmBackup) -> Result<Task> {
+    let backup = backup::plan(&ops.current().await?, &vm, &new).await?;
+    let task = task_on(TaskKind::BackUp, Vm, &vm, "back up VM");
+    ops.spawn(by, task, |node, running| async move {
+        backup::run(&node, &backup, &running).await
+    })
 }
 
-async fn back_up(
-    State(app): State<App>,
-    Names(vm): Names<String>,
-    by: By,
-    Body(new): Body<NewVmBackup>,
-) -> Answer<Task> {
-    let (node, what) = (current(&app).await?, format!("back up VM {vm}"));
-    let backup = Backup::plan(&node, &vm, &new).await?;
-    let task = spawn(&app, by, &vm, what, |running| async move {
-        backup.run(&node, &running).await
-    });
-    Ok(Json(task?))
-}
-
-async fn list_backups(
-    State(app): State<App>,
-    Params(query): Params<VmBackupQuery>,
-) -> Answer<Vec<VmBackup>> {
-    let node = app.node()?;
-    let repositories = catalog::repositories(&node, None, query.repository.as_deref()).await?;
-    let mut all = catalog::list(&node, &repositories).await?;
+/// Lists the complete backups of VMs.
+#[boxed::future]
+pub async fn list_backups(ops: VmOps, query: VmBackupQuery) -> Result<Vec<VmBackup>> {
+    let mut all = catalog::all(&ops.node()?, query.repository.as_deref()).await?;
     all.retain(|(backup, _)| query.vm.as_ref().is_none_or(|vm| *vm == backup.vm));
-    Ok(Json(all.into_iter().map(|(backup, _)| backup).collect()))
+    Ok(all.into_iter().map(|(backup, _)| backup).collect())
 }
 
-async fn remove_backup(
-    State(app): State<App>,
-    Names((repository, id)): Names<(String, String)>,
-    by: By,
-) -> Answer<Task> {
-    let (node, what) = (app.node()?, format!("delete VM backup {id}"));
-    let task = spawn(&app, by, &repository.clone(), what, |running| async move {
+/// Deletes a backup of a VM.
+#[boxed::future]
+pub async fn remove_backup(ops: VmOps, by: By, names: Names) -> Result<Task> {
+    let (repository, id) = names;
+    let objects = [
+        ObjectType::Backup.named(&id),
+        ObjectType::Repository.named(&repository),
+    ];
+    let task = task(TaskKind::Delete, objects, format!("delete VM backup {id}"));
+    let task = task.alert("task-failed", &repository);
+    ops.spawn(by, task, |node, running| async move {
         let backup = catalog::delete(&node, repository, &id, &running).await?;
-        Ok(format!(
-            "deleted backup {} of VM {}",
-            backup.short_id(),
-            backup.vm
-        ))
-    });
-    Ok(Json(task?))
+        let id = backup.short_id();
+        Ok(format!("deleted backup {} of VM {}", id, backup.vm))
+    })
 }
 
-async fn restore_vm(
-    State(app): State<App>,
-    by: By,
-    Body(request): Body<RestoreVm>,
-) -> Answer<Task> {
-    let (node, what) = (current(&app).await?, format!("restore {}", request.backup));
-    let subject = request.name.as_ref().unwrap_or(&request.backup).clone();
-    let task = spawn(&app, by, &subject, what, |running| async move {
+/// Restores a backup as a VM on new disks.
+#[boxed::future]
+pub async fn restore_vm(ops: VmOps, by: By, request: RestoreVm) -> Result<Task> {
+    let vm = Vm.named(request.name.as_ref().unwrap_or(&request.backup));
+    let what = format!("restore {}", request.backup);
+    let task = task(TaskKind::Restore, [vm], what);
+    ops.spawn(by, task, |node, running| async move {
         restore::run(&node, request, &running).await
-    });
-    Ok(Json(task?))
+    })
 }
 
-async fn list_schedules(State(app): State<App>) -> Answer<Vec<VmScheduleView>> {
-    Ok(Json(schedules::views(&current(&app).await?)?))
+/// Lists the VM schedules.
+#[boxed::future]
+pub async fn list_schedules(ops: VmOps) -> Result<Vec<VmScheduleView>> {
+    schedules::views(&ops.current().await?)
 }
 
-async fn add_schedule(
-    State(app): State<App>,
-    by: By,
-    Body(schedule): Body<VmSchedule>,
-) -> Answer<VmScheduleView> {
-    let (node, name) = (current(&app).await?, &schedule.name);
+/// Creates a VM schedule.
+#[boxed::future]
+pub async fn add_schedule(ops: VmOps, by: By, schedule: VmSchedule) -> Result<VmScheduleView> {
+    let (node, name) = (ops.current().await?, &schedule.name);
     schedules::add(&node, &schedule).await?;
-    tell(&app, &by, name, &format!("created VM schedule {name}"), "").await;
-    Ok(Json(schedules::view(&node, name)?))
+    ops.audit(&by, name, &format!("created VM schedule {name}"), "")
+        .await;
+    schedules::view(&node, name)
 }
 
-async fn replace_schedule(
-    State(app): State<App>,
-    Names(name): Names<String>,
+/// Replaces the settings of a VM schedule.
+#[boxed::future]
+pub async fn replace_schedule(
+    ops: VmOps,
     by: By,
-    Body(schedule): Body<VmSchedule>,
-) -> Answer<VmScheduleView> {
-    let node = current(&app).await?;
+    name: String,
+    schedule: VmSchedule,
+) -> Result<VmScheduleView> {
+    let node = ops.current().await?;
     schedules::replace(&node, &name, &schedule).await?;
-    tell(&app, &by, &name, &format!("changed VM schedule {name}"), "").await;
-    Ok(Json(schedules::view(&node, &name)?))
+    ops.audit(&by, &name, &format!("changed VM schedule {name}"), "")
+        .await;
+    schedules::view(&node, &name)
 }
 
-async fn remove_schedule(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<()> {
-    schedules::remove(&current(&app).await?, &name).await?;
-    tell(&app, &by, &name, &format!("deleted VM schedule {name}"), "").await;
-    Ok(Json(()))
+/// Deletes a VM schedule.
+#[boxed::future]
+pub async fn remove_schedule(ops: VmOps, by: By, name: String) -> Result<()> {
+    schedules::remove(&ops.current().await?, &name).await?;
+    ops.audit(&by, &name, &format!("deleted VM schedule {name}"), "")
+        .await;
+    Ok(())
 }
 
-async fn run_schedule(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Task> {
-    let view = schedules::view(&current(&app).await?, &name)?;
-    Ok(Json(scheduler::start(&app, by, view.schedule, None).await?))
+/// Lists what a retention policy would delete from a VM schedule now.
+#[boxed::future]
+pub async fn preview_schedule(ops: VmOps, name: String, keep: Retention) -> Result<Vec<Expiring>> {
+    let node = ops.current().await?;
+    scheduled_run::preview(&node, &schedules::view(&node, &name)?.schedule, &keep).await
+}
+
+/// Runs a VM schedule now.
+#[boxed::future]
+pub async fn run_schedule(ops: VmOps, by: By, name: String) -> Result<Task> {
+    let view = schedules::view(&ops.current().await?, &name)?;
+    if view.schedule.lock_days > 0 {
+        by.needs_admin(
+            "run a schedule that locks snapshots",
+            "use `sanctum vm snapshot`",
+        )?;
+    }
+    scheduler::start(&ops, by, view.schedule, None).await
 }

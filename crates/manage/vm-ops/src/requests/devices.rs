@@ -1,154 +1,102 @@
-//! Handlers for disks, NICs and CD-ROM drives of VMs.
+//! Requests about the disks, NICs and CD-ROM drives of VMs.
 
-use api::Problem;
+use api::Result;
 use api::machine::NewCard;
-use api::operations::table::vm_devices as op;
-use api::view::Task;
+use api::task::{ObjectType, Task, TaskKind};
 use api::vm_devices::{AddVmDisk, MoveVmDisk, ResizeVmDisk, SetVmCdrom, SetVmNic};
-use axum::Json;
-use axum::extract::State;
-use changes::By;
+use changes::{By, Names};
 
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::routes::Routes;
-use crate::vm_create::spawn;
-use crate::vm_devices::Vm;
-
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::add_vm_disk(), add_disk)
-        .on(op::remove_vm_disk(), remove_disk)
-        .on(op::resize_vm_disk(), resize_disk)
-        .on(op::move_vm_disk(), move_disk)
-        .on(op::cancel_vm_disk_move(), cancel_move)
-        .on(op::add_vm_nic(), add_nic)
-        .on(op::set_vm_nic(), set_nic)
-        .on(op::remove_vm_nic(), remove_nic)
-        .on(op::set_vm_cdrom(), set_cdrom)
-        .on(op::upgrade_vm_hardware(), upgrade)
-}
+use crate::devices::Vm;
+use crate::service::{VmOps, task_on};
 
 fn start<F>(
-    app: &App,
+    ops: &VmOps,
     by: By,
     vm: &str,
     action: &str,
     work: impl FnOnce(Vm) -> F + Send + 'static,
-) -> Answer<Task>
+) -> Result<Task>
 where
-    F: Future<Output = Result<String, Problem>> + Send + 'static,
+    F: Future<Output = Result<String>> + Send + 'static,
 {
-    let (node, name) = (app.node()?, vm.to_owned());
-    let task = spawn(
-        app,
-        by,
-        vm,
-        format!("{action} VM {vm}"),
-        |running| async move { Box::pin(work(Vm::find(node, name, running)?)).await },
-    );
-    Ok(Json(task?))
-}
-
-async fn add_disk(
-    State(app): State<App>,
-    Names(vm): Names<String>,
-    by: By,
-    Body(body): Body<AddVmDisk>,
-) -> Answer<Task> {
-    start(&app, by, &vm, "add a disk to", move |vm| vm.add_disk(body))
-}
-
-async fn remove_disk(
-    State(app): State<App>,
-    Names((vm, disk)): Names<(String, String)>,
-    by: By,
-) -> Answer<Task> {
-    start(
-        &app,
-        by,
-        &vm,
-        &format!("remove disk {disk} from"),
-        move |vm| vm.remove_disk(disk),
-    )
-}
-
-async fn resize_disk(
-    State(app): State<App>,
-    Names((vm, disk)): Names<(String, String)>,
-    by: By,
-    Body(body): Body<ResizeVmDisk>,
-) -> Answer<Task> {
-    start(
-        &app,
-        by,
-        &vm,
-        &format!("resize disk {disk} of"),
-        move |vm| vm.resize_disk(disk, body.size),
-    )
-}
-
-async fn move_disk(
-    State(app): State<App>,
-    Names((vm, disk)): Names<(String, String)>,
-    by: By,
-    Body(body): Body<MoveVmDisk>,
-) -> Answer<Task> {
-    start(&app, by, &vm, &format!("move disk {disk} of"), move |vm| {
-        vm.move_disk(disk, body)
+    let name = vm.to_owned();
+    let action = format!("{action} VM");
+    let task = task_on(TaskKind::Change, ObjectType::Vm, vm, &action);
+    ops.spawn(by, task, |node, running| async move {
+        Box::pin(work(Vm::find(node, name, running)?)).await
     })
 }
 
-async fn cancel_move(State(app): State<App>, Names(vm): Names<String>, by: By) -> Answer<Task> {
-    start(&app, by, &vm, "cancel the disk move of", Vm::cancel_move)
+/// Adds a new or an existing disk to a VM.
+#[boxed::future]
+pub async fn add_disk(ops: VmOps, by: By, vm: String, body: AddVmDisk) -> Result<Task> {
+    start(&ops, by, &vm, "add a disk to", move |vm| vm.add_disk(body))
 }
 
-async fn add_nic(
-    State(app): State<App>,
-    Names(vm): Names<String>,
-    by: By,
-    Body(body): Body<NewCard>,
-) -> Answer<Task> {
-    start(&app, by, &vm, "add a NIC to", move |vm| vm.add_nic(body))
+/// Removes a disk from a VM.
+#[boxed::future]
+pub async fn remove_disk(ops: VmOps, by: By, names: Names) -> Result<Task> {
+    let (vm, disk) = names;
+    let action = format!("remove disk {disk} from");
+    start(&ops, by, &vm, &action, move |vm| vm.remove_disk(disk))
 }
 
-async fn set_nic(
-    State(app): State<App>,
-    Names((vm, nic)): Names<(String, String)>,
-    by: By,
-    Body(body): Body<SetVmNic>,
-) -> Answer<Task> {
-    start(&app, by, &vm, &format!("change NIC {nic} of"), move |vm| {
-        vm.set_nic(nic, body)
+/// Grows a pool disk of a VM.
+#[boxed::future]
+pub async fn resize_disk(ops: VmOps, by: By, names: Names, body: ResizeVmDisk) -> Result<Task> {
+    let (vm, disk) = names;
+    let action = format!("resize disk {disk} of");
+    start(&ops, by, &vm, &action, move |vm| {
+        vm.resize_disk(disk, body.size)
     })
 }
 
-async fn remove_nic(
-    State(app): State<App>,
-    Names((vm, nic)): Names<(String, String)>,
-    by: By,
-) -> Answer<Task> {
-    start(
-        &app,
-        by,
-        &vm,
-        &format!("remove NIC {nic} from"),
-        move |vm| vm.remove_nic(nic),
-    )
+/// Moves a disk of a VM to another pool.
+#[boxed::future]
+pub async fn move_disk(ops: VmOps, by: By, names: Names, body: MoveVmDisk) -> Result<Task> {
+    let (vm, disk) = names;
+    let action = format!("move disk {disk} of");
+    start(&ops, by, &vm, &action, move |vm| vm.move_disk(disk, body))
 }
 
-async fn set_cdrom(
-    State(app): State<App>,
-    Names(vm): Names<String>,
-    by: By,
-    Body(body): Body<SetVmCdrom>,
-) -> Answer<Task> {
-    start(&app, by, &vm, "change the disc of", move |vm| {
+/// Cancels the disk move of a running VM, from any node.
+#[boxed::future]
+pub async fn cancel_move(ops: VmOps, by: By, vm: String) -> Result<Task> {
+    start(&ops, by, &vm, "cancel the disk move of", Vm::cancel_move)
+}
+
+/// Adds a NIC to a VM.
+#[boxed::future]
+pub async fn add_nic(ops: VmOps, by: By, vm: String, body: NewCard) -> Result<Task> {
+    start(&ops, by, &vm, "add a NIC to", move |vm| vm.add_nic(body))
+}
+
+/// Changes the bridge or VLAN of the NIC with this number or MAC address.
+#[boxed::future]
+pub async fn set_nic(ops: VmOps, by: By, names: Names, body: SetVmNic) -> Result<Task> {
+    let (vm, nic) = names;
+    let action = format!("change NIC {nic} of");
+    start(&ops, by, &vm, &action, move |vm| vm.set_nic(nic, body))
+}
+
+/// Removes the NIC with this number or MAC address.
+#[boxed::future]
+pub async fn remove_nic(ops: VmOps, by: By, names: Names) -> Result<Task> {
+    let (vm, nic) = names;
+    let action = format!("remove NIC {nic} from");
+    start(&ops, by, &vm, &action, move |vm| vm.remove_nic(nic))
+}
+
+/// Changes or removes the disc of a CD-ROM drive.
+#[boxed::future]
+pub async fn set_cdrom(ops: VmOps, by: By, vm: String, body: SetVmCdrom) -> Result<Task> {
+    start(&ops, by, &vm, "change the disc of", move |vm| {
         vm.set_cdrom(body)
     })
 }
 
-async fn upgrade(State(app): State<App>, Names(vm): Names<String>, by: By) -> Answer<Task> {
-    start(&app, by, &vm, "upgrade the hardware of", Vm::upgrade)
+/// Gives a VM the latest hardware revision at its next start.
+#[boxed::future]
+pub async fn upgrade(ops: VmOps, by: By, vm: String) -> Result<Task> {
+    start(&ops, by, &vm, "upgrade the hardware of", Vm::upgrade)
 }

@@ -1,252 +1,140 @@
-//! Handlers for import and export of VMs, uploads, and the ISO library.
+//! Requests that import and export VMs, and about the ISO library.
 
 use std::collections::BTreeMap;
 
 use api::cluster::RoleText;
-use api::operations::table::vm_images as op;
-use api::view::Task;
+use api::task::ObjectType::{ClusterDisk, Vm};
+use api::task::{Task, TaskKind};
 use api::vm_images::{
-    CHUNK_BYTES_MAX, ChunkQuery, ExportFiles, ExportImport, ImageFiles, ImportPlan, Iso, NewImport,
-    NewIso, NewUpload, Upload, cluster_name,
+    ExportFiles, ExportImport, ImageFiles, ImportCheck, ImportPlan, Iso, NewImport, NewIso,
+    cluster_name,
 };
-use api::{Code, Problem};
-use auth::Caller;
-use auth::peer::Peer;
-use axum::extract::State;
-use axum::{Extension, Json};
+use api::{Result, problem};
 use changes::By;
 use cluster::Command;
-use node::node::Node;
 
-use crate::app::App;
-use crate::extract::{Body, Names, Params};
-use crate::limits;
-use crate::response::Answer;
-use crate::routes::Routes;
-use crate::uploads::{Content, storage_problem};
-use crate::vm_create::spawn;
-use crate::vm_images::{exports, import, isos};
-
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::uploads(), uploads)
-        .on(op::add_upload(), add_upload)
-        .on(op::upload_chunk(), upload_chunk)
-        .on(op::remove_upload(), remove_upload)
-        .on(op::plan_import(), plan_import)
-        .on(op::import_vm(), import_vm)
-        .on(op::import_export(), import_export)
-        .on(op::export_definition(), export_definition)
-        .on(op::export_vm(), export_vm)
-        .on(op::isos(), list_isos)
-        .on(op::add_iso(), add_iso)
-        .on(op::iso_checksum(), iso_checksum)
-        .on(op::remove_iso(), remove_iso)
-}
-
-/// This node, once it has the changes that were made on other nodes. Without quorum, it answers from what it has.
-async fn current(app: &App) -> Result<Node, Problem> {
-    let node = app.node()?;
-    let _ = node.member().voter().read().await;
-    Ok(node)
-}
-
-async fn uploads(State(app): State<App>, by: By) -> Json<Vec<Upload>> {
-    Json(app.uploads().list(&by.caller.name))
-}
-
-async fn add_upload(
-    State(app): State<App>,
-    by: By,
-    peer: Option<Extension<Peer>>,
-    Body(new): Body<NewUpload>,
-) -> Answer<Upload> {
-    app.node()?;
-    let add = move || {
-        let content = match (new.local, peer) {
-            (false, _) => Content::stored(&app.data_dir().path().join("uploads")),
-            (true, Some(peer)) => Content::expected(&app.cluster().options().run, peer.uid()),
-            (true, None) => {
-                let what = "a local file can be passed only on the management socket";
-                return Err(
-                    Problem::new(Code::InvalidRequest, what).next("run the command on a node")
-                );
-            }
-        };
-        app.uploads().add(
-            &by.caller.name,
-            new,
-            content.map_err(|error| storage_problem(&error))?,
-        )
-    };
-    Ok(Json(tasks::blocking(add).await??))
-}
-
-async fn upload_chunk(
-    State(app): State<App>,
-    Extension(caller): Extension<Caller>,
-    Names(id): Names<String>,
-    Params(ChunkQuery { offset }): Params<ChunkQuery>,
-    body: axum::body::Body,
-) -> Answer<Upload> {
-    let refused = |code, why: String| {
-        Problem::new(code, format!("cannot receive the chunk: {why}"))
-            .next("send smaller chunks; the limit is 8 MiB")
-    };
-    let chunk = tokio::time::timeout(
-        limits::UPLOAD_CHUNK_TIME_MAX,
-        axum::body::to_bytes(body, CHUNK_BYTES_MAX),
-    )
-    .await;
-    let chunk = chunk.map_err(|_| {
-        refused(
-            Code::TimedOut,
-            format!("it took over {} s", limits::UPLOAD_CHUNK_TIME_MAX.as_secs()),
-        )
-    })?;
-    let chunk = chunk.map_err(|error| refused(Code::TooLarge, error.to_string()))?;
-    Ok(Json(
-        tasks::blocking(move || app.uploads().write(&caller.name, &id, offset, &chunk)).await??,
-    ))
-}
-
-async fn remove_upload(State(app): State<App>, by: By, Names(id): Names<String>) -> Answer<()> {
-    Ok(Json(app.uploads().remove(&by.caller.name, id)?))
-}
-
-async fn plan_import(
-    State(app): State<App>,
-    by: By,
-    Body(files): Body<ImageFiles>,
-) -> Answer<ImportPlan> {
-    let files = app.uploads().inputs(&by.caller.name, &files.uploads)?;
-    Ok(Json(import::plan(&app.node()?, files).await?))
-}
-
-async fn import_vm(State(app): State<App>, by: By, Body(new): Body<NewImport>) -> Answer<Task> {
-    let (node, uploads, name) = (
-        app.node()?,
-        app.uploads().clone(),
-        new.vm.machine.name.clone(),
-    );
-    let files = uploads.inputs(&by.caller.name, &new.uploads)?;
-    let done = format!("imported VM {name}");
-    Ok(Json(spawn(
-        &app,
-        by,
-        &name,
-        format!("import VM {name}"),
-        |running| async move {
-            import::run(&node, files, new.vm, &running).await?;
-            uploads.forget(&new.uploads);
-            Ok(done)
-        },
-    )?))
-}
+use crate::images::{exports, import, isos};
+use crate::service::{VmOps, task_on};
+use crate::{database, goal, look};
 
 /// The file of each disk.
 fn files_of<F>(
     export: &ExportFiles,
-    find: impl Fn(&str) -> Result<F, Problem>,
-) -> Result<BTreeMap<String, F>, Problem> {
-    export
-        .disks
-        .iter()
+    find: impl Fn(&str) -> Result<F>,
+) -> Result<BTreeMap<String, F>> {
+    let disks = export.disks.iter();
+    disks
         .map(|(disk, id)| Ok((disk.clone(), find(id)?)))
         .collect()
 }
 
-async fn import_export(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<ExportImport>,
-) -> Answer<Task> {
-    let (node, uploads, name) = (app.node()?, app.uploads().clone(), new.name.clone());
+/// Finds a wrong name or pool before a long upload.
+#[boxed::future]
+pub async fn check_import(ops: VmOps, check: ImportCheck) -> Result<()> {
+    let node = ops.current().await?;
+    if let Some(name) = check
+        .vm
+        .filter(|name| look(&node, |state| state.roles.contains_key(name)))
+    {
+        return Err(
+            problem!(AlreadyExists, "a VM or role named {name} already exists")
+                .next("choose another name"),
+        );
+    }
+    database::choose(&node, check.pool.as_deref()).map(drop)
+}
+
+/// Checks uploaded images, and proposes a VM for them.
+#[boxed::future]
+pub async fn plan_import(ops: VmOps, by: By, files: ImageFiles) -> Result<ImportPlan> {
+    let files = ops.uploads.inputs(&by.caller.name, &files.uploads)?;
+    import::plan(&ops.node()?, files).await
+}
+
+/// Creates a VM from uploaded images.
+#[boxed::future]
+pub async fn import_vm(ops: VmOps, by: By, new: NewImport) -> Result<Task> {
+    let (uploads, name) = (ops.uploads.clone(), new.vm.machine.name.clone());
+    let files = uploads.inputs(&by.caller.name, &new.uploads)?;
+    let task = task_on(TaskKind::Import, Vm, &name, "import VM");
+    ops.spawn(by, task, |node, running| async move {
+        import::run(&node, files, new.vm, &running).await?;
+        uploads.forget(&new.uploads);
+        Ok(format!("imported VM {name}"))
+    })
+}
+
+/// Creates a VM from an export.
+#[boxed::future]
+pub async fn import_export(ops: VmOps, by: By, new: ExportImport) -> Result<Task> {
+    let (uploads, name) = (ops.uploads.clone(), new.name.clone());
     let files = files_of(&new.files, |id| uploads.input(&by.caller.name, id))?;
-    let ids = Vec::from_iter(new.files.disks.values().cloned());
-    let done = format!("imported VM {name}");
-    Ok(Json(spawn(
-        &app,
-        by,
-        &name,
-        format!("import VM {name}"),
-        |running| async move {
-            exports::import(&node, new, files, &running).await?;
-            uploads.forget(&ids);
-            Ok(done)
-        },
-    )?))
+    let task = task_on(TaskKind::Import, Vm, &name, "import VM");
+    ops.spawn(by, task, |node, running| async move {
+        let ids = Vec::from_iter(new.files.disks.values().cloned());
+        exports::import(&node, new, files, &running).await?;
+        uploads.forget(&ids);
+        Ok(format!("imported VM {name}"))
+    })
 }
 
-async fn export_definition(State(app): State<App>, Names(vm): Names<String>) -> Answer<RoleText> {
-    Ok(Json(
-        current(&app)
-            .await?
-            .member()
-            .voter()
-            .look(|state| exports::definition(state, &vm))?,
-    ))
+/// The definition of a VM for its export.
+#[boxed::future]
+pub async fn export_definition(ops: VmOps, vm: String) -> Result<RoleText> {
+    look(&ops.current().await?, |state| {
+        exports::definition(state, &vm)
+    })
 }
 
-async fn export_vm(
-    State(app): State<App>,
-    by: By,
-    Names(vm): Names<String>,
-    Body(export): Body<ExportFiles>,
-) -> Answer<Task> {
-    let node = app.node()?;
-    let files = files_of(&export, |id| app.uploads().output(&by.caller.name, id))?;
-    app.uploads()
+/// Writes the disks of a stopped VM to a local client's files.
+#[boxed::future]
+pub async fn export_vm(ops: VmOps, by: By, vm: String, export: ExportFiles) -> Result<Task> {
+    let files = files_of(&export, |id| ops.uploads.output(&by.caller.name, id))?;
+    ops.uploads
         .forget(&Vec::from_iter(export.disks.into_values()));
-    Ok(Json(spawn(
-        &app,
-        by,
-        &vm.clone(),
-        format!("export VM {vm}"),
-        |running| async move {
-            exports::write(&node, &vm, export.role, files, &running).await?;
-            Ok(format!("exported VM {vm}"))
-        },
-    )?))
+    let task = task_on(TaskKind::Export, Vm, &vm, "export VM");
+    ops.spawn(by, task, |node, running| async move {
+        exports::write(&node, &vm, export.role, files, &running)
+            .await
+            .map(|()| format!("exported VM {vm}"))
+    })
 }
 
-async fn list_isos(State(app): State<App>) -> Answer<Vec<Iso>> {
-    Ok(Json(current(&app).await?.member().voter().look(isos::list)))
+/// Lists the ISO library.
+#[boxed::future]
+pub async fn list_isos(ops: VmOps) -> Result<Vec<Iso>> {
+    Ok(look(&ops.current().await?, isos::list))
 }
 
-async fn add_iso(State(app): State<App>, by: By, Body(new): Body<NewIso>) -> Answer<Task> {
-    let (node, uploads) = (current(&app).await?, app.uploads().clone());
+/// Adds an uploaded image to the ISO library.
+#[boxed::future]
+pub async fn add_iso(ops: VmOps, by: By, new: NewIso) -> Result<Task> {
+    let (node, uploads) = (ops.current().await?, ops.uploads.clone());
     let file = uploads.input(&by.caller.name, &new.upload)?;
-    let pool = pool_ops::choose(&node, new.pool.as_deref())?;
+    let pool = database::choose(&node, new.pool.as_deref())?;
     let name = new.name.unwrap_or_else(|| cluster_name(&file.name));
-    Ok(Json(spawn(
-        &app,
-        by,
-        &name.clone(),
-        format!("add ISO image {name}"),
-        |running| async move {
-            isos::add(&node, &name, &pool, file, &running).await?;
-            uploads.forget(&[new.upload]);
-            Ok(format!("added ISO image {name}"))
-        },
-    )?))
+    let task = task_on(TaskKind::Import, ClusterDisk, &name, "add ISO image");
+    ops.spawn(by, task, |node, running| async move {
+        isos::add(&node, &name, &pool, file, &running).await?;
+        uploads.forget(&[new.upload]);
+        Ok(format!("added ISO image {name}"))
+    })
 }
 
-async fn iso_checksum(State(app): State<App>, Names(name): Names<String>) -> Answer<u32> {
-    Ok(Json(isos::checksum(&app.node()?, &name).await?))
+/// The checksum of the start of an ISO image.
+#[boxed::future]
+pub async fn iso_checksum(ops: VmOps, name: String) -> Result<u32> {
+    isos::checksum(&ops.node()?, &name).await
 }
 
-async fn remove_iso(State(app): State<App>, by: By, Names(name): Names<String>) -> Answer<Task> {
-    let node = current(&app).await?;
-    isos::find(&node, &name)?;
-    Ok(Json(spawn(
-        &app,
-        by,
-        &name.clone(),
-        format!("delete ISO image {name}"),
-        |_| async move {
-            pool_ops::ask(&node, Command::DeleteDisk { name: name.clone() }).await?;
-            Ok(format!("deleted ISO image {name}"))
-        },
-    )?))
+/// Deletes an ISO image.
+#[boxed::future]
+pub async fn remove_iso(ops: VmOps, by: By, name: String) -> Result<Task> {
+    isos::find(&ops.current().await?, &name)?;
+    let task = task_on(TaskKind::Delete, ClusterDisk, &name, "delete ISO image");
+    ops.spawn(by, task, |node, running| async move {
+        let delete = Command::DeleteDisk { name: name.clone() };
+        goal::complete(&node, delete, &running).await?;
+        Ok(format!("deleted ISO image {name}"))
+    })
 }

@@ -1,142 +1,84 @@
-//! Handlers that create, clone and delete VMs together with their pool disks.
+//! Requests that create, clone and delete VMs together with their pool disks.
 
-use api::Problem;
-use api::cluster::ClusterView;
-use api::machine::{NewVm, NewVmClone, VmTemplate};
-use api::operations::table::cluster_pools as op;
-use api::view::Task;
-use axum::Json;
-use axum::extract::State;
+use api::Result;
+use api::machine::{NewVm, NewVmClone};
+use api::task::ObjectType::Vm;
+use api::task::{Task, TaskKind};
 use changes::By;
 use cluster::Command;
 use cluster::model::{Kind, Role};
-use cluster_ops::members::look;
-use node::node::Node;
-use pool_ops::{Lock, Operation};
+use cluster::pool::Lock;
 
-use super::cluster::act;
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
+use crate::backups::snapshots::check_no_locks;
+use crate::create::{Draft, clone_vm};
 use crate::role_definition::unknown_vm;
-use crate::routes::Routes;
-use crate::vm_backups::snapshots::check_no_locks;
-use crate::vm_create::{Draft, clone_vm, spawn};
-
-pub(super) fn routes() -> Routes {
-    Routes::default()
-        .on(op::create_vm(), create)
-        .on(op::clone_vm(), clone)
-        .on(op::set_vm_template(), set_template)
-        .on(op::destroy_vm(), destroy)
-}
+use crate::service::{VmOps, task, task_on};
+use crate::{Operation, look};
 
 /// The latest definition of a VM.
-async fn definition(node: &Node, vm: &str) -> Result<Role, Problem> {
-    let _ = node.member().voter().read().await;
-    let role = look(node, |state| {
+#[boxed::future]
+pub async fn definition(ops: &VmOps, vm: &str) -> Result<Role> {
+    let role = look(&ops.current().await?, |state| {
         Some(state.roles.get(vm)?.wanted().into_owned())
     });
     role.filter(|role| role.machine().is_some())
         .ok_or_else(|| unknown_vm(vm))
 }
 
-async fn create(State(app): State<App>, by: By, Body(new): Body<NewVm>) -> Answer<Task> {
+/// Creates a VM with new disks.
+#[boxed::future]
+pub async fn create(ops: VmOps, by: By, new: NewVm) -> Result<Task> {
     new.new_disks
         .iter()
         .copied()
-        .try_for_each(super::cluster_pools::check_size)?;
-    let (node, name) = (app.node()?, new.machine.name.clone());
-    let done = format!("created VM {name}");
-    Ok(Json(spawn(
-        &app,
-        by,
-        &name,
-        format!("create VM {name}"),
-        |running| async move {
-            Draft::new(&node, new)?
-                .create(&node, Lock::None, &running)
-                .await?
-                .commit()
-                .await?;
-            Ok(done)
-        },
-    )?))
+        .try_for_each(super::disks::check_size)?;
+    let name = new.machine.name.clone();
+    let task = task_on(TaskKind::Create, Vm, &name, "create VM");
+    ops.spawn(by, task, |node, running| async move {
+        let created = Draft::new(&node, new)?
+            .create(&node, Lock::None, &running)
+            .await?;
+        created
+            .commit(&running)
+            .await
+            .map(|()| format!("created VM {name}"))
+    })
 }
 
-async fn clone(
-    State(app): State<App>,
-    Names(source): Names<String>,
-    by: By,
-    Body(new): Body<NewVmClone>,
-) -> Answer<Task> {
-    let (node, name) = (app.node()?, new.name.clone());
-    definition(&node, &source).await?;
-    let object = format!("VM {source} to {name}");
-    Ok(Json(spawn(
-        &app,
-        by,
-        &name,
-        format!("clone {object}"),
-        |running| async move {
-            clone_vm(&node, &source, new, &running).await?;
-            Ok(format!("cloned {object}"))
-        },
-    )?))
+/// Clones a template or a stopped VM.
+#[boxed::future]
+pub async fn clone(ops: VmOps, by: By, source: String, new: NewVmClone) -> Result<Task> {
+    definition(&ops, &source).await?;
+    let object = format!("VM {source} to {}", new.name);
+    let objects = [Vm.named(&new.name), Vm.named(&source)];
+    let new_task = task(TaskKind::Clone, objects, format!("clone {object}"));
+    ops.spawn(by, new_task, |node, running| async move {
+        clone_vm(&node, &source, new, &running)
+            .await
+            .map(|()| format!("cloned {object}"))
+    })
 }
 
-async fn set_template(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(VmTemplate { template }): Body<VmTemplate>,
-) -> Answer<ClusterView> {
-    let mut role = Box::new(definition(&app.node()?, &name).await?);
-    for resource in role.resources.values_mut() {
-        if let Kind::Machine { machine } = &mut resource.kind {
-            machine.template = template;
-        }
-    }
-    let what = format!("made {name} a {}", if template { "template" } else { "VM" });
-    act(
-        &app,
-        &by,
-        Command::SetRole {
-            name: name.clone(),
-            role,
-        },
-        &name,
-        &what,
-    )
-    .await
-}
-
-async fn destroy(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<Task> {
-    let (node, subject, what) = (app.node()?, name.clone(), format!("delete VM {name}"));
-    definition(&node, &name).await?;
-    Ok(Json(spawn(
-        &app,
-        by,
-        &subject,
-        what.clone(),
-        |_| async move {
-            let operation = Operation::begin(&node, &what, Lock::Role(name.clone())).await?;
-            let role = definition(&node, &name).await?;
-            let disks = look(&node, |state| own_disks(state, &name, &role));
-            check_no_locks(&node, &disks).await?;
-            let mut commands = vec![Command::RemoveRole { name: name.clone() }];
-            commands.extend(
-                disks
-                    .iter()
-                    .map(|disk| Command::DeleteDisk { name: disk.clone() }),
-            );
-            operation.commit(commands).await?;
-            Ok(match disks.is_empty() {
-                true => format!("deleted VM {name}"),
-                false => format!("deleted VM {name} and its disks: {}", disks.join(", ")),
-            })
-        },
-    )?))
+/// Deletes a VM with the pool disks that only it uses.
+#[boxed::future]
+pub async fn destroy(ops: VmOps, by: By, name: String) -> Result<Task> {
+    let (own, what) = (ops.clone(), format!("delete VM {name}"));
+    definition(&ops, &name).await?;
+    let task = task(TaskKind::Delete, [Vm.named(&name)], what.clone());
+    ops.spawn(by, task, |node, running| async move {
+        let operation = Operation::begin(&node, &what, Lock::Role(name.clone())).await?;
+        let role = definition(&own, &name).await?;
+        let disks = look(&node, |state| own_disks(state, &name, &role));
+        check_no_locks(&node, &disks).await?;
+        let mut commands = vec![Command::RemoveRole { name: name.clone() }];
+        let names = disks.iter().cloned();
+        commands.extend(names.map(|name| Command::DeleteDisk { name }));
+        operation.commit(commands, &running).await?;
+        Ok(match disks.is_empty() {
+            true => format!("deleted VM {name}"),
+            false => format!("deleted VM {name} and its disks: {}", disks.join(", ")),
+        })
+    })
 }
 
 /// The pool disks that only this VM uses, without ISO images.

@@ -22,6 +22,8 @@ pub struct NewClone {
     pub path: Option<PathBuf>,
     /// Whether the new device rejects writes.
     pub read_only: bool,
+    /// Sees the new image file.
+    pub observer: disk::ImageObserver,
 }
 
 /// A new image that is not in the settings yet.
@@ -54,7 +56,9 @@ impl Service {
             (self.clone(), name.to_owned(), self.until_shutdown(progress));
         on_thread(move || {
             let _claim = claim;
-            service.write_clone(&unit, &name, new, &progress)
+            new.observer
+                .clone()
+                .during(|| service.write_clone(&unit, &name, new, &progress))
         })
         .await
     }

@@ -138,10 +138,24 @@ impl Service {
         .await
     }
 
+    /// The snapshot of a device's rollback that has begun to change data and is unfinished.
+    pub fn pending_rollback(&self, device: &str) -> Option<String> {
+        self.unit(device).ok()?.snapshots.pending_rollback()
+    }
+
+    /// Like [`Self::pending_rollback`], or else the snapshot of the last rollback since the device was opened.
+    pub fn last_rollback(&self, device: &str) -> Option<String> {
+        self.unit(device).ok()?.snapshots.last_rollback()
+    }
+
+    /// Whether this host is rolling a device back now.
+    pub fn is_restoring(&self, device: &str) -> bool {
+        self.shared().claims.on_device(device) == Some(Operation::Rollback)
+    }
+
     /// Whether a rollback is running or unfinished.
     pub(crate) fn is_rolling_back(&self, unit: &LogicalUnit) -> bool {
-        self.shared().claims.on_device(&unit.name) == Some(Operation::Rollback)
-            || unit.snapshots.pending_rollback().is_some()
+        self.is_restoring(&unit.name) || unit.snapshots.pending_rollback().is_some()
     }
 
     /// Refuses to delete the only copy of the data that a rollback is overwriting.

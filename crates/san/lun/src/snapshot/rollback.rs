@@ -43,6 +43,8 @@ impl Snapshots {
         }
         self.record_intent(name)?;
         let report = |done| transfer::proceed(progress(done, size));
+        // From this report on, the caller knows that the rollback outlives a crash.
+        report(0)?;
         let reflinks = self.method()? == SnapshotMethod::Reflink;
         match reflinks.then(|| self.reflink_all(&snapshot, file, &report)) {
             Some(Ok(())) => {}
@@ -55,7 +57,18 @@ impl Snapshots {
             file.zero(snapshot.size(), size - snapshot.size())?;
         }
         file.sync()?;
+        self.state.lock().rolled_back = Some(name.to_owned());
         self.save_intent(None)
+    }
+
+    /// The snapshot of the rollback that is pending, or else of the last one that this process finished.
+    pub fn last_rollback(&self) -> Option<String> {
+        let state = self.state.lock();
+        state
+            .catalogue
+            .rollback
+            .clone()
+            .or_else(|| state.rolled_back.clone())
     }
 
     fn save_intent(&self, name: Option<String>) -> Result<(), Error> {

@@ -49,6 +49,8 @@ pub(super) struct State {
     pub(super) readers: Vec<CheckpointId>,
     /// The done and total bytes of an RBD rollback.
     pub(super) rollback_progress: (u64, u64),
+    /// The snapshot of the last rollback that this process finished.
+    pub(super) rolled_back: Option<String>,
     /// Complete snapshots whose file is unusable, with the reason.
     lost: BTreeMap<CheckpointId, String>,
     image: Option<Image>,

@@ -146,27 +146,17 @@ impl Command {
                 pool,
                 format,
             } => {
-                progress::report(
-                    context,
-                    client
-                        .create_pool_disk(&NewPoolDisk {
-                            name,
-                            size,
-                            pool,
-                            format,
-                        })
-                        .await?,
-                )
-                .await
+                let new = NewPoolDisk {
+                    name,
+                    size,
+                    pool,
+                    format,
+                };
+                progress::report(context, client.create_pool_disk(&new)).await
             }
             Self::Resize { disk, size } => {
-                progress::report(
-                    context,
-                    client
-                        .resize_pool_disk(&disk, &PoolDiskSize { size })
-                        .await?,
-                )
-                .await
+                let new = PoolDiskSize { size };
+                progress::report(context, client.resize_pool_disk(&disk, &new)).await
             }
             Self::Snapshot(command) => command.run(context).await,
             Self::Delete { disk, consent } => {
@@ -176,7 +166,7 @@ impl Command {
                 )? {
                     return crate::commands::nothing_done(context);
                 }
-                progress::report(context, client.delete_pool_disk(&disk).await?).await
+                progress::report(context, client.delete_pool_disk(&disk)).await
             }
             Self::Remove { disk } => {
                 let removing = client.remove_cluster_disk(&disk);

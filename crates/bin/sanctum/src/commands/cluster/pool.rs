@@ -99,11 +99,8 @@ impl Command {
             }
             Self::Adopt { pool, orphan, name } => {
                 let id = orphan_id(context, &pool, &orphan).await?;
-                progress::report(
-                    context,
-                    client.adopt_orphan(&pool, &id, &Adoption { name }).await?,
-                )
-                .await
+                let adoption = Adoption { name };
+                progress::report(context, client.adopt_orphan(&pool, &id, &adoption)).await
             }
             Self::DeleteOrphan {
                 pool,
@@ -117,7 +114,7 @@ impl Command {
                 )? {
                     return nothing_done(context);
                 }
-                progress::report(context, client.delete_orphan(&pool, &id).await?).await
+                progress::report(context, client.delete_orphan(&pool, &id)).await
             }
         }
     }

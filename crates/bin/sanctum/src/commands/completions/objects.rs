@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use api::Client;
 use clap::{Arg, Command};
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
+use user_text::shell;
 
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
-use crate::{cli, limits, shell};
+use crate::{cli, limits};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Kind {

@@ -1,23 +1,24 @@
-//! `sanctum lun create`: checks the request and plans the changes that make a LUN ready for its initiators.
+//! `sanctum lun create`.
 
 use std::path::PathBuf;
 
-use api::config::{AccessRule, Action, Lun, Provisioning, Target};
-use api::request::{NewAccount, NewBacking, NewImage};
-use api::{Code, Problem, Secret};
+use api::Place;
+use api::config::Provisioning;
+use api::lun::{LunChap, LunCreation, LunSetup, NewTarget};
+use api::request::{NewBacking, NewImage};
 use clap::{ArgGroup, Args};
 use ipnet::IpNet;
+use serde_json::json;
 use user_text::address;
 
-use super::connect::Route;
-use super::steps::{self, Step};
-use super::{connect, existing};
 use crate::cli::Context;
 use crate::commands::device::Space;
 use crate::commands::device::create::{Common, absolute, block_size, block_size_help};
+use crate::commands::listed;
 use crate::commands::target::names;
 use crate::failure::Failure;
-use crate::{limits, prompt, size};
+use crate::output::{self, Format, Output};
+use crate::{progress, prompt, size};
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("who").required(true).multiple(true))]
@@ -57,57 +58,64 @@ pub(crate) struct Create {
     common: Common,
 }
 
-/// The changes to make, and their result.
-#[derive(Debug)]
-pub(super) struct Plan {
-    pub(super) steps: Vec<Step>,
-    /// The new target, or the existing one before the changes.
-    pub(super) target: Target,
-    pub(super) lun: u16,
-    pub(super) device: String,
-    pub(super) size: u64,
-    pub(super) initiators: Vec<String>,
-    pub(super) networks: Vec<IpNet>,
-    /// The CHAP user that the initiators log in as.
-    pub(super) user: Option<String>,
-    /// The user's secret, if this command generated it.
-    pub(super) secret: Option<Secret>,
-    pub(super) warnings: Vec<String>,
-}
-
-impl Plan {
-    pub(super) fn warn(&mut self, warning: String) {
-        if !self.warnings.contains(&warning) {
-            self.warnings.push(warning);
-        }
-    }
-}
-
 impl Create {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
-        let mut plan = Box::pin(self.plan(context)).await?;
-        // No request follows the changes: a failure then would lose the generated secret.
-        let route = Route::find(context, &mut plan).await?;
-        let warning = steps::apply(context, &plan.steps).await?;
-        plan.warnings.extend(warning);
-        connect::show(context.output, &plan, &route)
+        let (client, size) = (&context.client, self.size);
+        let new = self.request(context).await?;
+        let created =
+            progress::start(client, client.create_lun(&new), |created| &mut created.task).await?;
+        show(context.output, &new, size, &created)
     }
 
-    async fn plan(self, context: &Context) -> Result<Plan, Failure> {
-        let mut plan = Plan {
-            steps: Vec::new(),
-            initiators: self.patterns()?,
-            device: self.device_name(context).await?,
-            target: self.target(context).await?,
-            lun: 0,
-            size: self.size,
-            networks: self.networks.clone(),
-            user: None,
-            secret: None,
-            warnings: Vec::new(),
+    /// The service refuses these too, but they are usage errors.
+    fn check_initiators(&self) -> Result<(), Failure> {
+        let initiators = self
+            .initiators
+            .iter()
+            .map(|it| san_config::pattern::parse(it))
+            .collect::<Result<Vec<_>, _>>();
+        let initiators = initiators.map_err(|why| {
+let next = "find the IQN in /etc/iscsi/initiatorname.iscsi on Linux, or with Get-InitiatorPort on Windows";
+Failure::usage(format!("invalid --initiator: {why}"), next)
+})?.concat();
+        if self.allow_multiple == Some(false)
+            && initiators
+                .iter()
+                .any(|it| !it.eq_ignore_ascii_case(&initiators[0]))
+        {
+            let what = "several initiators were given, but the target allows only one at a time";
+            return Err(Failure::usage(
+                what,
+                "omit --allow-multiple false, or give one initiator",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn request(self, context: &Context) -> Result<LunSetup, Failure> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+        let device = match self.name.rsplit(':').next().unwrap_or_default() {
+            name if name.chars().all(is_plain) => name.to_owned(),
+            name => names::slug(name),
         };
-        self.check_sharing(&mut plan)?;
-        self.plan_account(context, &mut plan).await?;
+        if device.is_empty() {
+            let what = format!("cannot name a device after {:?}", self.name);
+            return Err(Failure::usage(
+                what,
+                "use a name with ASCII letters or digits",
+            ));
+        }
+        self.check_initiators()?;
+        let is_short = names::is_short(&self.name);
+        let target = match &self.target {
+            Some(name) => names::resolve(context, name).await?,
+            None if is_short => names::generate(&self.name, &context.client.targets().await?)?,
+            None => user_text::trim(&self.name).to_lowercase(),
+        };
+        let secret = self
+            .secret_stdin
+            .then(prompt::secret_from_stdin)
+            .transpose()?;
         let image = NewImage {
             path: self.path.as_deref().map(absolute).transpose()?,
             size: Some(self.size),
@@ -118,201 +126,89 @@ impl Create {
             block_size: self.block_size,
             ..NewImage::default()
         };
-        let device = self
-            .common
-            .device(plan.device.clone(), NewBacking::Image(image));
-        plan.steps.push(Step::Device(Box::new(device)));
-        let rules = rules(&plan);
-        if self.target.is_some() {
-            existing::plan(&mut plan, &rules)?;
-            return Ok(plan);
-        }
-        plan.target.access = rules;
-        plan.target
-            .authentication
-            .accounts
-            .extend(plan.user.clone());
-        plan.target.luns.push(Lun {
-            number: plan.lun,
-            device: plan.device.clone(),
-            read_only: false,
-        });
-        plan.steps.push(Step::Target(Box::new(plan.target.clone())));
-        Ok(plan)
-    }
-
-    /// The initiator names as the service stores them, each once.
-    fn patterns(&self) -> Result<Vec<String>, Failure> {
-        if self.initiators.is_empty() {
-            return Ok(vec!["*".to_owned()]);
-        }
-        let given = san_config::pattern::parse(&self.initiators.join(",")).map_err(|reason| {
-            Failure::usage(
-                format!("invalid --initiator: {reason}"),
-                "find the IQN in /etc/iscsi/initiatorname.iscsi on Linux, or with Get-InitiatorPort on Windows",
-            )
-        })?;
-        let mut patterns: Vec<String> = Vec::new();
-        for pattern in given {
-            if !patterns
-                .iter()
-                .any(|other| other.eq_ignore_ascii_case(&pattern))
-            {
-                patterns.push(pattern);
-            }
-        }
-        Ok(patterns)
-    }
-
-    async fn device_name(&self, context: &Context) -> Result<String, Failure> {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-        let name = match self.name.rsplit(':').next().unwrap_or_default() {
-            name if name.chars().all(is_plain) => name.to_owned(),
-            name => names::slug(name),
-        };
-        if name.is_empty() {
-            let what = format!("cannot name a device after {:?}", self.name);
-            return Err(Failure::usage(
-                what,
-                "use a name with ASCII letters or digits",
-            ));
-        }
-        if context
-            .client
-            .devices()
-            .await?
-            .iter()
-            .any(|view| view.device.name == name)
-        {
-            let next = format!(
-                "choose another name, or expose that device with `sanctum lun add TARGET {name}`"
-            );
-            return Err(exists(&format!("device {name}"), &next));
-        }
-        Ok(name)
-    }
-
-    /// The existing target, or a new one without LUNs and rules.
-    async fn target(&self, context: &Context) -> Result<Target, Failure> {
-        if let Some(name) = &self.target {
-            let name = names::resolve(context, name).await?;
-            return Ok(context.client.target(&name).await?.target);
-        }
-        let targets = context.client.targets().await?;
-        let is_short = names::is_short(&self.name);
-        let name = match is_short {
-            true => names::generate(&self.name, &targets)?,
-            false => user_text::trim(&self.name).to_lowercase(),
-        };
-        if targets.iter().any(|view| view.target.name == name) {
-            return Err(exists(
-                &format!("target {name}"),
-                "choose another name, or add a LUN to it with --target",
-            ));
-        }
-        let mut target = Target::new(name);
-        target.alias = is_short.then(|| self.name.clone());
-        target.allow_multiple = self.allow_multiple.unwrap_or(target.allow_multiple);
-        Ok(target)
-    }
-
-    fn check_sharing(&self, plan: &mut Plan) -> Result<(), Failure> {
-        let (several, name) = (plan.initiators.len() > 1, &plan.target.name);
-        if several && !plan.target.allow_multiple {
-            let what = format!(
-                "several initiators were given, but target {name} allows only one at a time"
-            );
-            return Err(match self.target {
-                None => Failure::usage(what, "omit --allow-multiple false, or give one initiator"),
-                Some(_) => {
-                    let next =
-                        format!("run `sanctum target set {name} --allow-multiple true` first");
-                    Problem::new(Code::Refused, what).next(next).into()
-                }
-            });
-        }
-        let has_wildcard = plan
-            .initiators
-            .iter()
-            .any(|pattern| pattern.contains(['*', '?']));
-        if plan.target.allow_multiple && (several || has_wildcard) {
-            plan.warn(
-                "several initiators can use this LUN at once. Only cluster-aware software (a failover cluster, VMFS, \
-                 GFS2) may share a LUN; mounting ext4, XFS or NTFS on two hosts corrupts it"
-                    .to_owned(),
-            );
-        }
-        Ok(())
-    }
-
-    async fn plan_account(&self, context: &Context, plan: &mut Plan) -> Result<(), Failure> {
-        let Some(given) = &self.chap else {
-            return Ok(());
-        };
-        let user = given.clone().unwrap_or_else(|| plan.device.clone());
-        plan.user = Some(user.clone());
-        if context
-            .client
-            .accounts()
-            .await?
-            .iter()
-            .any(|account| account.user == user)
-        {
-            if given.is_some() && !self.secret_stdin {
-                return Ok(());
-            }
-            let next = format!(
-                "use it and its secret with `--chap {user}` alone, or give --chap another user name"
-            );
-            return Err(exists(&format!("CHAP account {user}"), &next));
-        }
-        let secret = match self.secret_stdin {
-            true => prompt::secret_from_stdin()?,
-            false => plan.secret.insert(random_secret()?).clone(),
-        };
-        if secret.expose().len() > limits::CHAP_SECRET_CHARS {
-            plan.warn(
-                "Windows initiators accept only CHAP secrets of 12 to 16 characters".to_owned(),
-            );
-        }
-        let secret = Some(secret);
-        plan.steps.push(Step::Account(NewAccount { user, secret }));
-        Ok(())
-    }
-}
-
-fn exists(object: &str, next: &str) -> Failure {
-    let what = format!("cannot create the LUN: {object} already exists");
-    Problem::new(Code::AlreadyExists, what).next(next).into()
-}
-
-/// One rule for each initiator in each network.
-fn rules(plan: &Plan) -> Vec<AccessRule> {
-    let mut networks: Vec<Option<IpNet>> = plan.networks.iter().copied().map(Some).collect();
-    if networks.is_empty() {
-        networks.push(None);
-    }
-    let rules = plan.initiators.iter().flat_map(|initiator| {
-        networks.iter().map(move |network| AccessRule {
-            initiator: initiator.clone(),
-            network: *network,
-            portal: None,
-            action: Action::Allow,
-            luns: None,
-            authentication: None,
+        Ok(LunSetup {
+            target,
+            new_target: self.target.is_none().then(|| NewTarget {
+                alias: is_short.then_some(self.name),
+                allow_multiple: self.allow_multiple,
+            }),
+            initiators: self.initiators,
+            networks: self.networks.iter().map(ToString::to_string).collect(),
+            chap: self.chap.map(|user| LunChap {
+                new: user.is_none(),
+                user: user.unwrap_or_else(|| device.clone()),
+                secret,
+            }),
+            host: match context.client.place() {
+                Place::Host(address) => Some(
+                    address
+                        .rsplit_once(':')
+                        .map_or(address.as_str(), |(host, _)| host)
+                        .to_owned(),
+                ),
+                Place::Socket(_) => None,
+            },
+            device: self.common.device(device, NewBacking::Image(image)),
         })
-    });
-    rules.collect()
+    }
 }
 
-/// Generated here because the service never returns a secret. Letters and digits are safe in every shell.
-fn random_secret() -> Result<Secret, Failure> {
-    let mut secret = String::with_capacity(limits::CHAP_SECRET_CHARS);
-    while secret.len() < limits::CHAP_SECRET_CHARS {
-        let mut byte = [0_u8];
-        let filled = rustix::rand::getrandom(&mut byte, rustix::rand::GetRandomFlags::empty());
-        filled.map_err(|error| Failure::local("cannot generate a random secret", &error.into()))?;
-        secret.extend(Some(char::from(byte[0])).filter(char::is_ascii_alphanumeric));
+fn show(output: Output, new: &LunSetup, size: u64, created: &LunCreation) -> Result<(), Failure> {
+    let (connection, device) = (&created.connection, &new.device.name);
+    if output.format == Format::Json {
+        let result = json!({
+            "target": new.target,
+            "lun": created.lun,
+            "device": device,
+            "size": size,
+            "portals": connection.portals,
+            "initiators": created.initiators,
+            "networks": new.networks,
+            "chap_user": created.chap_user,
+            "chap_secret": created.chap_secret,
+            "warnings": created.warnings,
+            "commands": { "linux": connection.linux, "windows": connection.windows, "sanctum": connection.sanctum },
+        });
+        return output.one(&result, Vec::new());
     }
-    Ok(Secret::new(secret))
+    let mut fields = vec![
+        ("target", new.target.clone()),
+        ("LUN", created.lun.to_string()),
+        ("device", format!("{device} ({})", size::show(size))),
+        ("portals", listed(&connection.portals, "none")),
+        ("initiators", created.initiators.join("\n")),
+        ("networks", listed(&new.networks, "any")),
+        ("CHAP user", listed(created.chap_user.as_slice(), "none")),
+    ];
+    fields.extend(
+        created
+            .chap_user
+            .as_ref()
+            .map(|_| match &created.chap_secret {
+                Some(secret) => (
+                    "CHAP secret",
+                    format!("{} (save it now; it is not shown again)", secret.expose()),
+                ),
+                None => (
+                    "CHAP secret",
+                    "not shown; put it in place of THE SECRET below".to_owned(),
+                ),
+            }),
+    );
+    let mut text = format!("LUN created\n\n{}", output::block(fields));
+    for (title, lines) in [
+        ("Linux (open-iscsi)", &connection.linux),
+        ("Windows (PowerShell)", &connection.windows),
+        ("a Sanctum host", &connection.sanctum),
+    ] {
+        text.push_str(&format!(
+            "\nConnect from {title}:\n  {}\n",
+            lines.join("\n  ")
+        ));
+    }
+    output::text(&output::plain(&text))?;
+    for warning in &created.warnings {
+        eprintln!("\nwarning: {}", output::plain(warning));
+    }
+    Ok(())
 }

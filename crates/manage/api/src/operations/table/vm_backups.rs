@@ -2,6 +2,7 @@
 
 use super::{Delete, Operation, Post, Put, get, govern, operate, operations};
 use crate::machine::NewVmSnapshot;
+use crate::schedule::{Expiring, Retention};
 use crate::view::Task;
 use crate::vm_backups::{
     NewVmBackup, PoolRepository, PoolRollback, PoolSnapshot, RestoreVm, VmBackup, VmBackupQuery,
@@ -47,6 +48,8 @@ operations! {
         = govern(Put, "/cluster/vm-schedules/{schedule}");
     /// Delete a VM schedule; its snapshots and backups are kept
     remove_vm_schedule(schedule: &str) -> () = govern(Delete, "/cluster/vm-schedules/{schedule}");
+    /// List what a retention policy would delete from a VM schedule now
+    preview_vm_schedule(schedule: &str) body(Retention) -> Vec<Expiring> = super::action(Post, "/cluster/vm-schedules/{schedule}/preview").by(super::Operator).dry_run();
     /// Run a VM schedule now and apply its retention policy
     run_vm_schedule(schedule: &str) -> Task = operate(Post, "/cluster/vm-schedules/{schedule}/run");
 }

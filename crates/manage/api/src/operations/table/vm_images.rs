@@ -4,8 +4,8 @@ use super::{Delete, Get, Operation, Post, Put, action, get, operations};
 use crate::cluster::RoleText;
 use crate::view::Task;
 use crate::vm_images::{
-    ChunkQuery, ExportFiles, ExportImport, ImageFiles, ImportPlan, Iso, NewImport, NewIso,
-    NewUpload, Upload,
+    ChunkQuery, ExportFiles, ExportImport, ImageFiles, ImportCheck, ImportPlan, Iso, NewImport,
+    NewIso, NewUpload, Upload,
 };
 
 operations! {
@@ -17,6 +17,8 @@ operations! {
     upload_chunk() = action(Put, "/uploads/{upload}").takes_bytes().asks::<ChunkQuery>().answers::<Upload>();
     /// Delete an upload
     remove_upload(upload: &str) -> () = action(Delete, "/uploads/{upload}");
+    /// Check the name and the pool of an import
+    check_import() body(ImportCheck) -> () = action(Post, "/cluster/imports/check").dry_run();
     /// Check the files to import
     plan_import() body(ImageFiles) -> ImportPlan = action(Post, "/cluster/imports/plan").dry_run();
     /// Import a VM

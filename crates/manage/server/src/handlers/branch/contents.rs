@@ -5,23 +5,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use api::branch::{Account, Content, NewContent, NewVisitor, Share};
-use api::operations::table as op;
 use api::request::Page;
 use api::view::Applied;
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use aws_lc_rs::digest::{SHA256, digest};
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, By, NewSecrets};
 use secrecy::SecretString;
 use settings::{Document, SecretFault};
 
 use super::smb::{check_addresses, set_keytab};
-use crate::extract::{Body, Names, Params};
 use crate::handlers::fresh;
 use crate::paging::{Part, part};
-use crate::response::{Answer, Failed};
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -32,36 +27,28 @@ pub(super) fn routes() -> Routes {
         .on(op::remove_branch_content(), remove)
 }
 
-async fn list(
-    State(admin): State<Admin>,
-    Params(page): Params<Page>,
-) -> Result<Part<Content>, Failed> {
+async fn list(admin: Admin, page: Page) -> Result<Part<Content>> {
     admin.branch_cache()?;
     let all = admin.current()?.document.branch.contents.clone();
     Ok(part(all, &page, |content| content.path.clone()))
 }
 
-async fn show(State(admin): State<Admin>, Names(path): Names<String>) -> Answer<Content> {
+async fn show(admin: Admin, path: String) -> Result<Content> {
     admin.branch_cache()?;
     let current = admin.current()?;
     let place = find(&current.document, &path)?;
-    Ok(Json(current.document.branch.contents[place].clone()))
+    Ok(current.document.branch.contents[place].clone())
 }
 
-async fn add(State(admin): State<Admin>, by: By, Body(new): Body<NewContent>) -> Answer<Applied> {
+async fn add(admin: Admin, by: By, new: NewContent) -> Result<Applied> {
     put(&admin, by, None, new).await
 }
 
-async fn replace(
-    State(admin): State<Admin>,
-    Names(path): Names<String>,
-    by: By,
-    Body(new): Body<NewContent>,
-) -> Answer<Applied> {
+async fn replace(admin: Admin, path: String, by: By, new: NewContent) -> Result<Applied> {
     put(&admin, by, Some(path), new).await
 }
 
-async fn remove(State(admin): State<Admin>, Names(path): Names<String>, by: By) -> Answer<Applied> {
+async fn remove(admin: Admin, path: String, by: By) -> Result<Applied> {
     admin.branch_cache()?;
     let what = format!("remove content {path}");
     let at = admin.clone();
@@ -72,20 +59,20 @@ async fn remove(State(admin): State<Admin>, Names(path): Names<String>, by: By) 
         }
         Ok(())
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
-fn find(document: &Document, path: &str) -> Result<usize, Problem> {
+fn find(document: &Document, path: &str) -> Result<usize> {
     let mut contents = document.branch.contents.iter();
     let found = contents.position(|content| content.path == path);
     found.ok_or_else(|| {
-        Problem::new(Code::NotFound, format!("no content is published at {path}"))
+        problem!(NotFound, "no content is published at {path}")
             .next("list the content with `sanctum branch content list`")
     })
 }
 
 /// Publishes something, in the place of another where one is named.
-async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) -> Answer<Applied> {
+async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) -> Result<Applied> {
     admin.branch_cache()?;
     let what = description(&new);
     let at = admin.clone();
@@ -140,7 +127,7 @@ async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) ->
         }
         Ok(((), secrets))
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 /// Describes a request for the settings history.
@@ -168,11 +155,8 @@ fn description(new: &NewContent) -> String {
     } else {
         ""
     };
-    format!(
-        "publish {source} at {}{}{acls}",
-        new.path,
-        share.unwrap_or_default()
-    )
+    let share = share.unwrap_or_default();
+    format!("publish {source} at {}{}{acls}", new.path, share)
 }
 
 /// Ties the name of a secret to its share. Otherwise, restored settings could name the password that another share
@@ -184,7 +168,7 @@ fn secret_suffix(share: &Share) -> String {
 }
 
 /// The share after a request. Clients that predate shares omit it, so only `remove_share` removes it.
-fn share(new: &NewContent, before: Option<&Share>) -> Result<Option<Share>, Problem> {
+fn share(new: &NewContent, before: Option<&Share>) -> Result<Option<Share>> {
     if !new.remove_share {
         return Ok(new.share.as_ref().or(before).cloned());
     }
@@ -208,23 +192,17 @@ fn share(new: &NewContent, before: Option<&Share>) -> Result<Option<Share>, Prob
 
 /// Removes the SMB listen addresses when no share remains, unless a policy sets them.
 fn close_unused_smb(admin: &Admin, document: &mut Document) {
-    let locked = admin
-        .store()
-        .policy()
-        .map(|policy| policy.paths())
-        .unwrap_or_default();
-    let is_used = document
-        .branch
-        .contents
-        .iter()
-        .any(|content| content.share.is_some());
+    let policy = admin.store().policy();
+    let locked = policy.map(|policy| policy.paths()).unwrap_or_default();
+    let mut contents = document.branch.contents.iter();
+    let is_used = contents.any(|content| content.share.is_some());
     if !is_used && !locked.iter().any(|path| path == "branch.smb.listen") {
         document.branch.smb.listen.clear();
     }
 }
 
 /// A name that is not right is told now, and not to the first who asks.
-fn readable(directory: &Path) -> Result<(), Problem> {
+fn readable(directory: &Path) -> Result<()> {
     let Err(error) = directory.read_dir() else {
         return Ok(());
     };
@@ -260,7 +238,7 @@ fn accounts(
     before: &[Account],
     suffix: &str,
     stored: &dyn Fn(&str) -> bool,
-) -> Result<(Vec<Account>, NewSecrets), Problem> {
+) -> Result<(Vec<Account>, NewSecrets)> {
     let mut secrets = NewSecrets::new();
     let mut accounts = Vec::with_capacity(wanted.len());
     for NewVisitor { user, password } in wanted {
@@ -268,8 +246,7 @@ fn accounts(
         let secret = match (password, known) {
             (None, Some(known)) => known.secret.clone(),
             (None, None) => {
-                let what = format!("account {user} needs a password");
-                return Err(Problem::new(Code::InvalidRequest, what)
+                return Err(problem!(InvalidRequest, "account {user} needs a password")
                     .next("give the password with `--password-file FILE`"));
             }
             (Some(password), known) => {

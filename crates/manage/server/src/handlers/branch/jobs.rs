@@ -3,20 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use api::branch::{PackageExport, PackageImport, Published};
-use api::operations::table as op;
+use api::task::{ObjectType, TaskKind};
 use api::view::Task;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use branch::status::Progress;
 use branch::{Refused, Service};
 use changes::{Admin, AuditEntry, By};
-use services::branch_cache::refused;
 
 use super::SUBJECT;
-use crate::extract::Body;
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -73,7 +68,7 @@ impl Long {
     }
 }
 
-async fn publish(State(admin): State<Admin>, by: By, Body(what): Body<Published>) -> Answer<Task> {
+async fn publish(admin: Admin, by: By, what: Published) -> Result<Task> {
     let work = match what.verify {
         true => Long::Verify(what.path),
         false => Long::Publish(what.path),
@@ -81,7 +76,7 @@ async fn publish(State(admin): State<Admin>, by: By, Body(what): Body<Published>
     begin(&admin, by, work).await
 }
 
-async fn export(State(admin): State<Admin>, by: By, Body(to): Body<PackageExport>) -> Answer<Task> {
+async fn export(admin: Admin, by: By, to: PackageExport) -> Result<Task> {
     let file = to.file.clone();
     let free = admin.look(move |admin| {
         let dir = admin.data_dir().clone();
@@ -96,16 +91,12 @@ async fn export(State(admin): State<Admin>, by: By, Body(to): Body<PackageExport
     begin(&admin, by, Long::Export(to.path, to.file)).await
 }
 
-async fn import(
-    State(admin): State<Admin>,
-    by: By,
-    Body(from): Body<PackageImport>,
-) -> Answer<Task> {
+async fn import(admin: Admin, by: By, from: PackageImport) -> Result<Task> {
     whole(&from.file)?;
     begin(&admin, by, Long::Import(from.file)).await
 }
 
-fn whole(file: &Path) -> Result<(), Problem> {
+fn whole(file: &Path) -> Result<()> {
     if file.is_absolute() {
         return Ok(());
     }
@@ -114,13 +105,12 @@ fn whole(file: &Path) -> Result<(), Problem> {
 }
 
 /// What is there is never written over.
-fn new_file(file: &Path) -> Result<(), Problem> {
+fn new_file(file: &Path) -> Result<()> {
     whole(file)?;
     if file.symlink_metadata().is_err() {
         return Ok(());
     }
-    let what = format!("{} already exists", file.display());
-    Err(Problem::new(Code::AlreadyExists, what)
+    Err(problem!(AlreadyExists, "{} already exists", file.display())
         .next("choose another file name, or delete the file first"))
 }
 
@@ -131,42 +121,31 @@ fn among_our_own(file: &Path) -> Problem {
 }
 
 /// Runs it as a task, on the branch cache's own threads.
-async fn begin(admin: &Admin, by: By, work: Long) -> Answer<Task> {
+async fn begin(admin: &Admin, by: By, work: Long) -> Result<Task> {
     admin.expected(&by)?;
     // One that is not there is told at once.
     let branched = admin.branch_cache()?.clone();
     let what = work.what();
-    let deed = AuditEntry {
-        code: work.code(),
-        subject: SUBJECT.to_owned(),
-        what: format!("completed the task: {what}"),
+    let deed = AuditEntry::new(work.code(), SUBJECT, format!("completed the task: {what}"));
+    let (kind, path) = match &work {
+        Long::Publish(path) | Long::Verify(path) => (TaskKind::Verify, path.as_deref()),
+        Long::Export(path, _) => (TaskKind::Export, path.as_deref()),
+        Long::Import(_) => (TaskKind::Import, None),
     };
-    let (running, task) = admin.tasks().begin(what.clone(), 0)?;
-    let admin = admin.clone();
-    boxed::spawn(async move {
-        let worked = branched.ask(|service| async move {
-            let told = |at: Progress| running.progress(at.done, at.all);
-            let done = work.run(&service, &told).await;
-            Ok((running, done))
-        });
-        // Where it broke off, `running` was dropped there, which has ended the task as failed.
-        let Ok((running, done)) = worked.await else {
-            return;
-        };
-        let ended = match done {
-            _ if running.is_cancelled() => {
-                Err(Problem::new(Code::Cancelled, format!("{what}: canceled"))
-                    .next("the completed part is kept; run the command again to finish"))
-            }
-            Ok(_) => Ok(admin
-                .current()
-                .map_or(0, |current| current.generation.number)),
-            Err(error) => Err(refused(&error)),
-        };
-        if ended.is_ok() {
-            admin.audit(&by, &deed, None);
+    let objects = [ObjectType::Content.named(path.unwrap_or("/"))];
+    let task = by.task(kind, objects, what.clone());
+    let own = admin.clone();
+    admin.tasks().spawn(task, |running| async move {
+        let reporting = running.clone();
+        let report = move |at: Progress| reporting.progress(at.done, at.all);
+        let done = branched.ask(|service| async move { work.run(&service, &report).await });
+        let done = done.await;
+        if running.is_cancelled() {
+            return Err(problem!(Cancelled, "{what}: canceled")
+                .next("the completed part is kept; run the command again to finish"));
         }
-        running.end(ended);
-    });
-    Ok(Json(task))
+        done?;
+        own.audit(&by, &deed, None);
+        Ok(())
+    })
 }

@@ -4,11 +4,8 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
 use api::branch::{Smb, SmbChange};
-use api::operations::table as op;
 use api::view::Applied;
-use api::{Code, Problem, Secret};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, Secret, problem};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use changes::{Admin, By, NewSecrets};
@@ -16,21 +13,17 @@ use secrecy::SecretString;
 use settings::KEYTAB_SECRET;
 use settings::limits::KEYTAB_BYTES_MAX;
 
-use crate::extract::Body;
-use crate::response::Answer;
-use crate::routes::Routes;
+use crate::{Routes, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default().on(op::change_branch_smb(), change)
 }
 
-async fn change(State(admin): State<Admin>, by: By, Body(to): Body<SmbChange>) -> Answer<Applied> {
+async fn change(admin: Admin, by: By, to: SmbChange) -> Result<Applied> {
     admin.branch_cache()?;
     if to.remove_keytab && to.keytab.is_some() {
         let what = "`keytab` and `remove_keytab` cannot be combined";
-        return Err(Problem::new(Code::InvalidRequest, what)
-            .next("omit one of them")
-            .into());
+        return Err(Problem::new(Code::InvalidRequest, what).next("omit one of them"));
     }
     let parts = [
         ("addresses", to.listen.is_some()),
@@ -38,11 +31,7 @@ async fn change(State(admin): State<Admin>, by: By, Body(to): Body<SmbChange>) -
         ("new keytab", to.keytab.is_some()),
         ("no keytab", to.remove_keytab),
     ];
-    let parts = Vec::from_iter(
-        parts
-            .into_iter()
-            .filter_map(|(name, is_set)| is_set.then_some(name)),
-    );
+    let parts = Vec::from_iter(parts.iter().filter(|it| it.1).map(|it| it.0));
     let what = format!("change the SMB server: {}", parts.join(", "));
     let changed = admin.edit_with_secrets(by, what, move |document| {
         let smb = &mut document.branch.smb;
@@ -56,11 +45,11 @@ async fn change(State(admin): State<Admin>, by: By, Body(to): Body<SmbChange>) -
         }
         Ok(((), set_keytab(smb, to.keytab.as_ref())?))
     });
-    Ok(Json(changed.await?.applied()))
+    Ok(changed.await?.applied())
 }
 
 /// Refuses a new listen address that cannot be bound now.
-pub(super) fn check_addresses(smb: &Smb, addresses: &[SocketAddr]) -> Result<(), Problem> {
+pub(super) fn check_addresses(smb: &Smb, addresses: &[SocketAddr]) -> Result<()> {
     for address in addresses {
         let overlaps = |own: &SocketAddr| {
             own == address
@@ -76,23 +65,20 @@ pub(super) fn check_addresses(smb: &Smb, addresses: &[SocketAddr]) -> Result<(),
                 ErrorKind::PermissionDenied => "choose a port above 1023, or run the packaged sanctum-branch service",
                 _ => "choose an address of this host (`ip address` lists them)",
             };
-            Problem::new(Code::Refused, format!("cannot listen for SMB on {address}: {error}")).next(next)
+            problem!(Refused, "cannot listen for SMB on {address}: {error}").next(next)
         })?;
     }
     Ok(())
 }
 
 /// Validates a new keytab, names it in `smb`, and returns the secret to store with the change.
-pub(super) fn set_keytab(smb: &mut Smb, keytab: Option<&Secret>) -> Result<NewSecrets, Problem> {
+pub(super) fn set_keytab(smb: &mut Smb, keytab: Option<&Secret>) -> Result<NewSecrets> {
     let Some(keytab) = keytab else {
         return Ok(NewSecrets::new());
     };
     let invalid = |cause: &str| {
-        Problem::new(
-            Code::InvalidRequest,
-            format!("cannot import the keytab: {cause}"),
-        )
-        .next("see \"Allow domain groups\" on the manual page \"File shares\"")
+        problem!(InvalidRequest, "cannot import the keytab: {cause}")
+            .next("see \"Allow domain groups\" on the manual page \"File shares\"")
     };
     // The `base64` command wraps its output.
     let text: String = keytab.expose().split_whitespace().collect();

@@ -1,7 +1,7 @@
 //! Checks requests for the cluster's DNS name and for the keys of DNS updates.
 
 use api::cluster::{DnsName, KeyText};
-use api::{Code, Problem, Secret};
+use api::{Code, Problem, Result, Secret, problem};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cluster::Command;
@@ -14,18 +14,14 @@ const PRINCIPAL_BYTES_MAX: usize = 256;
 
 /// Adds a change of the DNS name to a change of the other settings. The name needs a cluster address, so it is set
 /// last and removed first.
-pub(super) fn with_name(
-    others: Command,
-    dns: Option<DnsName>,
-    remove: bool,
-) -> Result<Command, Problem> {
+pub(super) fn with_name(others: Command, dns: Option<DnsName>, remove: bool) -> Result<Command> {
     if dns.is_none() && !remove {
         return Ok(others);
     }
     if dns.is_some() && remove {
-        let what = "cannot both set and remove the DNS name";
         return Err(
-            Problem::new(Code::InvalidRequest, what).next("send either `dns` or `remove_dns`")
+            problem!(InvalidRequest, "cannot both set and remove the DNS name")
+                .next("send either `dns` or `remove_dns`"),
         );
     }
     let mut commands = match others {
@@ -38,14 +34,14 @@ pub(super) fn with_name(
 }
 
 /// A key in the form that the cluster stores.
-pub(super) fn stored_key(key: &KeyText, feature_level: u32) -> Result<Secret, Problem> {
+pub(super) fn stored_key(key: &KeyText, feature_level: u32) -> Result<Secret> {
     let secret = key.secret.expose().trim();
     let Some(principal) = key.principal.as_deref().map(str::trim) else {
         return Ok(Secret::new(secret));
     };
     if feature_level < cluster::UNATTENDED {
         return Err(
-            Problem::new(Code::Refused, "a keytab requires a higher feature level")
+            problem!(Refused, "a keytab requires a higher feature level")
                 .next("upgrade all members to this release, then run `sanctum cluster upgrade`"),
         );
     }
@@ -53,7 +49,7 @@ pub(super) fn stored_key(key: &KeyText, feature_level: u32) -> Result<Secret, Pr
     Ok(Secret::new(format!("{KEYTAB_PREFIX}{principal}:{secret}")))
 }
 
-fn check_keytab(keytab: &[u8], principal: &str) -> Result<(), Problem> {
+fn check_keytab(keytab: &[u8], principal: &str) -> Result<()> {
     let invalid =
         |what: String, next: &str| Err(Problem::new(Code::InvalidRequest, what).next(next));
     let export = "export the keys of one account with `ktpass` or `samba-tool domain exportkeytab --principal`";

@@ -6,8 +6,7 @@
 use std::io;
 
 use api::machine::PIECES;
-use api::operations::table as op;
-use api::{Code, Problem};
+use api::{Code, Problem, problem};
 use auth::{Caller, Credential};
 use axum::Extension;
 use axum::extract::State;
@@ -23,18 +22,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, interval, timeout};
 
 use super::vms::refused;
-use crate::app::App;
 use crate::extract::Names;
-use crate::limits;
 use crate::reauth::Authorization;
-use crate::response::Failed;
-use crate::routes::Routes;
+use crate::{App, Failed, Routes, limits, op};
 
 pub(super) fn routes() -> Routes {
     let connect = |connector| open.layer(Extension::<Connector>(connector));
     Routes::default()
-        .on(op::screen(), connect(Connector::Screen))
-        .on(op::serial(), connect(Connector::Serial))
+        .on_raw(op::screen(), connect(Connector::Screen))
+        .on_raw(op::serial(), connect(Connector::Serial))
 }
 
 async fn open(
@@ -47,9 +43,9 @@ async fn open(
     socket: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Failed> {
     if !is_from_here(&caller, &headers) {
-        let problem = Problem::new(
-            Code::Forbidden,
-            "cross-origin requests for a VM console are not allowed",
+        let problem = problem!(
+            Forbidden,
+            "cross-origin requests for a VM console are not allowed"
         );
         return Err(problem
             .next("open the VM from the web console of this host")

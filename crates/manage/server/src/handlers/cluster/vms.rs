@@ -4,26 +4,20 @@ use api::cluster::{ClusterView, Moves};
 use api::machine::{
     Ask, EndMachine, Ending, Guest, Journey, MachinePlace, MachineView, NewMachine, Then,
 };
-use api::operations::table as op;
-use api::{Code, Problem};
-use axum::Json;
-use axum::extract::State;
+use api::{Code, Problem, Result, problem};
 use changes::By;
 use cluster::command::{Command, Next};
 use cluster::machine::Drive;
 use cluster::model::{Kind, Life, NodeId, Wish};
 use cluster::room::Obstacle;
 use cluster::{Standing, State as Database};
+use host_ops::cluster_view;
 use node::guests::GuestError;
 use tokio::time::timeout;
+use vm_ops::role_definition::{role_of, unknown_vm};
 
-use super::{act, known_to_member, look, node_named, role, tell};
-use crate::app::App;
-use crate::extract::{Body, Names};
-use crate::response::Answer;
-use crate::role_definition::{role_of, unknown_vm};
-use crate::routes::Routes;
-use crate::{cluster_view, limits};
+use super::{act, known_to_member, look, node_named, role};
+use crate::{App, Routes, limits, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -74,16 +68,16 @@ fn seen(state: &Database, name: &str, standing: &Standing) -> Option<MachineView
     })
 }
 
-async fn list(State(app): State<App>) -> Answer<Vec<MachineView>> {
+async fn list(app: App) -> Result<Vec<MachineView>> {
     let all = |state: &Database| {
         let roles = state.roles.iter();
         let machines = roles.filter_map(|(name, standing)| seen(state, name, standing));
         machines.collect()
     };
-    Ok(Json(known_to_member(&app, all)?))
+    known_to_member(&app, all)
 }
 
-async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<MachineView> {
+async fn show(app: App, name: String) -> Result<MachineView> {
     let one = |state: &Database| {
         let mut machine = seen(state, &name, state.roles.get(&name)?)?;
         let place = |(node, why): (&str, Option<Obstacle>)| MachinePlace {
@@ -103,7 +97,7 @@ async fn show(State(app): State<App>, Names(name): Names<String>) -> Answer<Mach
             Err(_) => machine.untold = Some("the VM's node did not respond in time".to_owned()),
         }
     }
-    Ok(Json(machine))
+    Ok(machine)
 }
 
 /// Why a machine does not do what it is asked for.
@@ -130,24 +124,19 @@ pub(super) fn refused(error: &GuestError) -> Problem {
     Problem::new(code, error.to_string()).next(next)
 }
 
-async fn ask(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(wanted): Body<Ask>,
-) -> Answer<Guest> {
+async fn ask(app: App, name: String, by: By, wanted: Ask) -> Result<Guest> {
     let node = app.node()?;
     let is_machine = look(&node, |state| {
         let standing = state.roles.get(&name);
         standing.is_some_and(|standing| standing.role.machine().is_some())
     });
     if !is_machine {
-        return Err(unknown_vm(&name).into());
+        return Err(unknown_vm(&name));
     }
     let guest = node.guest(&name, &wanted).await;
     let guest = guest.map_err(|error| refused(&error))?;
     let done = match wanted {
-        Ask::Look => return Ok(Json(guest)),
+        Ask::Look => return Ok(guest),
         Ask::Pause => format!("paused VM {name}"),
         Ask::Resume => format!("resumed VM {name}"),
         Ask::Reset => format!("reset VM {name}"),
@@ -155,17 +144,13 @@ async fn ask(
         Ask::Eject { number } => format!("ejected the medium from drive {number} of VM {name}"),
         Ask::Insert { number } => format!("inserted the medium into drive {number} of VM {name}"),
     };
-    tell(&app, &by, &name, &done, "").await;
-    Ok(Json(guest))
+    app.vms.audit(&by, &name, &done, "").await;
+    Ok(guest)
 }
 
 /// Ends a machine as somebody wants it.
-async fn end(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Body(EndMachine { ending, next, to }): Body<EndMachine>,
-) -> Answer<ClusterView> {
+async fn end(app: App, name: String, by: By, request: EndMachine) -> Result<ClusterView> {
+    let EndMachine { ending, next, to } = request;
     let node = app.node()?;
     let decide = || {
         look(&node, |state| {
@@ -203,7 +188,7 @@ fn ends(
     name: &str,
     (ending, then): (Ending, Then),
     to: Option<NodeId>,
-) -> Result<Command, Problem> {
+) -> Result<Command> {
     let standing = state.roles.get(name);
     let standing = standing.filter(|standing| standing.role.machine().is_some());
     let standing = standing.ok_or_else(|| unknown_vm(name))?;
@@ -227,14 +212,13 @@ fn ends(
         }),
         None => {
             let next = format!("start it with `sanctum vm start {name}`");
-            let what = format!("VM {name} is not running");
-            Err(Problem::new(Code::Refused, what).next(next))
+            Err(problem!(Refused, "VM {name} is not running").next(next))
         }
     }
 }
 
 /// Calls a move off that is under way, or is to begin.
-async fn stay(State(app): State<App>, Names(name): Names<String>, by: By) -> Answer<ClusterView> {
+async fn stay(app: App, name: String, by: By) -> Result<ClusterView> {
     let node = app.node()?;
     let why = format!("canceled by {}", by.caller.name);
     let command = look(&node, |state| calling_off(state, &name, why))?;
@@ -243,7 +227,7 @@ async fn stay(State(app): State<App>, Names(name): Names<String>, by: By) -> Ans
 }
 
 /// What calls a machine's move off, as long as it can be.
-fn calling_off(state: &Database, name: &str, why: String) -> Result<Command, Problem> {
+fn calling_off(state: &Database, name: &str, why: String) -> Result<Command> {
     let standing = state.roles.get(name);
     let standing = standing.filter(|standing| standing.role.machine().is_some());
     let standing = standing.ok_or_else(|| unknown_vm(name))?;
@@ -284,32 +268,24 @@ fn calling_off(state: &Database, name: &str, why: String) -> Result<Command, Pro
 }
 
 /// The rules for moves.
-async fn rules(State(app): State<App>) -> Answer<Moves> {
-    Ok(Json(known_to_member(&app, |state| state.settings.moves)?))
+async fn rules(app: App) -> Result<Moves> {
+    known_to_member(&app, |state| state.settings.moves)
 }
 
-async fn set_rules(
-    State(app): State<App>,
-    by: By,
-    Body(moves): Body<Moves>,
-) -> Answer<ClusterView> {
+async fn set_rules(app: App, by: By, moves: Moves) -> Result<ClusterView> {
     let command = Command::SetMoves { moves };
     let what = "changed the live migration settings";
     act(&app, &by, command, "cluster", what).await
 }
 
-async fn journeys(State(app): State<App>) -> Answer<Vec<Journey>> {
+async fn journeys(app: App) -> Result<Vec<Journey>> {
     let all = |state: &Database| state.journeys.iter().cloned().collect();
-    Ok(Json(known_to_member(&app, all)?))
+    known_to_member(&app, all)
 }
 
-async fn create(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<NewMachine>,
-) -> Answer<ClusterView> {
+async fn create(app: App, by: By, new: NewMachine) -> Result<ClusterView> {
     let node = app.node()?;
-    crate::vm_create::await_reports(&node).await;
+    vm_ops::await_reports(&app.vms.node()?).await;
     let wish = match new.offline {
         true => Wish::Offline,
         false => Wish::Online,

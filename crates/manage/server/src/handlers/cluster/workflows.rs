@@ -2,24 +2,19 @@
 
 use api::cluster::{Admit, ForceQuorum, NewCluster, NewDisk, ProcessReport, Removal};
 use api::creation::CreationShown;
-use api::operations::table as op;
-use api::{Code, Problem, Secret};
+use api::task::{ObjectType, TaskKind};
+use api::{Code, Problem, Result, Secret, problem};
 use attach::Proven;
 use attach::wanted::Secrets;
-use axum::Json;
-use axum::extract::State;
 use changes::By;
 use cluster_ops::{Progress, StepError, disks, lifecycle, nodes, witness};
+use host_ops::creation::step_view;
 use node::node::{Node, initiator_prefix};
 use services::attachments::find_trouble;
+use tasks::NewTask;
 use validation::Fencing;
 
-use super::tell;
-use crate::app::App;
-use crate::creation::step_view;
-use crate::extract::{Body, Names, Params};
-use crate::response::{Answer, cluster_problem};
-use crate::routes::Routes;
+use crate::{App, Routes, cluster_problem, op};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -35,35 +30,62 @@ pub(super) fn routes() -> Routes {
         .on(op::force_quorum(), force)
 }
 
-pub(crate) fn progress() -> Progress {
-    Progress::new(|step| tracing::debug!(?step, "cluster workflow"))
+/// A task of `by` that changes this host's cluster.
+pub(crate) fn change(app: &App, by: &By, what: &str) -> NewTask {
+    let name = super::known(app).map(|view| view.name).unwrap_or_default();
+    let objects = [ObjectType::Cluster.named(&name)];
+    by.task(TaskKind::Change, objects, what.to_owned())
 }
 
-/// Records who ran the workflow, and returns its report.
-pub(crate) async fn report(
+/// Runs a workflow as a task, and records who ran it. `work` returns the subject and the sentence of that event.
+pub(crate) async fn run<F>(
     app: &App,
     by: &By,
-    subject: &str,
-    what: &str,
-    progress: Progress,
-) -> Json<ProcessReport> {
-    let report = progress.report();
-    let rest = match report.has_failure() {
-        true => "; some steps failed",
-        false => "",
-    };
-    tell(app, by, subject, &format!("{what}{rest}"), "").await;
-    Json(ProcessReport {
-        steps: report.steps.iter().map(step_view).collect(),
-        next_steps: report.next_steps.clone(),
-    })
+    task: NewTask,
+    work: impl FnOnce(Progress) -> F + Send,
+) -> Result<ProcessReport>
+where
+    F: Future<Output = Result<(Progress, String, String), cluster_ops::Error>> + Send,
+{
+    let progress = Progress::new(|step| tracing::debug!(?step, "cluster workflow"));
+    run_with(app, by, task, progress, work).await
 }
 
-async fn create(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<NewCluster>,
-) -> Answer<ProcessReport> {
+async fn run_with<F>(
+    app: &App,
+    by: &By,
+    task: NewTask,
+    progress: Progress,
+    work: impl FnOnce(Progress) -> F + Send,
+) -> Result<ProcessReport>
+where
+    F: Future<Output = Result<(Progress, String, String), cluster_ops::Error>> + Send,
+{
+    let mut report = None;
+    let slot = &mut report;
+    let result = app.tasks().run(task, |running| async move {
+        let reporting = running.clone();
+        let progress = progress.on_start(move |what| _ = reporting.step(what));
+        let (progress, subject, done) = Box::pin(work(progress)).await.map_err(cluster_problem)?;
+        let steps = progress.report();
+        let failed = steps.steps.iter().find(|step| step.failed);
+        let done = done + failed.map_or("", |_| "; some steps failed");
+        app.vms.audit(by, &subject, &done, "").await;
+        running.conclude(&done);
+        *slot = Some(ProcessReport {
+            steps: steps.steps.iter().map(step_view).collect(),
+            next_steps: steps.next_steps.clone(),
+        });
+        failed.map_or(Ok(()), |step| {
+            Err(problem!(Refused, "cannot {}: {}", step.what, step.detail))
+        })
+    });
+    // A failed step fails the task, but the response is still the report.
+    let problem = result.await.err();
+    report.ok_or_else(|| problem.unwrap_or_else(tasks::interrupted))
+}
+
+async fn create(app: App, by: By, new: NewCluster) -> Result<ProcessReport> {
     let cluster = lifecycle::NewCluster {
         name: &new.name,
         addresses: &new.addresses,
@@ -71,119 +93,130 @@ async fn create(
         node_tokens: new.nodes.iter().map(Secret::expose).collect(),
         witness_token: new.witness.as_ref().map(Secret::expose),
     };
-    let mut progress = app.creation().begin(&new.name)?;
-    let created = lifecycle::create(app.cluster(), cluster, &mut progress).await;
-    created.inspect_err(|error| app.creation().fail(&cluster_problem(error)))?;
-    let what = format!("created cluster {}", new.name);
-    let report = report(&app, &by, &new.name, &what, progress).await;
-    app.creation().finish(app.cluster(), &report).await;
+    let (host, name) = (app.cluster(), &new.name);
+    let objects = [ObjectType::Cluster.named(name)];
+    let task = by.task(TaskKind::Create, objects, format!("create cluster {name}"));
+    let progress = app.creation.begin(name)?;
+    let report = run_with(&app, &by, task, progress, |mut progress| async move {
+        lifecycle::create(host, cluster, &mut progress).await?;
+        Ok((progress, name.clone(), format!("created cluster {name}")))
+    });
+    let report = report
+        .await
+        .inspect_err(|problem| app.creation.fail(problem))?;
+    app.creation.finish(host, &report).await;
     Ok(report)
 }
 
-async fn creation(State(app): State<App>) -> Answer<CreationShown> {
-    let creation = app.creation().current(app.cluster()).await;
-    Ok(Json(CreationShown { creation }))
+async fn creation(app: App) -> Result<CreationShown> {
+    let creation = app.creation.current(app.cluster()).await;
+    Ok(CreationShown { creation })
 }
 
-async fn destroy(
-    State(app): State<App>,
-    by: By,
-    Params(Removal { force }): Params<Removal>,
-) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    let name = lifecycle::destroy(app.cluster(), force, &mut progress).await?;
-    Ok(report(&app, &by, &name, "destroyed the cluster", progress).await)
+async fn destroy(app: App, by: By, Removal { force }: Removal) -> Result<ProcessReport> {
+    let host = app.cluster();
+    let task = NewTask {
+        kind: TaskKind::Delete,
+        ..change(&app, &by, "destroy the cluster")
+    };
+    run(&app, &by, task, |mut progress| async move {
+        let name = lifecycle::destroy(host, force, &mut progress).await?;
+        Ok((progress, name, "destroyed the cluster".to_owned()))
+    })
+    .await
 }
 
-async fn force(
-    State(app): State<App>,
-    by: By,
-    Body(ForceQuorum { confirm }): Body<ForceQuorum>,
-) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    lifecycle::force_quorum(app.cluster(), &confirm, &mut progress).await?;
-    let what = "forced quorum on this node";
-    Ok(report(&app, &by, "cluster", what, progress).await)
+async fn force(app: App, by: By, ForceQuorum { confirm }: ForceQuorum) -> Result<ProcessReport> {
+    let host = app.cluster();
+    let task = change(&app, &by, "force quorum");
+    run(&app, &by, task, |mut progress| async move {
+        lifecycle::force_quorum(host, &confirm, &mut progress).await?;
+        let done = "forced quorum on this node".to_owned();
+        Ok((progress, "cluster".to_owned(), done))
+    })
+    .await
 }
 
-async fn add_node(
-    State(app): State<App>,
-    by: By,
-    Body(Admit { token }): Body<Admit>,
-) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    let name = nodes::add(app.cluster(), token.expose(), &mut progress).await?;
-    let what = format!("added node {name}");
-    Ok(report(&app, &by, &name, &what, progress).await)
+async fn add_node(app: App, by: By, Admit { token }: Admit) -> Result<ProcessReport> {
+    let host = app.cluster();
+    let task = change(&app, &by, "add a node");
+    run(&app, &by, task, |mut progress| async move {
+        let name = nodes::add(host, token.expose(), &mut progress).await?;
+        Ok((progress, name.clone(), format!("added node {name}")))
+    })
+    .await
 }
 
-async fn remove_node(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-    Params(Removal { force }): Params<Removal>,
-) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    nodes::evict(app.cluster(), &name, force, &mut progress).await?;
-    let what = format!("evicted node {name}");
-    Ok(report(&app, &by, &name, &what, progress).await)
+async fn remove_node(app: App, name: String, by: By, request: Removal) -> Result<ProcessReport> {
+    let Removal { force } = request;
+    let host = app.cluster();
+    let objects = [ObjectType::Host.named(&name)];
+    let task = by.task(TaskKind::Delete, objects, format!("evict node {name}"));
+    run(&app, &by, task, |mut progress| async move {
+        nodes::evict(host, &name, force, &mut progress).await?;
+        Ok((progress, name.clone(), format!("evicted node {name}")))
+    })
+    .await
 }
 
-async fn set_witness(
-    State(app): State<App>,
-    by: By,
-    Body(Admit { token }): Body<Admit>,
-) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    let name = witness::set(app.cluster(), token.expose(), &mut progress).await?;
-    let what = format!("set {name} as the witness");
-    Ok(report(&app, &by, &name, &what, progress).await)
+async fn set_witness(app: App, by: By, Admit { token }: Admit) -> Result<ProcessReport> {
+    let host = app.cluster();
+    let task = change(&app, &by, "set the witness");
+    run(&app, &by, task, |mut progress| async move {
+        let name = witness::set(host, token.expose(), &mut progress).await?;
+        Ok((progress, name.clone(), format!("set {name} as the witness")))
+    })
+    .await
 }
 
-async fn remove_witness(State(app): State<App>, by: By) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    let name = witness::remove(app.cluster(), &mut progress).await?;
-    let what = format!("removed witness {name}");
-    Ok(report(&app, &by, &name, &what, progress).await)
+async fn remove_witness(app: App, by: By) -> Result<ProcessReport> {
+    let host = app.cluster();
+    let task = change(&app, &by, "remove the witness");
+    run(&app, &by, task, |mut progress| async move {
+        let name = witness::remove(host, &mut progress).await?;
+        Ok((progress, name.clone(), format!("removed witness {name}")))
+    })
+    .await
 }
 
-async fn add_disk(
-    State(app): State<App>,
-    by: By,
-    Body(new): Body<NewDisk>,
-) -> Answer<ProcessReport> {
+async fn add_disk(app: App, by: By, new: NewDisk) -> Result<ProcessReport> {
     let disk = disks::NewDisk {
         name: &new.name,
         target: &new.target,
         lun: new.lun,
         format: new.format.as_deref(),
     };
-    let (host, mut progress) = (app.cluster(), progress());
-    if let Some(token) = &new.san {
-        disks::add(host, disk, token.expose(), &mut progress).await?;
-    } else {
-        let node = app.node()?;
-        let secret = new.chap_secret.as_ref().map(Secret::expose);
-        let chap = new.chap_user.as_deref().zip(secret);
-        let mut untested = None;
-        let identity = async {
-            let failed = |problem: Problem| StepError::new(problem.what, problem.next_step);
-            let identity = identify(&app, &node, &new).await.map_err(failed)?;
-            untested = check_fencing(&app, &node, &new, &identity)
-                .await
-                .map_err(failed)?;
-            Ok(identity)
-        };
-        let added = disks::add_third_party(host, disk, &new.portals, chap, identity, &mut progress);
-        Box::pin(added).await?;
-        if let Some(why) = untested {
-            progress.advise(format!(
-                "fencing was not tested: {why}. Fix that, then run `sanctum cluster validate`"
-            ));
+    let task = change(&app, &by, &format!("add cluster disk {}", new.name));
+    let (app, host, new) = (&app, app.cluster(), &new);
+    run(app, &by, task, |mut progress| async move {
+        if let Some(token) = &new.san {
+            disks::add(host, disk, token.expose(), &mut progress).await?;
+        } else {
+            let node = host.needed()?;
+            let secret = new.chap_secret.as_ref().map(Secret::expose);
+            let chap = new.chap_user.as_deref().zip(secret);
+            let mut untested = None;
+            let identity = async {
+                let failed = |problem: Problem| StepError::new(problem.what, problem.next_step);
+                let identity = identify(app, &node, new).await.map_err(failed)?;
+                untested = check_fencing(app, &node, new, &identity)
+                    .await
+                    .map_err(failed)?;
+                Ok(identity)
+            };
+            let added =
+                disks::add_third_party(host, disk, &new.portals, chap, identity, &mut progress);
+            Box::pin(added).await?;
+            if let Some(why) = untested {
+                progress.advise(format!(
+                    "fencing was not tested: {why}. Fix that, then run `sanctum cluster validate`"
+                ));
+            }
         }
-    }
-    let what = format!("added cluster disk {}", new.name);
-    Ok(report(&app, &by, &new.name, &what, progress).await)
+        let done = format!("added cluster disk {}", new.name);
+        Ok((progress, new.name.clone(), done))
+    })
+    .await
 }
 
 /// Refuses a LUN that its array cannot fence. Returns the reason if that could not be tested.
@@ -192,7 +225,7 @@ async fn check_fencing(
     node: &Node,
     new: &NewDisk,
     identity: &str,
-) -> Result<Option<String>, Problem> {
+) -> Result<Option<String>> {
     if node
         .member()
         .voter()
@@ -213,19 +246,18 @@ async fn check_fencing(
             mutual: None,
         }),
     };
-    match crate::validator::check_fencing(app.validator(), node, disk).await? {
+    match host_ops::validator::check_fencing(&app.validator, node, disk).await? {
         Fencing::Works | Fencing::Reserved => Ok(None),
         Fencing::Untested(why) => Ok(Some(why)),
-        Fencing::Fails(why) => Err(Problem::new(
-            Code::Refused,
-            format!("the array cannot fence the disk: {why}"),
-        )
-        .next("use an array with SCSI-3 persistent reservations, or a Sanctum SAN with `--san`")),
+        Fencing::Fails(why) => Err(problem!(Refused, "the array cannot fence the disk: {why}")
+            .next(
+                "use an array with SCSI-3 persistent reservations, or a Sanctum SAN with `--san`",
+            )),
     }
 }
 
 /// Logs in to a third-party array and reads the identity of the LUN.
-async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String, Problem> {
+async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String> {
     let name = node.initiator();
     let proven = Proven {
         user: new.chap_user.clone(),
@@ -254,13 +286,13 @@ async fn identify(app: &App, node: &Node, new: &NewDisk) -> Result<String, Probl
     })
 }
 
-async fn remove_disk(
-    State(app): State<App>,
-    Names(name): Names<String>,
-    by: By,
-) -> Answer<ProcessReport> {
-    let mut progress = progress();
-    disks::remove(app.cluster(), &name, &mut progress).await?;
-    let what = format!("removed cluster disk {name}");
-    Ok(report(&app, &by, &name, &what, progress).await)
+async fn remove_disk(app: App, name: String, by: By) -> Result<ProcessReport> {
+    let host = app.cluster();
+    let task = change(&app, &by, &format!("remove cluster disk {name}"));
+    run(&app, &by, task, |mut progress| async move {
+        disks::remove(host, &name, &mut progress).await?;
+        let done = format!("removed cluster disk {name}");
+        Ok((progress, name, done))
+    })
+    .await
 }

@@ -3,18 +3,14 @@
 use std::net::SocketAddr;
 
 use api::initiator::{Connect, Connected, LunSeen, State as Stands, TargetFound, Which};
-use api::{Code, Problem};
+use api::{Code, Problem, Result, problem};
 use attach::ways;
 use attach_config::config::{Attachment, free_id};
-use axum::Json;
-use axum::extract::State;
 use changes::{Admin, By};
 use settings::Document;
 
 use super::{Checked, accounts, ensure_name, luns_of, named, proven, search, view};
-use crate::extract::Body;
 use crate::limits;
-use crate::response::Answer;
 
 /// What is found out before anything is changed.
 struct Found {
@@ -27,11 +23,7 @@ struct Found {
 
 /// Finds the target, asks it for its LUNs, and makes them attachments; then waits a while until
 /// they are online.
-pub(crate) async fn connect(
-    State(admin): State<Admin>,
-    by: By,
-    Body(wish): Body<Connect>,
-) -> Answer<Connected> {
+pub(crate) async fn connect(admin: Admin, by: By, wish: Connect) -> Result<Connected> {
     admin.expected(&by)?;
     let way = wish.way;
     let chosen = admin.look(move |_| {
@@ -74,10 +66,10 @@ pub(crate) async fn connect(
             attachments.push(view(&admin, at));
         }
     }
-    Ok(Json(Connected {
+    Ok(Connected {
         generation: changed.generation,
         attachments,
-    }))
+    })
 }
 
 /// Waits until an attachment is online or will not be by itself.
@@ -89,7 +81,7 @@ pub(crate) async fn settled(admin: &Admin, id: &str) {
     let _ = tokio::time::timeout(limits::ONLINE_TIME_MAX, done).await;
 }
 
-async fn find(admin: &Admin, wish: &Connect, chap: Option<&Checked>) -> Result<Found, Problem> {
+async fn find(admin: &Admin, wish: &Connect, chap: Option<&Checked>) -> Result<Found> {
     let target = match (&wish.target, wish.portals.as_slice()) {
         (Some(name), portals @ [_, ..]) => TargetFound {
             name: name.clone(),
@@ -102,7 +94,7 @@ async fn find(admin: &Admin, wish: &Connect, chap: Option<&Checked>) -> Result<F
             let mut targets = found.targets.into_iter();
             let same = targets.find(|target| target.name.eq_ignore_ascii_case(name));
             same.ok_or_else(|| {
-                Problem::new(Code::NotFound, format!("target {name} was not found on any discovery portal")).next(
+                problem!(NotFound, "target {name} was not found on any discovery portal").next(
                     "list the targets with `sanctum initiator target list`, or give `--portal ADDRESS`",
                 )
             })?
@@ -143,7 +135,7 @@ async fn only_target(
     admin: &Admin,
     portals: &[SocketAddr],
     chap: Option<&Checked>,
-) -> Result<TargetFound, Problem> {
+) -> Result<TargetFound> {
     let mut targets: Vec<TargetFound> = Vec::new();
     for portal in portals {
         let (found, _) = search(admin, Some(*portal), chap).await?;
@@ -162,20 +154,17 @@ async fn only_target(
     match targets.len() {
         1 => Ok(targets.remove(0)),
         0 => Err(
-            Problem::new(Code::NotFound, "discovery found no targets").next(
+            problem!(NotFound, "discovery found no targets").next(
                 "allow this host in the target's access rules; `sanctum initiator show` prints its initiator name",
             ),
         ),
-        _ => Err(Problem::new(
-            Code::InvalidRequest,
-            format!("discovery found {} targets: {}", names.len(), names.join(", ")),
-        )
+        _ => Err(problem!(InvalidRequest, "discovery found {} targets: {}", names.len(), names.join(", "))
         .next("choose one with `sanctum initiator connect TARGET --portal ADDRESS`")),
     }
 }
 
 /// Which of the LUNs that are there are meant.
-fn wanted(target: &str, seen: Vec<LunSeen>, which: Which) -> Result<Vec<LunSeen>, Problem> {
+fn wanted(target: &str, seen: Vec<LunSeen>, which: Which) -> Result<Vec<LunSeen>> {
     let numbers: Vec<String> = seen.iter().map(|lun| lun.number.to_string()).collect();
     let there = match numbers.as_slice() {
         [] => "no LUNs are presented to this host".to_owned(),
@@ -197,20 +186,20 @@ fn wanted(target: &str, seen: Vec<LunSeen>, which: Which) -> Result<Vec<LunSeen>
         return Err(Problem::new(Code::Refused, what).next("choose a LUN that is a disk"));
     }
     match (luns.len(), which) {
-        (0, Which::Number(number)) => {
-            let what = format!("LUN {number} of {target} does not exist; {there}");
-            Err(Problem::new(Code::NotFound, what).next("choose an available LUN with `--lun N`"))
-        }
-        (0, _) => {
-            let what = format!("target {target} presents no disk; {there}");
-            Err(Problem::new(Code::NotFound, what)
-                .next("check the LUNs of the target and its access rules for this host"))
-        }
-        (2.., Which::Only) => {
-            let what = format!("target {target} has several disks; {there}");
-            Err(Problem::new(Code::InvalidRequest, what)
-                .next("choose with `--lun N` or `--lun all`"))
-        }
+        (0, Which::Number(number)) => Err(problem!(
+            NotFound,
+            "LUN {number} of {target} does not exist; {there}"
+        )
+        .next("choose an available LUN with `--lun N`")),
+        (0, _) => Err(
+            problem!(NotFound, "target {target} presents no disk; {there}")
+                .next("check the LUNs of the target and its access rules for this host"),
+        ),
+        (2.., Which::Only) => Err(problem!(
+            InvalidRequest,
+            "target {target} has several disks; {there}"
+        )
+        .next("choose with `--lun N` or `--lun all`")),
         _ => Ok(luns),
     }
 }
@@ -221,7 +210,7 @@ fn insert(
     wish: &Connect,
     found: &Found,
     proof: &attach_config::config::Proof,
-) -> Result<Vec<String>, Problem> {
+) -> Result<Vec<String>> {
     let config = &mut document.initiator;
     let mut ids = Vec::new();
     for lun in &found.luns {

@@ -2,31 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use api::Problem;
+use api::{Problem, Result};
 use changes::errors;
-use cluster_ops::members::look;
 use iscsi_target::snapshot::usage::check_growth;
-use node::node::Node;
-use pool_ops::volume_of;
-use san_config::snapshot::SnapshotSpace;
+use peer_api::backups::Backups;
+use peer_api::snapshots::GroupSnapshot;
 use tasks::Running;
 
-use crate::vm_backups::definition::Definition;
-use crate::vm_backups::remote::{Remote, Request};
-use crate::vm_backups::snapshots::{Part, SAFETY_PREFIX, Snapshot};
-use crate::vm_snapshot::Group;
+use crate::backups::definition::Definition;
+use crate::backups::snapshots::{Part, SAFETY_PREFIX, Snapshot};
+use crate::database::volume_of;
+use crate::snapshot::VmSnapshot;
+use crate::{Node, San, look};
 
 /// Checks that the disks are idle, and that their file systems have room for all of them.
-pub(super) async fn check_room(node: &Node, snapshot: &Snapshot) -> Result<(), Problem> {
+pub(super) async fn check_room(node: &Node, snapshot: &Snapshot) -> Result<()> {
     let mut needed = BTreeMap::new();
     for Part { disk, volume, .. } in &snapshot.parts {
-        let request = Request::CheckIdle {
-            volume: volume.id.clone(),
-            snapshot: Some(snapshot.view.name.clone()),
-        };
-        let answer: Option<(u64, SnapshotSpace)> = Remote::of(node, &volume.pool)
-            .await
-            .ask(node, request)
+        let san = San::of(node, &volume.pool);
+        let answer = san
+            .check_idle(volume.id.clone(), Some(snapshot.view.name.clone()))
             .await?;
         if let Some((growth, space)) = answer {
             // Pools whose file systems have the same size may be in the same one.
@@ -46,47 +41,35 @@ pub(super) async fn take(
     vm: Option<&str>,
     target: &Snapshot,
     running: &Running,
-) -> Result<Option<String>, Problem> {
-    let mut parts = Vec::from_iter(
-        target
-            .parts
-            .iter()
-            .filter(|part| part.volume.rollback.is_none()),
-    );
+) -> Result<Option<String>> {
+    let mut parts = Vec::from_iter(&target.parts);
+    parts.retain(|part| part.volume.rollback.is_none());
     if parts.is_empty() {
         return Ok(None);
     }
     let name = format!(
         "{SAFETY_PREFIX}{}",
-        jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ")
+        node.now().strftime("%Y%m%dT%H%M%S%.3fZ")
     );
-    let failed = |mut problem: Problem| {
-        problem.what = format!(
-            "nothing was rolled back, because the safety snapshot failed: {}",
-            problem.what
-        );
-        problem.next("fix the cause, or discard the current data with --no-safety-snapshot")
+    let failed = |problem: Problem| {
+        problem
+            .context("nothing was rolled back, because the safety snapshot failed")
+            .next("fix the cause, or discard the current data with --no-safety-snapshot")
     };
     // A snapshot of the whole VM also has its hardware, and one rollback returns to it.
     if let Some(vm) = vm
         && let Some(attached) = look(node, |state| pool_disks(state, vm))
-        && let Ok(group) = Group::of(node, vm, &name).await
+        && let Ok(group) = VmSnapshot::of(node, vm, &name).await
     {
-        group.check(node).await.map_err(failed)?;
-        group.create(node, running).await.map_err(failed)?;
+        group.check().await.map_err(failed)?;
+        group.create(running).await.map_err(failed)?;
         parts.retain(|part| !attached.contains(&part.disk));
     }
     for Part { disk, volume, .. } in parts {
         running.step(&format!("saving the current data of disk {disk}"));
-        let request = Request::Snapshot {
-            volume: volume.id.clone(),
-            name: name.clone(),
-        };
-        Remote::of(node, &volume.pool)
-            .await
-            .run(node, request, running)
-            .await
-            .map_err(failed)?;
+        let san = San::of(node, &volume.pool);
+        let task = san.snapshot(volume.id.clone(), name.clone()).await;
+        san.wait(task, running).await.map_err(failed)?;
     }
     let full = |problem: Problem| {
         problem.next(format!("free space on the SAN, then repeat the rollback with --no-safety-snapshot; snapshot {name} has the current data"))

@@ -120,7 +120,7 @@ impl Command {
                     new_identity: restore.new_identity,
                     start: restore.start,
                 };
-                progress::report(context, context.client.restore_vm(&request).await?).await
+                progress::report(context, context.client.restore_vm(&request)).await
             }
         }
     }
@@ -135,13 +135,8 @@ impl Backup {
                 repository,
                 full,
             } => {
-                progress::report(
-                    context,
-                    client
-                        .back_up_vm(&vm, &NewVmBackup { repository, full })
-                        .await?,
-                )
-                .await
+                let new = NewVmBackup { repository, full };
+                progress::report(context, client.back_up_vm(&vm, &new)).await
             }
             Self::List { vm, repository } => {
                 let all = client.vm_backups(&VmBackupQuery { vm, repository }).await?;
@@ -188,7 +183,7 @@ impl Backup {
                 if !consent.given(&what, "Delete the backup?")? {
                     return nothing_done(context);
                 }
-                progress::report(context, client.remove_vm_backup(repository, &id).await?).await
+                progress::report(context, client.remove_vm_backup(repository, &id)).await
             }
         }
     }

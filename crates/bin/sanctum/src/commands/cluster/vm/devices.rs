@@ -193,7 +193,7 @@ impl Command {
             }
             Self::UpgradeHardware { vm } => client.upgrade_vm_hardware(&vm).await?,
         };
-        progress::report(context, task).await
+        progress::report_task(context, task).await
     }
 }
 

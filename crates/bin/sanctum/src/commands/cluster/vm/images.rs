@@ -35,21 +35,18 @@ impl Command {
     }
 }
 
-/// Finds a wrong `--pool` before a long upload. The service checks it only afterwards.
-async fn check_pool(client: &Client, pool: Option<&str>) -> Result<(), Failure> {
-    match pool {
-        _ if transfer::is_local(client) => Ok(()),
-        Some(pool) => Ok(client.cluster_pool(pool).await.map(drop)?),
-        None => match client.cluster_pools().await?.len() {
-            0 => Err(Failure::usage(
-                "the cluster has no pool",
-                "add one with `sanctum cluster pool add`",
-            )),
-            1 => Ok(()),
-            _ => Err(Failure::usage(
-                "the cluster has several pools",
-                "choose one with `--pool`",
-            )),
-        },
+/// Finds a wrong name or `--pool` before a long upload.
+async fn check(client: &Client, vm: Option<String>, pool: Option<String>) -> Result<(), Failure> {
+    let is_usage = pool.is_none() && !transfer::is_local(client);
+    match client
+        .check_import(&api::vm_images::ImportCheck { vm, pool })
+        .await
+    {
+        Err(api::ClientError::Problem(it))
+            if is_usage && matches!(it.code, api::Code::NotFound | api::Code::InvalidRequest) =>
+        {
+            Err(Failure::usage(it.what, it.next_step))
+        }
+        checked => Ok(checked?),
     }
 }

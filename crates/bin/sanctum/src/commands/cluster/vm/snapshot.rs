@@ -46,10 +46,7 @@ impl Snapshot {
             return nothing_done(context);
         }
         let new = NewVmSnapshot { name: self.name };
-        let task = progress::follow(client, client.add_vm_snapshot(&self.vm, &new).await?).await?;
-        context
-            .output
-            .done(&task, task.step.as_deref().unwrap_or_default())
+        progress::report(context, client.add_vm_snapshot(&self.vm, &new)).await
     }
 }
 

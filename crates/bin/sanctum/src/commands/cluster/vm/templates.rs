@@ -110,7 +110,7 @@ impl CloneVm {
             let task = client.clone_vm(&self.source, &new).await?;
             match is_json {
                 true => tasks.push(progress::follow(client, task).await?),
-                false => progress::report(context, task).await?,
+                false => progress::report_task(context, task).await?,
             }
         }
         if is_json {

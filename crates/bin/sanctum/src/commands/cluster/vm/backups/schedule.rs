@@ -6,7 +6,7 @@ use api::{Code, Problem};
 use clap::{Args, Subcommand};
 
 use crate::cli::Context;
-use crate::commands::schedule::{COLUMNS, Every, KeepArgs, rules, when};
+use crate::commands::schedule::{COLUMNS, Every, KeepArgs, rules, show_expiring, when};
 use crate::commands::snapshot::view::local_time;
 use crate::commands::{capacity, listed};
 use crate::failure::Failure;
@@ -50,6 +50,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: Options,
     },
+    /// List what the retention policy would delete now; the --keep options try out a change
+    #[command(after_help = "Examples:\n  sanctum vm schedule preview nightly --keep-daily 14")]
+    Preview {
+        /// Schedule name
+        name: String,
+        #[command(flatten)]
+        keep: KeepArgs,
+    },
     /// Run a VM schedule now and apply its retention policy
     #[command(after_help = "Examples:\n  sanctum vm schedule run nightly")]
     Run {
@@ -76,6 +84,12 @@ pub(crate) struct Options {
     /// Backup repository
     #[arg(long)]
     repository: Option<String>,
+    /// Lock each snapshot against deletion for this many days; 0 locks none
+    #[arg(long, value_name = "DAYS")]
+    lock_days: Option<u16>,
+    /// If a snapshot does not fit, delete the VM's oldest unlocked snapshots from this schedule
+    #[arg(long, value_name = "BOOL")]
+    delete_when_full: Option<bool>,
     /// Neither run nor delete anything
     #[arg(long, value_name = "BOOL")]
     paused: Option<bool>,
@@ -89,6 +103,8 @@ impl Options {
             repository: self.repository.or(old.repository),
             at: self.at.unwrap_or(old.at),
             keep: self.keep.applied_to(old.keep),
+            lock_days: self.lock_days.unwrap_or(old.lock_days),
+            delete_when_full: self.delete_when_full.unwrap_or(old.delete_when_full),
             paused: self.paused.unwrap_or(old.paused),
             ..old
         }
@@ -116,6 +132,8 @@ impl Command {
                     every: every.into(),
                     at: TimeOfDay::default(),
                     keep: Retention::default(),
+                    lock_days: 0,
+                    delete_when_full: false,
                     paused: false,
                 };
                 create(context, &options.applied_to(new)).await
@@ -126,15 +144,7 @@ impl Command {
                 every,
                 options,
             } => {
-                let mut all = client
-                    .vm_schedules()
-                    .await?
-                    .into_iter()
-                    .map(|view| view.schedule);
-                let mut old = all.find(|old| old.name == name).ok_or_else(|| {
-                    Problem::new(Code::NotFound, format!("VM schedule {name} does not exist"))
-                        .next("check the name with `sanctum vm schedule list`")
-                })?;
+                let mut old = find(context, &name).await?;
                 if options.all || !vms.is_empty() {
                     old.vms = vms;
                 }
@@ -144,9 +154,15 @@ impl Command {
                     .await?;
                 output.done(&view, &format!("VM schedule {name} updated"))
             }
-            Self::Run { name } => {
-                progress::report(context, client.run_vm_schedule(&name).await?).await
+            Self::Preview { name, keep } => {
+                let keep = keep.applied_to(find(context, &name).await?.keep);
+                show_expiring(
+                    context,
+                    &client.preview_vm_schedule(&name, &keep).await?,
+                    "vm",
+                )
             }
+            Self::Run { name } => progress::report(context, client.run_vm_schedule(&name)).await,
             Self::Delete { name } => {
                 client.remove_vm_schedule(&name).await?;
                 output.done(
@@ -193,4 +209,17 @@ fn row(view: &VmScheduleView) -> Vec<String> {
             (None, None) => "waiting".to_owned(),
         },
     ]
+}
+
+async fn find(context: &Context, name: &str) -> Result<VmSchedule, Failure> {
+    let found = context
+        .client
+        .vm_schedules()
+        .await?
+        .into_iter()
+        .find(|view| view.schedule.name == name);
+    let unknown = Problem::new(Code::NotFound, format!("VM schedule {name} does not exist"));
+    Ok(found
+        .ok_or_else(|| unknown.next("check the name with `sanctum vm schedule list`"))?
+        .schedule)
 }

@@ -86,7 +86,7 @@ impl VmSnapshot {
                 client.roll_back_vm(&vm, &name, &flags.options()).await?
             }
         };
-        progress::report(context, task).await
+        progress::report_task(context, task).await
     }
 }
 
@@ -113,7 +113,7 @@ impl DiskSnapshot {
                     .await?
             }
         };
-        progress::report(context, task).await
+        progress::report_task(context, task).await
     }
 }
 

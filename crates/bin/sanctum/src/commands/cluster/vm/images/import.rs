@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use api::machine::{Firmware, NewCard, NewVm};
+use api::Client;
+use api::machine::{Firmware, NewVm};
 use api::view::Task;
 use api::vm_images::{ExportFiles, ExportImport, ImageFiles, NewImport};
-use api::{Client, Code, Problem};
 
 use super::super::cloud_init::CloudInitOptions;
 use super::super::hardware::Hardware;
@@ -58,21 +58,7 @@ impl Import {
         self.hardware.apply(&mut options);
         options.cloud_init = self.cloud_init.read()?;
         self.place.put(&mut options.machine.role);
-        if client
-            .cluster()
-            .await?
-            .roles
-            .iter()
-            .any(|role| role.name == *name)
-        {
-            return Err(Problem::new(
-                Code::AlreadyExists,
-                format!("a VM or role named {name} already exists"),
-            )
-            .next("choose another name")
-            .into());
-        }
-        super::check_pool(client, options.pool.as_deref()).await?;
+        super::check(client, Some(name.clone()), options.pool.clone()).await?;
         let task = match &self.files[..] {
             [path] if path.join(DEFINITION).exists() => {
                 self.import_export(client, path, options).await?
@@ -131,14 +117,7 @@ impl Import {
                 next,
             ));
         }
-        plan.warnings
-            .extend(network_warnings(client, &machine.cards).await?);
-        if machine.cards.is_empty() {
-            plan.warnings.push(format!(
-                "VM {} has no NIC; add one with `sanctum vm nic add`",
-                self.vm
-            ));
-        } else if machine.cards.len() < original.len() {
+        if (1..original.len()).contains(&machine.cards.len()) {
             plan.warnings.push(format!(
                 "only {} of the VM's {} NICs were imported",
                 machine.cards.len(),
@@ -155,7 +134,10 @@ impl Import {
                 .await?,
         )
         .await?;
-        plan.warnings.iter().for_each(|warning| warn(warning));
+        plan.warnings
+            .iter()
+            .chain(&task.warnings)
+            .for_each(|warning| warn(warning));
         Ok(task)
     }
 
@@ -211,25 +193,6 @@ impl Import {
         )
         .await
     }
-}
-
-/// Bridges that a node lacks.
-async fn network_warnings(client: &Client, cards: &[NewCard]) -> Result<Vec<String>, Failure> {
-    let (cluster, mut warnings) = (client.cluster().await?, Vec::new());
-    for card in cards {
-        let nodes = cluster.nodes.iter().filter(|node| {
-            node.machines
-                .as_ref()
-                .is_some_and(|room| !room.bridges.contains(&card.bridge))
-        });
-        warnings.extend(nodes.map(|node| {
-            format!(
-                "the VM cannot run on {}: bridge {} does not exist there",
-                node.name, card.bridge
-            )
-        }));
-    }
-    Ok(warnings)
 }
 
 /// The only files that a descriptor or definition may refer to: no links, and nothing outside its directory.

@@ -70,7 +70,7 @@ impl Command {
             Self::Delete { name } => {
                 let is_known = client.isos().await?.iter().any(|iso| iso.name == name);
                 let name = if is_known { name } else { cluster_name(&name) };
-                progress::report(context, client.remove_iso(&name).await?).await
+                progress::report(context, client.remove_iso(&name)).await
             }
         }
     }
@@ -88,7 +88,7 @@ async fn add(
     pool: Option<String>,
 ) -> Result<Task, Failure> {
     let client = &context.client;
-    super::check_pool(client, pool.as_deref()).await?;
+    super::check(client, None, pool.clone()).await?;
     with_uploads(client, &[file], async |ids| {
         let new = NewIso {
             upload: ids.concat(),

@@ -1,0 +1,115 @@
+//! Typed requests between hosts: the path, the permitted sender, and the types of request and response.
+//!
+//! This table has the requests of the cluster itself, and the crate `peer-api` has those of management. A request may
+//! arrive twice. Consensus messages and VM consoles are not JSON, and have no row.
+
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+
+use cluster::guest::Guest;
+use scsi::epoch::Signed;
+use trust::Fingerprint;
+
+use crate::guests::GuestError;
+use crate::inspect::{Inspect, Inspected};
+use crate::node::Activity;
+use crate::pool::PoolGrant;
+use crate::roster::{Report, Response};
+use crate::wire::{
+    AskGuest, DiskGrant, DiskGranted, GatewayInvitation, HeardOf, Introduction, Join, Joined,
+    SanAddresses, TargetPortals,
+};
+
+/// The start of every path.
+pub const PREFIX: &str = "/api/v1/machine";
+
+/// Who may send a request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Sender {
+    /// Any host. The handler checks its token or signature.
+    Invited,
+    /// A host with a certificate of the cluster, also a former member.
+    Certified,
+    /// A current node, witness or SAN of the cluster.
+    Member,
+    /// A current node, and the receiver is a node or the witness.
+    Node,
+}
+
+/// A request `Q` with the response `A`.
+#[derive(Debug)]
+pub struct Route<Q, A> {
+    /// The last segment of the path.
+    pub name: &'static str,
+    /// Who may send it.
+    pub sender: Sender,
+    types: PhantomData<fn(Q) -> A>,
+}
+
+impl<Q, A> Route<Q, A> {
+    /// A row of a table.
+    #[must_use]
+    pub const fn new(name: &'static str, sender: Sender) -> Self {
+        Self {
+            name,
+            sender,
+            types: PhantomData,
+        }
+    }
+
+    /// The path. Requests of invited hosts name no cluster.
+    #[must_use]
+    pub fn path(&self, cluster: &str) -> String {
+        match self.sender {
+            Sender::Invited => format!("{PREFIX}/{}", self.name),
+            _ => format!("{PREFIX}/clusters/{cluster}/{}", self.name),
+        }
+    }
+}
+
+/// Defines one [`Route`] for each row `NAME: Sender "name" (Request) -> Response;`.
+#[macro_export]
+macro_rules! routes {
+    ($($(#[doc = $about:literal])+ $constant:ident: $sender:ident $name:literal ($request:ty) -> $response:ty;)*) => {$(
+        $(#[doc = $about])+
+        pub const $constant: &$crate::route::Route<$request, $response> =
+            &$crate::route::Route::new($name, $crate::route::Sender::$sender);
+    )*};
+}
+
+routes! {
+    /// Introduces the receiver. Any valid token will do.
+    HELLO: Invited "hello" (()) -> Introduction;
+    /// Makes the receiver a node.
+    JOIN: Invited "join" (Join) -> Joined;
+    /// Makes the receiver the witness.
+    WITNESS: Invited "witness" (Join) -> Joined;
+    /// Grants a LUN to a cluster.
+    GRANT_DISK: Invited "disk" (DiskGrant) -> DiskGranted;
+    /// Grants a pool to a cluster.
+    GRANT_POOL: Invited "pool" (PoolGrant) -> ();
+    /// Makes a gateway a SAN of a cluster that has a disk in its group.
+    GATEWAY: Invited "gateway" (GatewayInvitation) -> ();
+    /// Whether the cluster is still running, before a restore.
+    ACTIVITY: Certified "activity" (()) -> Activity;
+    /// Reports the cluster's members.
+    ROSTER: Certified "roster" (Report) -> Response;
+    /// Reports the new addresses of a node that the leader cannot reach.
+    ADDRESSES: Certified "addresses" (cluster::command::Hello) -> ();
+    /// Gives a LUN a new owner.
+    ADVANCE: Certified "advance" (Signed) -> ();
+    /// The current addresses of a SAN.
+    PORTALS: Member "portals" (Vec<TargetPortals>) -> SanAddresses;
+    /// Removes the receiver from the cluster.
+    LEAVE: Node "leave" (()) -> ();
+    /// Whether the receiver reaches these portals of a SAN.
+    REACH: Node "reach" (Vec<SocketAddr>) -> bool;
+    /// Whether the receiver can log in to this cluster disk.
+    LOGIN: Node "login" (String) -> bool;
+    /// The recent output and block devices of a role's resources.
+    INSPECT: Node "inspect" (Inspect) -> Inspected;
+    /// When the receiver last heard this host.
+    HEARD: Node "heard" (Fingerprint) -> HeardOf;
+    /// Controls a VM of the receiver.
+    GUEST: Node "guest" (AskGuest) -> Result<Guest, GuestError>;
+}

@@ -1,0 +1,16 @@
+//! Operations that every host has: shared accounts, validation, the tasks of other nodes and views of the cluster.
+
+#![forbid(unsafe_code)]
+
+pub mod accounts;
+pub mod cluster_tasks;
+pub mod cluster_view;
+pub mod creation;
+mod errors;
+mod limits;
+pub mod pacer;
+mod state;
+pub mod validator;
+
+pub use errors::cluster_problem;
+pub use state::HostOps;

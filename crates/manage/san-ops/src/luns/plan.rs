@@ -1,0 +1,20 @@
+//! A LUN that is being planned.
+
+use api::config::Target;
+
+pub(super) struct Plan {
+    /// The target with the changes so far.
+    pub(super) target: Target,
+    pub(super) lun: u16,
+    /// The CHAP user that the initiators log in as.
+    pub(super) user: Option<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Plan {
+    pub(super) fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Determines the outcome of the tasks that a stop of the service interrupted.
+
+use api::{Code, Problem, Result, problem};
+use iscsi_target::provision::{self};
+use san_config::Backing;
+use san_config::snapshot::SnapshotState;
+
+use crate::ceph_access::retry;
+use crate::devices::deletion::{drop_unused_key, remove_unused};
+use crate::goal::{Goal, Image, is_rbd};
+use crate::{SanOps, limits, pools, snapshots};
+
+/// Ends the interrupted tasks of this crate in the background.
+pub fn resume_tasks(ops: &SanOps) {
+    ops.tasks()
+        .resume(|goal, _| Box::pin(check(ops.clone(), goal)));
+}
+
+pub(crate) async fn check(ops: SanOps, goal: Goal) -> Result<()> {
+    let current = ops.current()?;
+    let stored = |name: &str| Some(&current.document.iscsi.device(name)?.backing);
+    let is_reached = match goal {
+        Goal::Device(name, backing) if stored(&name).is_some_and(|it| is_same(it, &backing)) => {
+            true
+        }
+        Goal::Device(_, backing) => {
+            return Err(rbd_left(&backing).unwrap_or_else(tasks::interrupted));
+        }
+        Goal::NewImage(name, image)
+            if stored(&name).and_then(Backing::path) == Some(&image.path) =>
+        {
+            true
+        }
+        Goal::NewImage(name, image) => {
+            let left = delete(&ops, name, image).await.err().map(|left| left.what);
+            return Err(left.into_iter().fold(tasks::interrupted(), Problem::detail));
+        }
+        Goal::NoDevice(device, _) if stored(&device.name).is_some() => false,
+        Goal::NoDevice(device, image) => {
+            let deleted =
+                |problem: Problem| problem.detail(format!("device {} was deleted", device.name));
+            if let Some(image) = image {
+                delete(&ops, device.name.clone(), image)
+                    .await
+                    .map_err(deleted)?;
+                drop_unused_key(&ops, device.name.clone(), device.encryption.clone()).await?;
+            }
+            return rbd_left(&device.backing).map(deleted).map_or(Ok(()), Err);
+        }
+        Goal::RollBack {
+            device,
+            name,
+            has_begun,
+        } => return rolled_back(&ops, device, &name, has_begun).await,
+        Goal::Snapshot { devices, name } => {
+            let state = || async { has_snapshots(&ops, &devices, &name) };
+            retry(Code::Busy, limits::DEVICE_OPEN_WAIT, state)
+                .await
+                .map_err(unknown)?
+        }
+        Goal::Backup(repository, devices, created) => {
+            let listed = ops.backups().list(&ops, &repository).await;
+            let mut backups = listed.map_err(unknown)?;
+            backups.retain(|it| it.host == current.document.service.name);
+            backups.retain(|it| created.contains(&it.created.as_millisecond()));
+            devices
+                .iter()
+                .all(|device| backups.iter().any(|it| it.device == *device))
+        }
+        Goal::Volumes { pool, ids } => pools::find(&ops, &pool)
+            .is_ok_and(|pool| ids.iter().all(|id| pool.volume(id).is_some())),
+    };
+    is_reached.then_some(()).ok_or_else(tasks::interrupted)
+}
+
+/// Waits while the data path resumes a rollback.
+async fn rolled_back(ops: &SanOps, device: String, name: &str, has_begun: bool) -> Result<()> {
+    let (san, devices) = (snapshots::service(ops)?, [device]);
+    let is_open = || async { has_snapshots(ops, &devices, name) };
+    retry(Code::Busy, limits::DEVICE_OPEN_WAIT, is_open)
+        .await
+        .map_err(unknown)?;
+    let ([device], mut ticks) = (&devices, tasks::ticks(limits::VM_SNAPSHOT_POLL));
+    while san.is_restoring(device) {
+        ticks.tick().await;
+    }
+
+    let elsewhere = problem!(Internal, "another gateway may have finished it");
+    let unfinished = problem!(Refused, "the rollback of device {device} is unfinished");
+    match san.pending_rollback(device) {
+        Some(_) => Err(unfinished.next("see `sanctum health`")),
+        None if has_begun || san.last_rollback(device).as_deref() == Some(name) => Ok(()),
+        None if is_rbd(san, device) => Err(unknown(elsewhere).next("see `sanctum event list`")),
+        None => Err(tasks::interrupted()),
+    }
+}
+
+fn rbd_left(backing: &Backing) -> Option<Problem> {
+    let left = format!("RBD image {} may be left over", rbd_name(backing)?);
+    Some(tasks::interrupted().detail(left))
+}
+
+fn unknown(problem: Problem) -> Problem {
+    problem.context("the service stopped during the task, and its outcome is unknown")
+}
+
+fn rbd_name(backing: &Backing) -> Option<String> {
+    match backing {
+        Backing::Rbd { pool, image, .. } => Some(format!("{pool}/{image}")),
+        _ => None,
+    }
+}
+
+fn is_same(one: &Backing, other: &Backing) -> bool {
+    one == other || rbd_name(one).is_some() && rbd_name(one) == rbd_name(other)
+}
+
+fn has_snapshots(ops: &SanOps, devices: &[String], name: &str) -> Result<bool> {
+    let live = ops.san().devices();
+    if let Some(closed) = live
+        .iter()
+        .find(|it| devices.contains(&it.name) && it.naa.is_empty())
+    {
+        return Err(problem!(Busy, "device {} is not open", closed.name));
+    }
+    let is_complete = |device: &String| {
+        snapshots::find(ops, device, name).is_ok_and(|it| it.state == SnapshotState::Complete)
+    };
+    Ok(devices.iter().all(is_complete))
+}
+
+/// Deletes an image that no device uses. Fails if the file remains.
+async fn delete(ops: &SanOps, device: String, image: Image) -> Result<()> {
+    let (path, own) = (image.path.clone(), image.clone());
+    let deleting = ops.alone_at_last(|admin| async move {
+        let path = own.path.clone();
+        let found =
+            admin.look(move |it| it.paths().look(&own.path.clone(), move |_| own.remains()));
+        Ok(match found.await? {
+            Some(file) => remove_unused(&admin, device, path, file).await,
+            None => None,
+        })
+    });
+    if let Some(deleting) = deleting.await? {
+        deleting.ended().await?;
+        provision::forget_image(&path, ops.data_dir().path()).ok();
+    }
+    let left = format!("image {} is left over", path.display());
+    let exists = ops.look(move |admin| admin.paths().look(&path, move |_| image.exists()));
+    match exists.await? {
+        true => Err(problem!(Internal, "{left}; delete it if it is not needed")),
+        false => Ok(()),
+    }
+}

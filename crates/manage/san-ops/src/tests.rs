@@ -1,0 +1,459 @@
+//! Runs the operations that create, delete or replace data under the step driver, on the real data path with image files.
+
+use std::fmt::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use api::Result;
+use api::task::{Task, TaskKind};
+use boxed::BoxFuture;
+use changes::Admin;
+use changes::testing::{Faults, by, serving};
+use cluster_ops::{ClusterHost, HostOptions};
+use host_ops::HostOps;
+use iscsi_target::provision::ImageObserver;
+use node::pool::{NewVolume, Source};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use step_driver::{Fault, Scenario, Steps, drive, outcome};
+use tasks::Tasks;
+use tempfile::TempDir;
+
+use crate::goal::{self, Goal};
+use crate::requests::snapshots;
+use crate::{SanOps, devices, luns, pools, requests};
+
+const MIB: u64 = 1 << 20;
+const VOLUME: &str = "00000000000000000000000000000001";
+
+fn body<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn image(name: &str) -> Value {
+    json!({"name": name, "backing": {"kind": "image", "size": MIB}, "cache": "write-through"})
+}
+
+fn snapshot() -> (String, String) {
+    ("disk".to_owned(), "one".to_owned())
+}
+
+type Started = BoxFuture<'static, Result<Option<Task>>>;
+
+struct Operation {
+    start: fn(SanOps) -> Started,
+    /// Text in a state from which the caller repeats the request.
+    unfinished: Option<&'static str>,
+    /// False plants a fault: nothing cleans up after an interruption.
+    resumes: bool,
+}
+
+impl Operation {
+    const fn of(start: fn(SanOps) -> Started) -> Self {
+        Self {
+            start,
+            unfinished: None,
+            resumes: true,
+        }
+    }
+
+    fn check(&self) {
+        println!(
+            "{} runs",
+            drive(self).unwrap_or_else(|error| panic!("{error}"))
+        );
+    }
+}
+
+async fn create_volume(ops: SanOps, id: &str, source: Source) -> Result<Option<Task>> {
+    let volumes = [NewVolume {
+        id: id.to_owned(),
+        label: "vm".into(),
+        size: MIB,
+        source,
+    }];
+    while pools::create::create(&ops, &pools::find(&ops, "main")?, id, &volumes)
+        .await?
+        .is_some()
+    {}
+    Ok(None)
+}
+
+/// The first three bytes of each image below `directory`, by file name.
+fn images(directory: &Path) -> Vec<(String, String)> {
+    let files = std::fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().path());
+    let images = files.filter(|path| path.extension().is_some_and(|it| it == "img"));
+    let head = |path: &Path| {
+        String::from_utf8_lossy(&std::fs::read(path).unwrap()[..3]).replace('\0', "0")
+    };
+    let mut all = Vec::from_iter(images.map(|path| {
+        (
+            path.file_name().unwrap().to_str().unwrap().to_owned(),
+            head(&path),
+        )
+    }));
+    all.sort();
+    all
+}
+
+impl Scenario for Operation {
+    type Site = TempDir;
+    type Service = SanOps;
+    const FAULTS: &[Fault] = &[Fault::Fail, Fault::Outage, Fault::Interrupt];
+    const SIMULATES_TIME: bool = false;
+
+    /// The device `disk` with the snapshot `one` of older data, the LUN `old`, the device `spare`, and a pool with a volume.
+    async fn prepare(&self) -> TempDir {
+        let site = tempfile::tempdir_in("/dev/shm")
+            .or_else(|_| tempfile::tempdir())
+            .unwrap();
+        let (ops, tasks) = self.boot(&site, Steps::default()).await;
+        for name in ["disk", "spare"] {
+            outcome(
+                &tasks,
+                &devices::add(ops.clone(), by(), body(image(name)))
+                    .await
+                    .unwrap()
+                    .task,
+            )
+            .await
+            .unwrap();
+        }
+        let lun = json!({"device": image("old"), "target": "iqn.2026-12.example:old", "new_target": {}, "initiators": ["iqn.2026-12.example:a"]});
+        outcome(
+            &tasks,
+            &luns::create(ops.clone(), by(), body(lun))
+                .await
+                .unwrap()
+                .task,
+        )
+        .await
+        .unwrap();
+        let file = std::fs::File::options()
+            .write(true)
+            .open(ops.data_dir().images().unwrap().join("disk.img"))
+            .unwrap();
+        file.write_all_at(b"old", 0).unwrap();
+        let task = snapshots::add(
+            Admin::clone(&ops),
+            by(),
+            body(json!({"devices": ["disk"], "name": "one"})),
+        )
+        .await;
+        outcome(&tasks, &task.unwrap()).await.unwrap();
+        file.write_all_at(b"new", 0).unwrap();
+        requests::pools::add(
+            ops.clone(),
+            by(),
+            body(json!({"name": "main", "path": site.path().join("pool")})),
+        )
+        .await
+        .unwrap();
+        let owner =
+            json!({"name": "site", "id": "1".repeat(32), "tag": 300, "public_key": "2".repeat(64)});
+        let granted = ops.edit(by(), "grant".into(), |document| {
+            document.iscsi.pools[0].cluster = Some(body(owner));
+            Ok(())
+        });
+        granted.await.unwrap();
+        create_volume(ops.clone(), VOLUME, Source::Blank)
+            .await
+            .unwrap();
+        self.stop(ops).await;
+        site
+    }
+
+    async fn boot(&self, site: &TempDir, steps: Steps) -> (SanOps, Tasks) {
+        let data_dir = site.path().join("data");
+        let admin = serving(&data_dir).await;
+        admin.inject(Faults(Box::new(move |name| {
+            let steps = steps.clone();
+            Box::pin(async move { steps.run(name, || async {}).await.is_some() })
+        })));
+        let options = HostOptions {
+            run_dir: data_dir.join("run"),
+            data_dir,
+            name: "test".to_owned(),
+            listen: Vec::new(),
+        };
+        let cluster = ClusterHost::open(options, tokio::runtime::Handle::current())
+            .await
+            .unwrap();
+        let ops = SanOps::new(HostOps::new(admin, cluster));
+        if self.resumes {
+            crate::resume_tasks(&ops);
+        }
+        ops.tasks().fail_interrupted();
+        (ops.clone(), ops.tasks().clone())
+    }
+
+    async fn start(&self, ops: &SanOps) -> Result<Option<Task>> {
+        (self.start)(ops.clone()).await
+    }
+
+    async fn observe(&self, ops: &SanOps) -> String {
+        let (iscsi, mut text) = (&ops.current().unwrap().document.iscsi, String::new());
+        for device in iscsi
+            .devices
+            .iter()
+            .filter(|device| iscsi.pool_of(&device.name).is_none())
+        {
+            let has_key = device.encryption.as_ref().map(|name| ops.has_secret(name));
+            let file = device.backing.path().and_then(Path::file_name);
+            write!(text, "device {} {file:?} {has_key:?}; ", device.name).unwrap();
+        }
+        for target in &iscsi.targets {
+            write!(
+                text,
+                "target with {} LUNs and {} rules; ",
+                target.luns.len(),
+                target.access.len()
+            )
+            .unwrap();
+        }
+        let secrets = Vec::from_iter(
+            iscsi
+                .accounts
+                .iter()
+                .map(|account| ops.has_secret(&account.secret)),
+        );
+        let mut snapshots =
+            Vec::from_iter(ops.snapshots().into_iter().map(|it| (it.name, it.state)));
+        snapshots.retain(|(name, _)| !name.starts_with("before-rollback"));
+        let own = images(&ops.data_dir().images().unwrap());
+        let pooled = images(iscsi.pools[0].path.as_ref().unwrap());
+        let volumes = Vec::from_iter(
+            iscsi.pools[0]
+                .devices(iscsi)
+                .map(|(_, device)| san_config::pool::volume_size(device)),
+        );
+        text + &format!(
+            "secrets {secrets:?}; snapshots {snapshots:?}; images {own:?}; volumes {volumes:?} in {} files",
+            pooled.len()
+        )
+    }
+
+    async fn stop(&self, ops: SanOps) {
+        ops.san().shutdown().await.unwrap();
+    }
+
+    fn is_unfinished(&self, state: &str) -> bool {
+        self.unfinished.is_some_and(|text| state.contains(text))
+    }
+
+    fn is_also_complete(&self, _: &str) -> bool {
+        false
+    }
+}
+
+fn create_device(ops: SanOps) -> Started {
+    Box::pin(async {
+        Ok(Some(
+            devices::add(ops, by(), body(image("more"))).await?.task,
+        ))
+    })
+}
+
+fn create_lun(ops: SanOps, target: &str, new_target: &Value) -> Started {
+    let mut device = image("more");
+    device["encrypt"] = json!(true);
+    let initiators = ["iqn.2026-12.example:b"];
+    let lun = json!({"device": device, "target": target, "new_target": new_target, "initiators": initiators, "chap": {"user": "b"}});
+    Box::pin(async { Ok(Some(luns::create(ops, by(), body(lun)).await?.task)) })
+}
+
+#[test]
+fn create_a_device() {
+    Operation::of(create_device).check();
+}
+
+#[test]
+fn create_a_lun_on_a_new_or_existing_target() {
+    Operation::of(|ops| create_lun(ops, "iqn.2026-12.example:new", &json!({}))).check();
+    Operation::of(|ops| create_lun(ops, "iqn.2026-12.example:old", &Value::Null)).check();
+}
+
+#[test]
+fn delete_a_device_with_its_file() {
+    Operation::of(|ops| {
+        let how = body(json!({"delete_file": true}));
+        Box::pin(async move {
+            devices::remove(Admin::clone(&ops), "spare".into(), by(), how)
+                .await
+                .map(|_| None)
+        })
+    })
+    .check();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_file_at_the_path_is_no_goal_of_a_deletion() {
+    let operation = Operation::of(create_device);
+    let site = operation.prepare().await;
+    let (ops, _) = operation.boot(&site, Steps::default()).await;
+    let device = ops.san().config().device("spare").unwrap().clone();
+    let has_file = || {
+        matches!(
+            goal::no_device(&ops, device.clone()).unwrap(),
+            Goal::NoDevice(_, Some(_))
+        )
+    };
+    assert!(has_file());
+    let path = device.backing.path().unwrap();
+    std::fs::remove_file(path).unwrap();
+    std::fs::write(path, "a copy").unwrap();
+    assert!(!has_file());
+    operation.stop(ops).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_deletes_the_sidecar_file_of_a_deleted_image() {
+    let operation = Operation::of(create_device);
+    let site = operation.prepare().await;
+    let (ops, _) = operation.boot(&site, Steps::default()).await;
+    let device = ops.san().config().device("spare").unwrap().clone();
+    let path = device.backing.path().unwrap().to_owned();
+    let goal = goal::no_device(&ops, device).unwrap();
+    devices::remove(Admin::clone(&ops), "spare".into(), by(), body(json!({})))
+        .await
+        .unwrap();
+    std::fs::remove_file(&path).unwrap();
+    let sidecar = path.with_extension("img.sanctum");
+    assert!(sidecar.exists());
+    crate::outcome::check(ops.clone(), goal).await.unwrap();
+    assert!(!sidecar.exists());
+    operation.stop(ops).await;
+}
+
+#[test]
+fn take_and_delete_a_snapshot() {
+    Operation::of(|ops| {
+        let new = body(json!({"devices": ["disk", "spare"], "name": "two"}));
+        Box::pin(async move {
+            snapshots::add(Admin::clone(&ops), by(), new)
+                .await
+                .map(Some)
+        })
+    })
+    .check();
+    Operation::of(|ops| {
+        Box::pin(async move {
+            snapshots::remove(Admin::clone(&ops), snapshot(), by())
+                .await
+                .map(|()| None)
+        })
+    })
+    .check();
+}
+
+#[test]
+fn roll_back() {
+    Operation::of(|ops| {
+        Box::pin(async move {
+            snapshots::roll_back(Admin::clone(&ops), snapshot(), by())
+                .await
+                .map(Some)
+        })
+    })
+    .check();
+}
+
+#[test]
+fn clone_a_snapshot() {
+    Operation::of(|ops| {
+        let new = body(json!({"name": "copy"}));
+        Box::pin(async move {
+            Ok(Some(
+                devices::clone::add(Admin::clone(&ops), snapshot(), by(), new)
+                    .await?
+                    .task,
+            ))
+        })
+    })
+    .check();
+}
+
+#[test]
+fn restore_into_an_existing_device() {
+    // The copy stands in for the backup worker, which is a separate process.
+    Operation::of(|ops| {
+        let old = ops.san().config().device("spare").unwrap().clone();
+        let path = ops.data_dir().images().unwrap().join("restored.img");
+        let mut new = old.clone();
+        new.backing = body(json!({"kind": "image", "path": path, "size": MIB}));
+        let task = by().task(TaskKind::Restore, [], String::new());
+        let admin = Admin::clone(&ops);
+        let started = ops.tasks().spawn(task, |running| async move {
+            let copy = async |observer: ImageObserver| {
+                admin.step("copy the backup").await?;
+                let write = move || {
+                    disk::write_image(&path, MIB, None, |it| it.write_at(0, &[b'b'; 512]).is_ok())
+                };
+                let file = tasks::blocking(|| observer.during(write)).await?;
+                admin.step("report the copy").await.ok();
+                Ok(Some(file.unwrap()))
+            };
+            devices::restore::replace(
+                &admin,
+                (by(), String::new()),
+                [old, new],
+                None,
+                Some(&running),
+                copy,
+            )
+            .await
+        });
+        Box::pin(async { started.map(Some) })
+    })
+    .check();
+}
+
+#[test]
+fn create_grow_and_delete_a_volume() {
+    // The pool lists a file that nothing serves, and the cluster's intent repeats the request or deletes the volume.
+    let copy = |ops| {
+        Box::pin(create_volume(
+            ops,
+            "00000000000000000000000000000002",
+            Source::Volume { id: VOLUME.into() },
+        )) as Started
+    };
+    Operation {
+        unfinished: Some("volumes [1048576] in 2 files"),
+        ..Operation::of(copy)
+    }
+    .check();
+    Operation::of(|ops| {
+        Box::pin(async move {
+            pools::volumes::grow(&ops, &pools::find(&ops, "main")?, VOLUME, 2 * MIB)
+                .await
+                .map(|()| None)
+        })
+    })
+    .check();
+    let delete = |ops: SanOps| {
+        Box::pin(async move {
+            pools::volumes::delete(&ops, &by(), &pools::find(&ops, "main")?, VOLUME, 9)
+                .await
+                .map(|()| None)
+        }) as Started
+    };
+    Operation {
+        unfinished: Some("volumes [] in 1 files"),
+        ..Operation::of(delete)
+    }
+    .check();
+}
+
+#[test]
+fn a_missing_undo_is_caught() {
+    let error = drive(&Operation {
+        resumes: false,
+        ..Operation::of(create_device)
+    })
+    .unwrap_err();
+    assert!(error.contains("is neither complete nor absent"), "{error}");
+}

@@ -1,0 +1,7 @@
+//! The requests of the management API, one function for each.
+
+pub mod backups;
+pub mod devices;
+pub mod disks;
+pub mod images;
+pub mod lifecycle;

@@ -1,0 +1,497 @@
+//! Runs each operation that creates, deletes or replaces data under the step driver.
+
+mod node;
+mod san;
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use api::Result;
+use api::task::{Task, TaskKind};
+use api::vm_images::NewUpload;
+use boxed::BoxFuture;
+use changes::testing::by;
+use cluster::Command;
+use cluster::model::Epoch;
+use peer_api::volumes::Volumes;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use step_driver::{Fault, Scenario, Steps, drive, outcome};
+use tasks::Tasks;
+
+use self::node::{Model, Site};
+use crate::requests::{backups, devices, disks, images, lifecycle};
+use crate::san::{PendingDisk, San};
+use crate::service::{VmOps, task};
+use crate::uploads::Content;
+use crate::{Node, cleanup, goal};
+
+const MIB: u64 = 1 << 20;
+const ORPHAN: &str = "00000000000000000000000000000001";
+
+/// A directory in memory, where a sync costs nothing.
+fn scratch() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
+
+fn body<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+fn pair(first: &str, second: &str) -> (String, String) {
+    (first.to_owned(), second.to_owned())
+}
+
+type Started = BoxFuture<'static, Result<Task>>;
+
+struct Operation {
+    start: fn(VmOps) -> Started,
+    /// Text in a state from which the user repeats the request.
+    unfinished: Option<&'static str>,
+    /// Text in a state that is complete, but has more than it needs.
+    also_complete: Option<&'static str>,
+}
+
+impl Operation {
+    const fn of(start: fn(VmOps) -> Started) -> Self {
+        Self {
+            start,
+            unfinished: None,
+            also_complete: None,
+        }
+    }
+
+    fn check(&self) {
+        println!(
+            "{} runs",
+            drive(self).unwrap_or_else(|error| panic!("{error}"))
+        );
+    }
+}
+
+fn new_vm(name: &str, more: Value) -> api::machine::NewVm {
+    let mut vm = json!(api::machine::NewVm::named(name.to_owned()));
+    vm.as_object_mut()
+        .unwrap()
+        .extend(body::<serde_json::Map<_, _>>(more));
+    body(vm)
+}
+
+/// Uploads a file that is both a raw disk and an ISO image.
+fn upload(ops: &VmOps, is_iso: bool) -> String {
+    let mut data = vec![0; 1 << 16];
+    data[16 * 2048..][..6].copy_from_slice(if is_iso { b"\x01CD001" } else { b"data.." });
+    let new: NewUpload = body(json!({"name": "file.img", "size": data.len()}));
+    let id = ops
+        .uploads
+        .add("test", new, Content::stored(&std::env::temp_dir()).unwrap())
+        .unwrap()
+        .id;
+    ops.uploads.write("test", &id, 0, &data).unwrap().id
+}
+
+impl Scenario for Operation {
+    type Site = Arc<Site>;
+    type Service = (VmOps, Arc<Site>);
+    const FAULTS: &[Fault] = &[
+        Fault::Fail,
+        Fault::Outage,
+        Fault::LoseResponse,
+        Fault::Repeat,
+        Fault::Interrupt,
+        Fault::InterruptAfter,
+    ];
+    const SIMULATES_TIME: bool = true;
+
+    /// The VM `mail` with two disks and the disk `data`. Each has the snapshot `one` of older data, and the VM a backup.
+    async fn prepare(&self) -> Arc<Site> {
+        let site = Site::new();
+        let ((ops, _), tasks) = self.boot(&site, Steps::default()).await;
+        let run = async |started: Started| outcome(&tasks, &started.await.unwrap()).await.unwrap();
+        let write = |data: &str| {
+            site.san
+                .lock()
+                .volumes
+                .values_mut()
+                .for_each(|volume| data.clone_into(&mut volume.data))
+        };
+        let mut vm = new_vm("mail", json!({"pool": "main", "new_disks": [MIB, MIB]}));
+        vm.machine.offline = true;
+        run(lifecycle::create(ops.clone(), by(), vm)).await;
+        run(disks::create_disk(
+            ops.clone(),
+            by(),
+            body(json!({"name": "data", "size": MIB, "pool": "main"})),
+        ))
+        .await;
+        let orphan = san::Volume {
+            pool: "main".into(),
+            label: "lost".into(),
+            size: MIB,
+            ..san::Volume::default()
+        };
+        site.san.lock().volumes.insert(ORPHAN.to_owned(), orphan);
+        write("old");
+        run(backups::add_vm_snapshot(
+            ops.clone(),
+            by(),
+            "mail".into(),
+            body(json!({"name": "one"})),
+        ))
+        .await;
+        run(backups::add_disk_snapshot(
+            ops.clone(),
+            by(),
+            "data".into(),
+            body(json!({"name": "one"})),
+        ))
+        .await;
+        run(backups::back_up(
+            ops.clone(),
+            by(),
+            "mail".into(),
+            body(json!({})),
+        ))
+        .await;
+        write("new");
+        site
+    }
+
+    async fn boot(&self, site: &Arc<Site>, steps: Steps) -> (Self::Service, Tasks) {
+        let events = events::Store::in_memory(events::Options::default());
+        let tasks = Tasks::open(
+            Some(site.directory.path().to_owned()),
+            events.clone(),
+            Box::new(|| 1),
+        );
+        let node = Node::new(Model(Arc::clone(site), steps));
+        let ops = VmOps::new(tasks.clone(), events, move || Ok(node.clone()));
+        crate::resume_tasks(&ops);
+        tasks.fail_interrupted();
+        ((ops, Arc::clone(site)), tasks)
+    }
+
+    async fn start(&self, (ops, _): &Self::Service) -> Result<Option<Task>> {
+        (self.start)(ops.clone()).await.map(Some)
+    }
+
+    async fn observe(&self, (ops, site): &Self::Service) -> String {
+        let node = ops.node().unwrap();
+        cleanup::discard_abandoned(&node).await;
+        assert_eq!(
+            cleanup::delete_discarded(&node, Epoch::default()).await,
+            None
+        );
+        let (state, san) = (site.state.lock().clone(), site.san.lock());
+        let mut text = format!("{} intents;", state.intents.len());
+        let mut orphans = san.volumes.clone();
+        for (name, standing) in &state.roles {
+            let disks = standing
+                .role
+                .resources
+                .keys()
+                .filter_map(|it| standing.role.cluster_disk(it));
+            write!(
+                text,
+                " role {name} {:?} {:?};",
+                standing.role.wish,
+                Vec::from_iter(disks)
+            )
+            .unwrap();
+        }
+        for (name, known) in state
+            .disks
+            .iter()
+            .map(|(name, disk)| (name, disk.volume.as_ref().unwrap()))
+        {
+            let volume = orphans
+                .remove(&known.id)
+                .unwrap_or_else(|| panic!("disk {name} has no volume"));
+            assert!(
+                volume.size >= known.size && volume.is_sealed == known.iso,
+                "{volume:?} for {known:?}"
+            );
+            let (safety, own): (Vec<_>, Vec<_>) = volume
+                .snapshots
+                .iter()
+                .partition(|it| it.0.name.starts_with("before-rollback"));
+            let is_replaced = volume.data == "old" && !own.is_empty();
+            assert!(
+                !is_replaced || safety.iter().any(|it| it.1 == "new"),
+                "a rollback has lost the data of disk {name}"
+            );
+            let snapshots = Vec::from_iter(own.iter().map(|it| &it.0.name));
+            let mark = known.rollback.as_ref().map_or("", |_| " marked");
+            write!(
+                text,
+                " disk {name} {} {} {} {snapshots:?}{mark};",
+                known.pool, known.size, volume.data
+            )
+            .unwrap();
+        }
+        let backups = Vec::from_iter(san.backups.iter().map(|it| &it.1));
+        text + &format!(
+            " orphans {:?}; backups {backups:?}",
+            Vec::from_iter(orphans.values().map(|it| &it.label))
+        )
+    }
+
+    async fn stop(&self, _: Self::Service) {}
+
+    fn is_unfinished(&self, state: &str) -> bool {
+        self.unfinished.is_some_and(|text| state.contains(text))
+    }
+
+    fn is_also_complete(&self, state: &str) -> bool {
+        self.also_complete.is_some_and(|text| state.contains(text))
+    }
+}
+
+#[test]
+fn create_a_vm() {
+    Operation::of(|ops| {
+        let mut vm = new_vm(
+            "web",
+            json!({"pool": "main", "new_disks": [MIB], "cloud_init": {}}),
+        );
+        vm.machine.offline = true;
+        lifecycle::create(ops, by(), vm)
+    })
+    .check();
+}
+
+#[test]
+fn clone_a_vm() {
+    Operation::of(|ops| lifecycle::clone(ops, by(), "mail".into(), body(json!({"name": "copy"}))))
+        .check();
+}
+
+#[test]
+fn import_a_vm() {
+    Operation::of(|ops| {
+        let mut vm = new_vm("web", json!({"pool": "main"}));
+        vm.machine.offline = true;
+        let new = body(json!({"uploads": [upload(&ops, false)], "vm": vm}));
+        images::import_vm(ops, by(), new)
+    })
+    .check();
+}
+
+#[test]
+fn import_an_export() {
+    Operation::of(|ops| {
+        Box::pin(async move {
+            let role = images::export_definition(ops.clone(), "mail".into()).await?;
+            let disks = json!({"mail-disk0": upload(&ops, false), "mail-disk1": upload(&ops, false)});
+            let new = json!({"name": "copy", "files": {"role": role, "disks": disks}, "pool": "main", "new_identity": true});
+            images::import_export(ops, by(), body(new)).await
+        })
+    })
+    .check();
+}
+
+#[test]
+fn add_an_iso_image() {
+    Operation::of(|ops| {
+        let new = body(json!({"upload": upload(&ops, true), "name": "setup", "pool": "main"}));
+        images::add_iso(ops, by(), new)
+    })
+    .check();
+}
+
+#[test]
+fn delete_a_vm() {
+    Operation::of(|ops| lifecycle::destroy(ops, by(), "mail".into())).check();
+}
+
+#[test]
+fn create_grow_and_delete_a_disk() {
+    Operation::of(|ops| {
+        disks::create_disk(
+            ops,
+            by(),
+            body(json!({"name": "more", "size": MIB, "pool": "main"})),
+        )
+    })
+    .check();
+    Operation::of(|ops| {
+        disks::resize_disk(ops, by(), "data".into(), body(json!({"size": 2 * MIB})))
+    })
+    .check();
+    Operation::of(|ops| disks::delete_disk(ops, by(), "data".into())).check();
+}
+
+#[test]
+fn adopt_and_delete_an_orphan() {
+    Operation::of(|ops| disks::adopt(ops, by(), pair("main", ORPHAN), body(json!({})))).check();
+    Operation::of(|ops| disks::delete_orphan(ops, by(), pair("main", ORPHAN))).check();
+}
+
+#[test]
+fn add_and_grow_the_disk_of_a_vm() {
+    Operation::of(|ops| {
+        devices::add_disk(
+            ops,
+            by(),
+            "mail".into(),
+            body(json!({"size": MIB, "pool": "main"})),
+        )
+    })
+    .check();
+    Operation::of(|ops| {
+        devices::resize_disk(ops, by(), pair("mail", "0"), body(json!({"size": 2 * MIB})))
+    })
+    .check();
+}
+
+#[test]
+fn move_a_disk() {
+    let start: fn(VmOps) -> Started =
+        |ops| devices::move_disk(ops, by(), pair("mail", "0"), body(json!({"pool": "other"})));
+    Operation::of(start).check();
+}
+
+#[test]
+fn take_snapshots() {
+    Operation::of(|ops| {
+        backups::add_vm_snapshot(ops, by(), "mail".into(), body(json!({"name": "two"})))
+    })
+    .check();
+    Operation::of(|ops| {
+        backups::add_disk_snapshot(ops, by(), "data".into(), body(json!({"name": "two"})))
+    })
+    .check();
+}
+
+#[test]
+fn delete_snapshots() {
+    Operation::of(|ops| backups::remove_disk_snapshot(ops, by(), pair("data", "one"))).check();
+    // The VM lists what is left of the snapshot as incomplete.
+    let unfinished = Some(r#"["one"]; disk mail-disk1 main 1048576 new [];"#);
+    Operation {
+        unfinished,
+        ..Operation::of(|ops| backups::remove_vm_snapshot(ops, by(), pair("mail", "one")))
+    }
+    .check();
+}
+
+#[test]
+fn roll_back() {
+    // No role starts with a marked disk.
+    let marked = |start| Operation {
+        unfinished: Some("marked"),
+        ..Operation::of(start)
+    };
+    marked(|ops| backups::roll_back_vm(ops, by(), pair("mail", "one"), body(json!({})))).check();
+    marked(|ops| backups::roll_back_disk(ops, by(), pair("data", "one"), body(json!({})))).check();
+}
+
+#[test]
+fn back_up_restore_and_delete_a_backup() {
+    Operation::of(|ops| backups::back_up(ops, by(), "mail".into(), body(json!({})))).check();
+    Operation::of(|ops| {
+        backups::restore_vm(
+            ops,
+            by(),
+            body(json!({"backup": "mail", "name": "copy", "pool": "main"})),
+        )
+    })
+    .check();
+    Operation::of(|ops| {
+        Box::pin(async move {
+            let all = backups::list_backups(ops.clone(), body(json!({}))).await?;
+            backups::remove_backup(ops, by(), pair("nas", &all[0].id)).await
+        })
+    })
+    .check();
+}
+
+#[test]
+fn a_missing_undo_is_caught() {
+    // Without an intent, nothing deletes the volume after a failure.
+    let planted = Operation::of(|ops| {
+        let work = |node: Node, running| async move {
+            let id = crate::operation::new_id()?;
+            let volume = ::node::pool::NewVolume {
+                id: id.clone(),
+                label: "more".into(),
+                size: MIB,
+                source: ::node::pool::Source::Blank,
+            };
+            let san = San::of(&node, "main");
+            san.create(id.clone(), vec![volume]).await?;
+            let commands = PendingDisk::new(
+                &node,
+                "more".into(),
+                "main",
+                id.clone(),
+                san.adopt(id).await?,
+            )?
+            .commands();
+            goal::complete(&node, Command::Each { commands }, &running)
+                .await
+                .map(|()| String::new())
+        };
+        Box::pin(async move { ops.spawn(by(), task(TaskKind::Create, [], String::new()), work) })
+    });
+    let error = drive(&planted).unwrap_err();
+    assert!(error.contains("is neither complete nor absent"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_locks_its_snapshots_and_expires_only_unlocked_ones() {
+    let unused = Operation::of(|_| unreachable!());
+    let ((ops, site), tasks) = unused.boot(&unused.prepare().await, Steps::default()).await;
+    let schedule = |days| {
+        body(
+            json!({"name": "daily", "vms": ["mail"], "every": "day", "keep": {"last": 1}, "lock_days": days}),
+        )
+    };
+    backups::add_schedule(ops.clone(), by(), schedule(0))
+        .await
+        .unwrap();
+    for days in [0, 7, 0, 0] {
+        backups::replace_schedule(ops.clone(), by(), "daily".into(), schedule(days))
+            .await
+            .unwrap();
+        outcome(
+            &tasks,
+            &backups::run_schedule(ops.clone(), by(), "daily".into())
+                .await
+                .unwrap(),
+        )
+        .await
+        .unwrap();
+    }
+    for volume in site
+        .san
+        .lock()
+        .volumes
+        .values()
+        .filter(|it| it.label.starts_with("mail"))
+    {
+        let locks = volume
+            .snapshots
+            .iter()
+            .map(|(info, _)| (info.name.starts_with("daily"), info.locked_until.is_some()));
+        assert_eq!(
+            Vec::from_iter(locks),
+            [(false, false), (true, true), (true, false)]
+        );
+    }
+    assert_eq!(
+        backups::preview_schedule(ops.clone(), "daily".into(), body(json!({"last": 1}))).await,
+        Ok(Vec::new())
+    );
+    site.state
+        .lock()
+        .nodes
+        .values_mut()
+        .for_each(|node| "0.1.0".clone_into(&mut node.version));
+    let refused = backups::replace_schedule(ops, by(), "daily".into(), schedule(7))
+        .await
+        .unwrap_err();
+    assert_eq!(refused.next_step, "upgrade all nodes first");
+}
