@@ -33,6 +33,7 @@ import { useAct } from "./parts/act";
 import { Menu } from "./parts/menu";
 import { OwnPassword } from "./parts/password";
 import { may, Session } from "./parts/session";
+import { TaskList } from "./parts/task-list";
 import { dark, setDark } from "./parts/theme";
 import { OwnTotp } from "./parts/totp";
 import { Nothing, Trouble } from "./parts/trouble";
@@ -179,6 +180,9 @@ function Head({ session }: { session: Schemas["Session"] }) {
           <ToolbarContent alignItems="center">
             <ToolbarItem>{host}</ToolbarItem>
             <ToolbarItem align={{ default: "alignEnd" }}>
+              <TaskList />
+            </ToolbarItem>
+            <ToolbarItem>
               <Own session={session} />
             </ToolbarItem>
           </ToolbarContent>

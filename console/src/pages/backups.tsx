@@ -10,7 +10,7 @@ import { Ask, type Question } from "../parts/dialog";
 import { type Column, Listing } from "../parts/listing";
 import { Section } from "../parts/section";
 import { useMay } from "../parts/session";
-import type { Task } from "../parts/task";
+import { isAbout, type Task } from "../parts/task";
 import { Tasks } from "../parts/tasks";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
@@ -18,11 +18,11 @@ import { bytes, moment } from "../parts/words";
 import { Prune, Repair, Run, Verify } from "./backups/jobs";
 import { BackupList } from "./backups/list";
 import { RepositoryForm } from "./backups/repository";
-import { Schedules, useScheduleTasks } from "./schedules/list";
+import { Schedules } from "./schedules/list";
 
 type Repository = Schemas["RepositoryView"];
 
-const JOBS = /^(back up|verify repository|restore backup|prune repository|repair repository) /;
+const isJob = (task: Task) => isAbout(task, "repository");
 
 const Fault = ({ label, lines }: { label: string; lines: string[] }) => (
   <div>
@@ -85,8 +85,6 @@ export default function Backups() {
   const selected = names.find((name) => `/${name}` === location) ?? names[0];
   const operator = useMay("operator");
   const administrator = useMay("administrator");
-  const isScheduled = useScheduleTasks("backup");
-  const isJob = (task: Task) => JOBS.test(task.what) || isScheduled(task);
   const [dialog, setDialog] = useState<ReactNode>();
   const onClose = () => setDialog(undefined);
   const run = (repository: string) => setDialog(<Run repository={repository} repositories={names} onClose={onClose} />);

@@ -11,11 +11,12 @@ import { labelOf } from "../parts/labels";
 import { type Column, Listing } from "../parts/listing";
 import { Section } from "../parts/section";
 import { useMay } from "../parts/session";
+import { isAbout } from "../parts/task";
 import { Tasks } from "../parts/tasks";
 import { Answered } from "../parts/trouble";
 import { View } from "../parts/view";
 import { bytes, moment, some } from "../parts/words";
-import { Schedules, useScheduleTasks } from "./schedules/list";
+import { Schedules } from "./schedules/list";
 import { Clone, Create, Lock, paramsOf, Rollback, type Snapshot } from "./snapshots/dialogs";
 
 const COLORS = { complete: "green", filling: "blue", deleting: "grey", failed: "red", lost: "red" } as const;
@@ -90,7 +91,6 @@ export default function Snapshots() {
   const snapshots = api.useQuery("get", "/api/v1/snapshots", {}, { refetchInterval: 5000 });
   const operator = useMay("operator");
   const administrator = useMay("administrator");
-  const isScheduled = useScheduleTasks("snapshot");
   const [dialog, setDialog] = useState<ReactNode>();
   const onClose = () => setDialog(undefined);
   const actions = (snapshot: Snapshot) => {
@@ -118,7 +118,7 @@ export default function Snapshots() {
       actions={operator && <Button onClick={() => setDialog(<Create onClose={onClose} />)}>Create snapshot</Button>}
     >
       <Stack hasGutter>
-        <Tasks filter={(task) => task.what.includes(" snapshot ") || isScheduled(task)} />
+        <Tasks filter={(task) => isAbout(task, "snapshot", "schedule") && !isAbout(task, "repository")} />
         <Section title="All snapshots">
           <Answered of={snapshots}>
             {(snapshots) => (

@@ -1,19 +1,32 @@
-/** What is typed on an initiator to use a target. */
+/** The commands that connect an initiator to a target. */
 
 import { Tab, Tabs, TabTitleText } from "@patternfly/react-core";
 import { useState } from "react";
+import { api } from "../api/client";
 import { Commands } from "./commands";
-import { guides, type Props } from "./guides";
+import { Answered } from "./trouble";
 
-export function InitiatorGuide(props: Props) {
+const SYSTEMS = [
+  ["Linux", "linux"],
+  ["Windows", "windows"],
+  ["ESXi", "esxi"],
+] as const;
+
+/** `portal` is an address and port. Its address is used for a portal that listens on all addresses. */
+export function InitiatorGuide({ target, portal, user }: { target: string; portal: string; user?: string }) {
   const [tab, setTab] = useState<string | number>(0);
+  const params = { path: { target }, query: { user, host: portal.slice(0, portal.lastIndexOf(":")) } };
   return (
-    <Tabs activeKey={tab} onSelect={(_, key) => setTab(key)} aria-label="Initiator operating system">
-      {guides.map((guide, index) => (
-        <Tab key={guide.title} eventKey={index} title={<TabTitleText>{guide.title}</TabTitleText>}>
-          <Commands about={`for ${guide.title}`}>{guide.text(props)}</Commands>
-        </Tab>
-      ))}
-    </Tabs>
+    <Answered of={api.useQuery("get", "/api/v1/targets/{target}/connection", { params })}>
+      {(connection) => (
+        <Tabs activeKey={tab} onSelect={(_, key) => setTab(key)} aria-label="Initiator operating system">
+          {SYSTEMS.map(([title, key], index) => (
+            <Tab key={key} eventKey={index} title={<TabTitleText>{title}</TabTitleText>}>
+              <Commands about={`for ${title}`}>{connection[key].join("\n")}</Commands>
+            </Tab>
+          ))}
+        </Tabs>
+      )}
+    </Answered>
   );
 }

@@ -32,3 +32,7 @@ export function TaskProgress({ task }: { task: Task }) {
     />
   );
 }
+
+/** Whether a task works on an object of one of these types. */
+export const isAbout = (task: Task, ...types: Schemas["ObjectType"][]) =>
+  task.objects?.some(({ type }) => types.includes(type)) ?? false;

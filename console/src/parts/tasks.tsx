@@ -13,8 +13,7 @@ import { ProblemText } from "./trouble";
 
 /** The tasks whose result is still to be shown. The set outlives a page, so a user can leave and return. */
 const watched = new Set<string>();
-/** Task numbers repeat after a restart of the service. */
-const keyOf = (task: Task) => `${task.id} ${task.what}`;
+const keyOf = (task: Task) => task.uuid ?? "";
 
 /** Has `Tasks` show the result of a task, even if the task ends before the next poll. */
 export function watch(task: Task) {
@@ -87,7 +86,7 @@ function Result({ task, onClose }: { task: Task; onClose: () => void }) {
   if (task.state === "done")
     return (
       <Alert {...common} variant="success" title={`Completed: ${task.what}`}>
-        {task.report?.summary.map((line) => (
+        {[...(task.report?.summary ?? []), ...(task.warnings ?? [])].map((line) => (
           <p key={line}>{withCode(line)}</p>
         ))}
       </Alert>

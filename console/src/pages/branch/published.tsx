@@ -9,7 +9,7 @@ import { Facts } from "../../parts/facts";
 import { TextField } from "../../parts/fields";
 import { Listing } from "../../parts/listing";
 import { useMay } from "../../parts/session";
-import { TaskProgress } from "../../parts/task";
+import { isAbout, TaskProgress } from "../../parts/task";
 import { Theirs } from "../../parts/theirs";
 import { Answered, Trouble } from "../../parts/trouble";
 import { View } from "../../parts/view";
@@ -180,7 +180,8 @@ function Work() {
   const act = useAct();
   const cancel = ({ id, what }: Schemas["Task"]) =>
     act(`Canceled: ${what}`, () => answerOf(client.DELETE("/api/v1/tasks/{id}", { params: { path: { id } } })));
-  const shown = (tasks.data ?? []).filter(({ state }) => state === "running" || state === "failed");
+  const own = (tasks.data ?? []).filter((task) => isAbout(task, "content"));
+  const shown = own.filter((task) => task.state === "running" || (task.state === "failed" && task === own.at(-1)));
   return shown.map((task) => (
     <StackItem key={task.id}>
       {task.state === "failed" ? (

@@ -141,8 +141,10 @@ function SnapshotFields({ schedule, change }: FieldProps) {
   );
 }
 
-function Preview({ schedule: { name, keep = {} } }: { schedule: Schedule }) {
-  const preview = api.useMutation("post", "/api/v1/schedules/{schedule}/preview");
+export function Preview({ schedule, ofVms }: { schedule: Pick<Schedule, "name" | "keep">; ofVms?: boolean }) {
+  const { name, keep = {} } = schedule;
+  const path = ofVms ? "/api/v1/cluster/vm-schedules/{schedule}/preview" : "/api/v1/schedules/{schedule}/preview";
+  const preview = api.useMutation("post", path);
   if (preview.data) return <Deletions expiring={preview.data} />;
   if (preview.error) return <Trouble error={preview.error} />;
   const ask = () => preview.mutate({ params: { path: { schedule: name } }, body: keep });

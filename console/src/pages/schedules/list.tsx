@@ -9,7 +9,7 @@ import { Ask, type Question } from "../../parts/dialog";
 import { type Column, Listing } from "../../parts/listing";
 import { Section } from "../../parts/section";
 import { useMay } from "../../parts/session";
-import type { Task } from "../../parts/task";
+
 import { watch } from "../../parts/tasks";
 import { Answered } from "../../parts/trouble";
 import { moment } from "../../parts/words";
@@ -30,12 +30,6 @@ const useSchedules = (kind: Kind) =>
       select: (all) => all.filter(({ schedule }) => (schedule.job === "snapshot") === (kind === "snapshot")),
     },
   );
-
-/** A filter for the tasks that run schedules of this kind. */
-export function useScheduleTasks(kind: Kind) {
-  const schedules = useSchedules(kind).data ?? [];
-  return (task: Task) => schedules.some(({ schedule }) => task.what === `run schedule ${schedule.name}`);
-}
 
 function jobOf({ job, devices = [], repository }: Schedule) {
   if (job === "verify") return `Verify ${repository}`;

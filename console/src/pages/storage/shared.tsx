@@ -3,6 +3,7 @@
 import { useContext } from "react";
 import { api } from "../../api/client";
 import { SelectField, TextField } from "../../parts/fields";
+import { isAbout } from "../../parts/task";
 import { Tasks } from "../../parts/tasks";
 import { bytes, sizeOf } from "../../parts/words";
 import { Acts, type Cluster } from "../cluster/acts";
@@ -19,7 +20,11 @@ export const freeDisks = ({ disks }: Cluster) => disks.filter(({ role, iso }) =>
 export const poolOf = ({ disks }: Cluster, vm: string) =>
   disks.find(({ role, pool, iso }) => role === vm && pool && !iso)?.pool ?? "";
 
-export const VmTasks = () => <Tasks filter={({ what }) => /\b(VM|disk|ISO|orphan)\b/.test(what)} />;
+export const VmTasks = () => (
+  <Tasks
+    filter={(task) => isAbout(task, "vm", "vm-schedule", "cluster-disk", "pool", "backup") && !isAbout(task, "cluster")}
+  />
+);
 
 interface FieldProps {
   value: string;

@@ -264,7 +264,7 @@ export function Guided({ target, portal, user }: { target: string; portal?: stri
         </Alert>
       )}
       <p className="below">
-        Run these commands on the initiator{user && ", with the account's secret in place of CHAP_SECRET"}.
+        Run these commands on the initiator{user && ", with the account's secret in place of THE SECRET"}.
       </p>
       <InitiatorGuide target={target} portal={portal} user={user} />
     </>

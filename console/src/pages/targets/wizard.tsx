@@ -9,10 +9,9 @@ import { Facts } from "../../parts/facts";
 import { CheckField, SelectField, TextField } from "../../parts/fields";
 import { labelOf, yesNo } from "../../parts/labels";
 import { useReview } from "../../parts/review";
-import { generateSecret, SecretFields, ShownOnce, wrongSecret } from "../../parts/secret";
+import { SecretFields, ShownOnce, wrongSecret } from "../../parts/secret";
 import {
   CacheFields,
-  createsImage,
   deviceOf,
   hasCacheMode,
   isRbd,
@@ -304,50 +303,26 @@ function summary(wish: Wish, name: string): [string, string][] {
   return lines.filter((line): line is [string, string] => Boolean(line[1]));
 }
 
-/** Makes account, device and target. Where one fails, those before it are taken back. */
+/** Has the service create the account, the device and the target, all or none. */
 async function make(
   wish: Wish,
   name: string,
   devices: Schemas["DeviceView"][],
   tell: (task?: Task) => void,
 ): Promise<Made> {
-  const undo: (() => Promise<unknown>)[] = [];
-  const user = wish.account === "new" ? wish.user : wish.account.slice(1) || undefined;
-  const generated = wish.account === "new" && wish.secret === undefined ? generateSecret() : undefined;
-  const initiators = [...new Set(listOf(wish.initiator))];
-  try {
-    if (wish.account === "new") {
-      const body = { user: wish.user, secret: generated ?? wish.secret };
-      await once((headers) => client.POST("/api/v1/chap", { body, headers }));
-      undo.push(() => client.DELETE("/api/v1/chap/{user}", { params: { path: { user: wish.user } } }));
-    }
-    const device = free(short(wish), devices);
-    const begun = await once((headers) => client.POST("/api/v1/devices", { body: deviceOf(device, wish), headers }));
-    await followed(begun, tell);
-    const delete_file = createsImage(wish);
-    undo.push(() =>
-      client.DELETE("/api/v1/devices/{device}", { params: { path: { device }, query: { delete_file } } }),
-    );
-    const target = {
-      name,
-      alias: wish.alias.trim(),
-      allow_multiple: wish.multiple,
-      ...(isRbd(wish) && { shared: true }),
-      authentication: { accounts: user ? [user] : [] },
-      lun: [{ number: 0, device }],
-      access: (initiators.length ? initiators : ["*"]).map((initiator) => ({
-        initiator,
-        action: "allow" as const,
-        ...(wish.network && { network: wish.network }),
-      })),
-    };
-    await once((headers) => client.POST("/api/v1/targets", { body: target, headers }));
-    return { target: name, user, generated };
-  } catch (error) {
-    // What cannot be taken back does not hide what went wrong.
-    for (const each of undo.reverse()) await each().catch(() => undefined);
-    throw error;
-  }
+  const isNew = wish.account === "new";
+  const user = isNew ? wish.user : wish.account.slice(1);
+  const body = {
+    device: deviceOf(free(short(wish), devices), wish),
+    target: name,
+    new_target: { alias: wish.alias.trim(), allow_multiple: wish.multiple },
+    initiators: listOf(wish.initiator),
+    networks: wish.network ? [wish.network] : [],
+    chap: user ? { user, new: isNew, secret: isNew ? wish.secret : undefined } : undefined,
+  };
+  const created = await once((headers) => client.POST("/api/v1/luns", { body, headers }));
+  await followed(created.task, tell);
+  return { target: name, user: user || undefined, generated: created.chap_secret ?? undefined };
 }
 
 /** A device's name that is not taken. */

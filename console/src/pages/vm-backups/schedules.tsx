@@ -15,8 +15,8 @@ import { Answered } from "../../parts/trouble";
 import { moment } from "../../parts/words";
 import { type Cluster, isMachine, useMayAct } from "../cluster/acts";
 import { State } from "../cluster/shown";
-import { PERIODS } from "../schedules/form";
-import { describeRetention, type Retention, RetentionFields } from "../schedules/retention";
+import { PERIODS, Preview } from "../schedules/form";
+import { CountField, describeRetention, type Retention, RetentionFields } from "../schedules/retention";
 import { usePolling, usePools } from "../storage/shared";
 
 type Row = Schemas["VmScheduleView"];
@@ -123,6 +123,8 @@ function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Sched
     at: old?.at ?? "02:00",
     keep: (old ? old.keep : { daily: 7 }) as Retention,
     paused: old?.paused ?? false,
+    lock_days: old?.lock_days,
+    delete_when_full: old?.delete_when_full ?? false,
   });
   const { all, name, vms, repository, every, ...same } = values;
   const body = {
@@ -131,6 +133,7 @@ function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Sched
     vms: all ? [] : vms,
     repository: repository || undefined,
     every: every as Schedule["every"],
+    ...(repository && { lock_days: 0, delete_when_full: false }),
   };
   const save = () =>
     old
@@ -169,6 +172,20 @@ function ScheduleForm({ cluster, old, onClose }: { cluster: Cluster; old?: Sched
           Each run deletes what this schedule created and no rule keeps. Without rules, everything is kept.
         </p>
       </div>
+      {old && <Preview key={JSON.stringify(values.keep)} schedule={{ name: old.name, keep: values.keep }} ofVms />}
+      {!repository && (
+        <>
+          <CountField
+            label="Lock for days"
+            {...bind("lock_days")}
+            help="No user can delete a locked snapshot or its disks."
+          />
+          <CheckField
+            label="Delete the oldest unlocked snapshots when a new one does not fit"
+            {...bind("delete_when_full")}
+          />
+        </>
+      )}
       <CheckField label="Paused" {...bind("paused")} />
     </FormDialog>
   );
