@@ -125,4 +125,4 @@ def test_long_rbd_devices_and_gateways(context: Context) -> None:
         window.confirm("Delete device and data")
         window.page.get_by_text("Device mail deleted").wait_for(timeout=60_000)
         assert ceph.rbd("ls").split() == ["vms"]
-        assert window.unforeseen("/api/v1/gateways", "/api/v1/devices") == []
+        assert window.unforeseen("/api/v1/gateways", "/api/v1/devices", "/api/v1/luns") == []

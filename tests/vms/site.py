@@ -54,13 +54,24 @@ def refused(host: Machine, *words: str) -> str:
 
 
 @contextlib.contextmanager
-def pooled(context: Context, nodes: int = 2, xfs: bool = False, secure_boot: bool = True) -> Iterator[Site]:
-    """A cluster with a witness, the bridge `guests` and the pool `main`."""
+def pooled(
+    context: Context,
+    nodes: int = 2,
+    xfs: bool = False,
+    secure_boot: bool = True,
+    programs: Path | None = None,
+    ext4_bytes: int = 0,
+) -> Iterator[Site]:
+    """A cluster with a witness, the bridge `guests` and the pool `main`. `programs` holds another build."""
     if secure_boot:
         provide_template()
     # The hosts see only the mounts that exist when they boot.
     directory = mount(context, "xfs", 16 << 30) / "main" if xfs else None
+    if ext4_bytes:
+        directory = mount(context, "ext4", ext4_bytes) / "main"
     with site(context, nodes, bridge=BRIDGE) as place:
+        for host in (place.san, *place.nodes):
+            host.install(programs or host.programs)
         place.start_san()
         place.start_nodes()
         form_for_machines(place)

@@ -100,7 +100,7 @@ def test_long_a_rollback_discards_the_saved_memory(place):
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("victim", ["node", "san"])
-def test_long_a_vm_does_not_start_after_an_interrupted_rollback(place, victim):
+def test_long_a_vm_starts_only_when_an_interrupted_rollback_is_finished(place, victim):
     one, two = place.nodes
     sanctum(one, "vm", "create", "mail", "--disk=8M", "--disk=256M", "--disk=8M", *SMALL)
     first, large, last = files = [disk_file(place, f"mail-disk{number}") for number in range(3)]
@@ -114,6 +114,12 @@ def test_long_a_vm_does_not_start_after_an_interrupted_rollback(place, victim):
     host = one if victim == "node" else place.san
     host.kill_service()
     host.serve()
+    if victim == "san":
+        # The SAN finishes its disk and reports that, so the node continues.
+        assert command.popen.wait(90) == 0
+        assert (read(first), read(last), read(large, 240 * MIB).count(b"old")) == (b"old", b"old", 80 * MIB)
+        sanctum(two, "vm", "start", "mail")
+        return
     assert command.popen.wait(90) != 0
     assert (read(first), read(last)) == (b"old", b"new")
 

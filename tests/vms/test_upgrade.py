@@ -1,0 +1,68 @@
+"""A rolling upgrade of a cluster and its SAN from release 30bc503b, whose programs `SANCTUM_PREVIOUS` names."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from cluster.clustered import ask, sanctum, status
+from harness import programs, wait
+from vms.protection import SMALL, grant_repository, read, write
+from vms.site import disk_file, pool_disks, pooled, refused
+
+
+def upgrade(place, host):
+    host.kill_service()
+    host.install(programs.directory())
+    host.serve()
+
+    def is_whole(node):
+        view = status(node)
+        return view["quorum"] and all(one["state"] == "up" for one in view["nodes"])
+
+    wait.until("the cluster is whole again", lambda: all(map(is_whole, place.nodes)), 90)
+
+
+def use(place, node, name):
+    """Sends each kind of request to the SAN, and to the node of the running VM `busy`."""
+    sanctum(node, "vm", "create", name, "--disk=8M", *SMALL)
+    image = disk_file(place, f"{name}-disk0", node=node)
+    write(image, b"old")
+    sanctum(node, "vm", "snapshot", name, "one", "--yes")
+    sanctum(node, "vm", "backup", "run", name)
+    write(image, b"new")
+    sanctum(node, "vm", "rollback", name, "one", "--yes")
+    assert read(image) == b"old"
+    sanctum(node, "vm", "delete-snapshot", name, "one")
+    sanctum(node, "vm", "disk", "resize", name, "0", "--size=16M")
+    sanctum(node, "vm", "delete", name, "--delete-disks", "--yes")
+    sanctum(node, "vm", "restore", name)
+    assert read(disk_file(place, f"{name}-disk0", node=node)) == b"old"
+    [backup] = ask(node, "vm", "backup", "list", name)
+    sanctum(node, "vm", "backup", "delete", backup["id"], "--yes")
+    sanctum(node, "vm", "delete", name, "--delete-disks", "--yes")
+    for schedule in ("snapshots", "backups"):
+        sanctum(node, "vm", "schedule", "run", schedule)
+    assert len(ask(node, "vm", "snapshots", "busy")) == len(ask(node, "vm", "backup", "list", "busy")) == 1
+    assert list(pool_disks(node)) == ["busy-disk0"]
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("first", ["san", "nodes"])
+def test_long_every_mix_of_releases_works(context, first):
+    if not (previous := os.environ.get("SANCTUM_PREVIOUS")):
+        pytest.skip("SANCTUM_PREVIOUS is not set")
+    with pooled(context, secure_boot=False, programs=Path(previous)) as place:
+        one, two = place.nodes
+        grant_repository(place.san, context.directory / "repository")
+        sanctum(one, "vm", "create", "busy", "--disk=8M", "--memory=64M", "--cpus=1")
+        for name, options in (("snapshots", []), ("backups", ["--repository=nas"])):
+            sanctum(one, "vm", "schedule", "create", name, "busy", "--every=year", "--keep-last=1", *options)
+        for stage, host in enumerate((place.san, one, two) if first == "san" else (one, two, place.san)):
+            upgrade(place, host)
+            wait.until("the VM runs", lambda: ask(two, "vm", "show", "busy")["state"] == "online", 120)
+            for node in place.nodes:
+                use(place, node, f"{node.label}-{stage}")
+            if host is one:
+                assert "earlier release" in refused(one, "task", "show", f"{two.label}:1")
+                assert "upgrade all nodes" in refused(one, "vm", "schedule", "set", "snapshots", "--lock-days=1")
