@@ -13,7 +13,8 @@ from harness.cli import CommandFailed
 from harness.model import MIB
 from initiator import scsi
 from initiator.connection import Silent
-from initiator.session import ABORT_TASK, LUN_RESET
+from initiator.session import ABORT_TASK, LUN_RESET, Session
+from wire import support
 from wire.support import pattern, read, simple, write
 
 
@@ -130,10 +131,10 @@ def test_long_lun_leaves_a_gateway_that_cannot_open_it(ceph, context):
     assert all(group.owner(target) is first for target in targets)
 
 
+@pytest.mark.timeout(600)
 def test_long_slow_osd_still_serves_io(ceph, group, record_property):
     """A heartbeat takes longer than an owner's normal lease."""
     target = group.disk(group.gateways[0])
-    sessions = [group.log_in(gateway, target) for gateway in group.gateways]
     ceph.ceph("config", "set", "osd", "osd_debug_inject_dispatch_delay_duration", "0.25")
     ceph.ceph("config", "set", "osd", "osd_debug_inject_dispatch_delay_probability", "1")
     wait.until("Ceph is slow", lambda: group.gateways[0].status()["ceph_latency_us"] > 1_500_000, SECONDS, 0.1)
@@ -143,12 +144,17 @@ def test_long_slow_osd_still_serves_io(ceph, group, record_property):
             result = session.run(cdb, **data)
             return not retryable(result) and result.good()
 
-        return wait.until("the command completes", attempt, SECONDS)
+        # The OSD handles four messages a second, so a health probe of the image can delay a command by a minute.
+        return wait.until("the command completes", attempt, 3 * SECONDS)
 
     begin = time.monotonic()
-    for session in sessions * 2:
+    for gateway in group.gateways * 2:
+        # A session that waited for its turn would not answer the target's pings.
+        session = Session(gateway.host, gateway.port, support.options(target.name), 3 * SECONDS)
+        group.cleanup.callback(session.connection.close)
         data = pattern(512)
         run(session, scsi.write10(0, 1), out=data)
         assert run(session, scsi.read10(0, 1), expect_in=512).data == data
+        session.connection.close()
     assert group.owner(target) is group.gateways[0]
     record_property("note", f"8 commands in {time.monotonic() - begin:.1f} s")
