@@ -150,7 +150,7 @@ pub fn expired(backups: &[BackupInfo], keep: &Retention) -> Vec<BackupInfo> {
 }
 
 /// The backups that a prune request deletes.
-pub(crate) fn to_prune(
+pub fn to_prune(
     mut backups: Vec<BackupInfo>,
     request: &PruneBackups,
 ) -> Result<Vec<BackupInfo>, Problem> {

@@ -60,6 +60,9 @@ impl Worker {
         &self,
         serve: impl FnOnce(&Session) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
+        if let Some((admin, _)) = &self.results {
+            admin.step("run the worker").await?;
+        }
         let (mut child, socket) = tasks::blocking(spawn).await?.map_err(|error| {
             Problem::new(Code::Internal, format!("cannot start {PROGRAM}: {error}")).next(format!(
                 "install {PROGRAM} in the same directory as sanctumd"
@@ -85,6 +88,9 @@ impl Worker {
         socket.shutdown(Shutdown::Both).ok();
         let exit = tokio::time::timeout(EXIT_TIMEOUT, child.wait()).await;
         drop(child);
+        if let Some((admin, _)) = &self.results {
+            admin.step("report the result of the worker").await.ok();
+        }
         match (finished, exit) {
             // The operation can have succeeded just before it was canceled.
             (None, _) => served.await?.map_err(|_| canceled()),

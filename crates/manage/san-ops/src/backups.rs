@@ -34,7 +34,7 @@ where
     let cannot = format!("cannot {}", task.what);
     task.alert = Some((failure_event(task.kind), repository.clone()));
     ops.clone().tasks().spawn(task, |running| async move {
-        let job = ops.backups().begin(&ops, &by, &repository, &running).await;
+        let job = ops.backups.begin(&ops, &by, &repository, &running).await;
         let result = async { work(job?, running).await }.await;
         result.map_err(|problem| problem.context(&cannot))
     })
@@ -61,7 +61,7 @@ pub(crate) async fn run_scheduled(
     running: &Running,
 ) -> Result<()> {
     let repository = schedule.repository.as_deref().unwrap_or_default();
-    let job = ops.backups().begin(ops, by, repository, running).await?;
+    let job = ops.backups.begin(ops, by, repository, running).await?;
     if schedule.job == ScheduleJob::Verify {
         let request = VerifyBackups {
             quick: false,
@@ -102,7 +102,7 @@ pub(crate) async fn run_scheduled(
 
 /// Whether repeating a failed run can help. It cannot if only the expiry failed, or if a verification found a fault.
 pub(crate) fn is_worth_retrying(ops: &SanOps, schedule: &Schedule) -> bool {
-    let mut views = ops.backups().views(ops).into_iter();
+    let mut views = ops.backups.views(ops).into_iter();
     let view = views.find(|view| schedule.repository.as_ref() == Some(&view.settings.name));
     view.is_some_and(|view| match schedule.job {
         ScheduleJob::Verify => view.damage.is_none() && view.mismatch.is_none(),
@@ -112,19 +112,26 @@ pub(crate) fn is_worth_retrying(ops: &SanOps, schedule: &Schedule) -> bool {
     })
 }
 
+/// Whether a repository has known damage or lacks backups.
+pub(crate) fn has_fault(ops: &SanOps, name: &str) -> Option<bool> {
+    let mut views = ops.backups.views(ops).into_iter();
+    let view = views.find(|view| view.settings.name == name)?;
+    Some(view.damage.is_some() || view.mismatch.is_some())
+}
+
 /// Measures the file systems of the directory repositories until the future is dropped.
 pub(crate) async fn follow_space(ops: &SanOps) {
     let mut ticks = tasks::ticks(limits::REPOSITORY_SPACE_TICK);
     let mut changes = ops.watch_changes();
     loop {
-        for RepositoryView { settings, .. } in ops.backups().views(ops) {
+        for RepositoryView { settings, .. } in ops.backups.views(ops) {
             let Some(space) = measure(ops, &settings).await else {
                 continue;
             };
             if backup_jobs::repository(ops, &settings.name)
                 .is_ok_and(|now| now.location == settings.location)
             {
-                ops.backups().record_space(&settings, space);
+                ops.backups.record_space(&settings, space);
             }
         }
         tokio::select! {
@@ -156,10 +163,8 @@ pub(crate) async fn usable(ops: &SanOps, names: &[String]) -> Result<Vec<String>
         if shared_schedules::is_member(ops)
             && let Some(Err(cause)) = measure(ops, &repository).await
         {
-            let what = format!("repository {name} is not accessible: {cause}");
-            failure = Some(
-                Problem::new(api::Code::Refused, what).next("mount its disk on a running gateway"),
-            );
+            let absent = problem!(Refused, "repository {name} is not accessible: {cause}");
+            failure = Some(absent.next("mount its disk on a running gateway"));
         } else {
             usable.push(repository.name);
         }
@@ -208,7 +213,7 @@ fn space_of(config: &Path) -> Result<RepositorySpace, String> {
 /// The backups that the retention policy of a schedule would delete now.
 pub(crate) async fn expiring(ops: &SanOps, schedule: &Schedule) -> Result<Vec<Expiring>> {
     let repository = schedule.repository.as_deref().unwrap_or_default();
-    let mut backups = ops.backups().list(ops, repository).await?;
+    let mut backups = ops.backups.list(ops, repository).await?;
     backups.retain(made_by(ops, schedule));
     let expiring = |backup: BackupInfo| Expiring {
         name: backup.short_id().to_owned(),

@@ -33,14 +33,14 @@ pub(crate) enum Goal {
     NoDevice(Box<Device>, Option<Image>),
     /// Each device has this snapshot.
     Snapshot { devices: Vec<String>, name: String },
-    /// A device is rolled back to a snapshot. Once that has begun, the data path finishes it after a restart.
-    RollBack {
-        device: String,
-        name: String,
-        has_begun: bool,
-    },
+    /// A device is rolled back to a snapshot. True once that has begun: the data path finishes it after a restart.
+    RollBack(String, String, bool),
     /// This repository has a backup of each device, from a time within the range of milliseconds.
     Backup(String, Vec<String>, RangeInclusive<i64>),
+    /// This repository lacks the backups with these IDs. The next prune frees any space that is left.
+    NoBackups(String, Vec<String>),
+    /// This repository had a known fault, and now has none.
+    Repaired(String),
     /// A pool has these volumes.
     Volumes { pool: String, ids: Vec<String> },
 }
@@ -80,11 +80,7 @@ pub(crate) async fn rollback(
     name: &str,
 ) -> Progress {
     let (running, san, runtime) = (running.clone(), san.clone(), Handle::current());
-    let goal = |has_begun| Goal::RollBack {
-        device: device.to_owned(),
-        name: name.to_owned(),
-        has_begun,
-    };
+    let goal = |has_begun| Goal::RollBack(device.to_owned(), name.to_owned(), has_begun);
     running.set_goal(&goal(false)).await;
     let (device, name, begun) = (device.to_owned(), Some(name.to_owned()), goal(true));
     // Another gateway may roll an RBD image back, and its progress does not arrive on a blocking thread.

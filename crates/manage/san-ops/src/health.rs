@@ -20,7 +20,7 @@ pub fn protection(ops: &SanOps) -> Protection {
     }
     Protection {
         devices,
-        repositories: ops.backups().views(ops),
+        repositories: ops.backups.views(ops),
         unconnected: backups::unconnected(ops),
         schedules: schedules::views(ops),
     }

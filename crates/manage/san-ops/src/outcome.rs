@@ -5,6 +5,7 @@ use iscsi_target::provision::{self};
 use san_config::Backing;
 use san_config::snapshot::SnapshotState;
 
+use crate::backups::has_fault;
 use crate::ceph_access::retry;
 use crate::devices::deletion::{drop_unused_key, remove_unused};
 use crate::goal::{Goal, Image, is_rbd};
@@ -47,11 +48,7 @@ pub(crate) async fn check(ops: SanOps, goal: Goal) -> Result<()> {
             }
             return rbd_left(&device.backing).map(deleted).map_or(Ok(()), Err);
         }
-        Goal::RollBack {
-            device,
-            name,
-            has_begun,
-        } => return rolled_back(&ops, device, &name, has_begun).await,
+        Goal::RollBack(of, name, begun) => return rolled_back(&ops, of, &name, begun).await,
         Goal::Snapshot { devices, name } => {
             let state = || async { has_snapshots(&ops, &devices, &name) };
             retry(Code::Busy, limits::DEVICE_OPEN_WAIT, state)
@@ -59,7 +56,7 @@ pub(crate) async fn check(ops: SanOps, goal: Goal) -> Result<()> {
                 .map_err(unknown)?
         }
         Goal::Backup(repository, devices, created) => {
-            let listed = ops.backups().list(&ops, &repository).await;
+            let listed = ops.backups.list(&ops, &repository).await;
             let mut backups = listed.map_err(unknown)?;
             backups.retain(|it| it.host == current.document.service.name);
             backups.retain(|it| created.contains(&it.created.as_millisecond()));
@@ -67,6 +64,15 @@ pub(crate) async fn check(ops: SanOps, goal: Goal) -> Result<()> {
                 .iter()
                 .all(|device| backups.iter().any(|it| it.device == *device))
         }
+        Goal::NoBackups(repository, ids) => {
+            let listed = ops.backups.list(&ops, &repository).await;
+            !ids.is_empty()
+                && !listed
+                    .map_err(unknown)?
+                    .iter()
+                    .any(|it| ids.contains(&it.id))
+        }
+        Goal::Repaired(repository) => has_fault(&ops, &repository) == Some(false),
         Goal::Volumes { pool, ids } => pools::find(&ops, &pool)
             .is_ok_and(|pool| ids.iter().all(|id| pool.volume(id).is_some())),
     };

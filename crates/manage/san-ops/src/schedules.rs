@@ -55,19 +55,19 @@ impl Source for Schedules {
         tokio::select! {
             _ = self.ticks.tick() => {}
             _ = self.changes.changed() => {}
-            () = ops.schedules().run_ended.notified() => {}
+            () = ops.schedules.run_ended.notified() => {}
         }
-        let is_idle = ops.accept_clock_if_unused() && ops.schedules().records.lock().is_empty();
+        let is_idle = ops.accept_clock_if_unused() && ops.schedules.records.lock().is_empty();
         if shared_schedules::is_member(ops) {
             self.ticks.reset_after(limits::SHARED_SCHEDULE_TICK);
-            ops.backups().exchange(ops).await;
+            ops.backups.exchange(ops).await;
         }
         let is_current = !is_idle && refresh(ops).await.is_ok();
         shared_schedules::report_health(ops);
         if !is_current {
             return Vec::new();
         }
-        ops.schedules().save(ops).await;
+        ops.schedules.save(ops).await;
         let entry = |ScheduleView {
                          schedule,
                          next_run,
@@ -100,7 +100,7 @@ impl Source for Schedules {
         };
         let by = accounts::by_service(format!("schedule {name}"));
         let is_started = start(&self.ops, by, view.schedule, true).await.is_ok();
-        self.ops.schedules().save(&self.ops).await;
+        self.ops.schedules.save(&self.ops).await;
         is_started
     }
 }
@@ -118,14 +118,13 @@ pub(crate) async fn refresh(ops: &SanOps) -> Result<()> {
 
 async fn refresh_local(ops: &SanOps) -> Result<()> {
     let shared = ops.clone();
-    ops.look(move |admin| shared.schedules().refresh(admin))
-        .await
+    ops.look(move |admin| shared.schedules.refresh(admin)).await
 }
 
 /// All schedules with their state, from memory.
 pub(crate) fn views(ops: &SanOps) -> Vec<ScheduleView> {
     let current = ops.store().current();
-    let records = ops.schedules().records.lock();
+    let records = ops.schedules.records.lock();
     let schedules = current
         .iter()
         .flat_map(|current| &current.document.schedules);
@@ -157,7 +156,7 @@ pub(crate) async fn start(ops: &SanOps, by: By, schedule: Schedule, if_due: bool
 
 fn start_claimed(ops: &SanOps, by: By, schedule: Schedule) -> Result<Task> {
     let name = &schedule.name;
-    let mut records = ops.schedules().records.lock();
+    let mut records = ops.schedules.records.lock();
     let record = records.entry(name.clone()).or_insert_with(Record::new);
     if record.task.is_some() {
         return Err(
@@ -180,9 +179,9 @@ fn start_claimed(ops: &SanOps, by: By, schedule: Schedule) -> Result<Task> {
             Box::pin(shared_schedules::review_made(&ops, &schedule)).await;
         }
         record_result(&ops, &schedule, started, result.as_ref().err());
-        ops.schedules().save(&ops).await;
+        ops.schedules.save(&ops).await;
         shared_schedules::try_exchange(&ops).await;
-        ops.schedules().run_ended.notify_one();
+        ops.schedules.run_ended.notify_one();
         result
     })?;
     record.task = Some(task.id);
@@ -200,7 +199,7 @@ fn record_result(ops: &SanOps, schedule: &Schedule, started: Timestamp, problem:
     let (name, now) = (&schedule.name, Timestamp::now());
     let is_retried = problem.is_some_and(|problem| problem.code != Code::Cancelled)
         && backups::is_worth_retrying(ops, schedule);
-    let mut records = ops.schedules().records.lock();
+    let mut records = ops.schedules.records.lock();
     let record = records.entry(name.clone()).or_insert_with(Record::new);
     record.task = None;
     if problem.is_some() && ops.tasks().is_closed() {

@@ -26,7 +26,7 @@ pub(crate) fn is_member(ops: &SanOps) -> bool {
 fn needs_group(ops: &SanOps, schedule: &Schedule) -> bool {
     let config = ops.san().config();
     let is_rbd = |name: &String| config.device(name).is_some_and(|it| it.backing.is_rbd());
-    let records = ops.schedules().records.lock();
+    let records = ops.schedules.records.lock();
     let was_shared = records
         .get(&schedule.name)
         .is_some_and(|it| it.shared.is_some());
@@ -55,7 +55,7 @@ pub(crate) fn ownership(
     schedule: &Schedule,
 ) -> impl Fn(&String, Timestamp) -> bool + use<> {
     let until = contested_until(ops, schedule);
-    let records = ops.schedules().records.lock();
+    let records = ops.schedules.records.lock();
     let made = records
         .get(&schedule.name)
         .map(|it| BTreeSet::from_iter(it.made.clone()))
@@ -66,7 +66,7 @@ pub(crate) fn ownership(
 /// Remembers new snapshots or backups if their label does not identify the schedule.
 pub(crate) fn record_made(ops: &SanOps, schedule: &Schedule, names: Vec<String>) {
     if contested_until(ops, schedule).is_some()
-        && let Some(Record { made, .. }) = ops.schedules().records.lock().get_mut(&schedule.name)
+        && let Some(Record { made, .. }) = ops.schedules.records.lock().get_mut(&schedule.name)
     {
         made.extend(names);
         made.drain(..made.len().saturating_sub(limits::SCHEDULE_MADE_MAX));
@@ -86,7 +86,7 @@ pub(crate) async fn review_made(ops: &SanOps, schedule: &Schedule) {
             return;
         }
         if let Some(repository) = &schedule.repository {
-            let Ok(mut all) = ops.backups().list(ops, repository).await else {
+            let Ok(mut all) = ops.backups.list(ops, repository).await else {
                 return;
             };
             all.retain(|it| {
@@ -103,7 +103,7 @@ pub(crate) async fn review_made(ops: &SanOps, schedule: &Schedule) {
             ambiguous.extend(all.into_iter().map(|it| it.name));
         }
     }
-    if let Some(record) = ops.schedules().records.lock().get_mut(&schedule.name) {
+    if let Some(record) = ops.schedules.records.lock().get_mut(&schedule.name) {
         record.made.retain(|name| ambiguous.remove(name));
         record.unowned =
             (!ambiguous.is_empty() && !schedule.keep.keeps_all()).then_some(ambiguous.len());
@@ -112,8 +112,8 @@ pub(crate) async fn review_made(ops: &SanOps, schedule: &Schedule) {
 
 /// Reports incomplete retention, and shared repositories that are another disk on this gateway.
 pub(crate) fn report_health(ops: &SanOps) {
-    let mut checks = ops.backups().group_checks(ops);
-    for (name, record) in ops.schedules().records.lock().iter() {
+    let mut checks = ops.backups.group_checks(ops);
+    for (name, record) in ops.schedules.records.lock().iter() {
         checks.extend(record.unowned.map(|count| {
             let message = format!("schedule {name} does not expire {count} of the snapshots or backups with its name");
             HealthCheck::new(HealthStatus::Warning, "gateway-retention", name, message)
@@ -145,7 +145,7 @@ pub(crate) async fn claim<'a>(
     else {
         return Ok(None);
     };
-    let turn = ops.schedules().exchanging.lock().await;
+    let turn = ops.schedules.exchanging.lock().await;
     exchange(ops, &view, Some((&schedule.name, if_due))).await?;
     Ok(Some(turn))
 }
@@ -155,7 +155,7 @@ pub(crate) async fn try_exchange(ops: &SanOps) -> bool {
     let Some(view) = ops.group_view() else {
         return false;
     };
-    let _turn = ops.schedules().exchanging.lock().await;
+    let _turn = ops.schedules.exchanging.lock().await;
     exchange(ops, &view, None).await.is_ok()
 }
 
@@ -221,7 +221,7 @@ async fn exchange(ops: &SanOps, view: &View, claim: Option<(&str, bool)>) -> Res
     let gateways = ops.san().gateways().unwrap_or_default().gateways;
     let mut offers = Vec::new();
     let usable = ops.usable_gateways();
-    for (name, own) in ops.schedules().records.lock().iter_mut() {
+    for (name, own) in ops.schedules.records.lock().iter_mut() {
         match view.schedule(name) {
             None => (own.shared, own.claim) = (None, None),
             Some(shared) => offers.push(Offer {
@@ -270,7 +270,7 @@ async fn exchange(ops: &SanOps, view: &View, claim: Option<(&str, bool)>) -> Res
         Ok(results)
     });
     for (name, record) in exchanged.await? {
-        if let Some(own) = ops.schedules().records.lock().get_mut(&name) {
+        if let Some(own) = ops.schedules.records.lock().get_mut(&name) {
             *own = Record {
                 task: own.task,
                 retry: own.retry,

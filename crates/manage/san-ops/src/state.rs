@@ -16,12 +16,14 @@ use crate::{pool_state, schedule_state};
 #[derive(Clone)]
 pub struct SanOps(Arc<dyn Deref<Target = Inner> + Send + Sync>);
 
-struct Inner {
+/// The contents of a [`SanOps`].
+#[expect(missing_debug_implementations, reason = "`SanOps` has one")]
+pub struct Inner {
     host: HostOps,
-    backups: backup_jobs::Jobs,
-    exports: Exports,
-    pools: pool_state::State,
-    schedules: schedule_state::State,
+    pub(crate) backups: backup_jobs::Jobs,
+    pub(crate) exports: Exports,
+    pub(crate) pools: pool_state::State,
+    pub(crate) schedules: schedule_state::State,
 }
 
 impl SanOps {
@@ -38,36 +40,28 @@ impl SanOps {
 
     /// The last measurement of the pools.
     pub fn pool_views(&self) -> Vec<PoolView> {
-        self.0.pools.views.lock().clone()
-    }
-
-    pub(crate) fn backups(&self) -> &backup_jobs::Jobs {
-        &self.0.backups
-    }
-
-    pub(crate) fn exports(&self) -> &Exports {
-        &self.0.exports
-    }
-
-    pub(crate) fn pools(&self) -> &pool_state::State {
-        &self.0.pools
-    }
-
-    pub(crate) fn schedules(&self) -> &schedule_state::State {
-        &self.0.schedules
+        self.pools.views.lock().clone()
     }
 }
 
 impl Deref for SanOps {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl Deref for Inner {
     type Target = HostOps;
 
     fn deref(&self) -> &HostOps {
-        &self.0.host
+        &self.host
     }
 }
 
 impl fmt::Debug for SanOps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.host.fmt(f)
+        self.host.fmt(f)
     }
 }

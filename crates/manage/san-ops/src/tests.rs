@@ -1,17 +1,18 @@
 //! Runs the operations that create, delete or replace data under the step driver, on the real data path with image files.
 
+mod backups;
+
 use std::fmt::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use api::Result;
-use api::task::{Task, TaskKind};
+use api::task::Task;
 use boxed::BoxFuture;
 use changes::Admin;
 use changes::testing::{Faults, by, serving};
 use cluster_ops::{ClusterHost, HostOptions};
 use host_ops::HostOps;
-use iscsi_target::provision::ImageObserver;
 use node::pool::{NewVolume, Source};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -46,6 +47,10 @@ struct Operation {
     unfinished: Option<&'static str>,
     /// False plants a fault: nothing cleans up after an interruption.
     resumes: bool,
+    /// Whether the site has the repository `nas`, with a backup of `spare`.
+    has_backup: bool,
+    /// Whether that backup is damaged, and a later one intact.
+    has_damage: bool,
 }
 
 impl Operation {
@@ -54,6 +59,8 @@ impl Operation {
             start,
             unfinished: None,
             resumes: true,
+            has_backup: false,
+            has_damage: false,
         }
     }
 
@@ -162,6 +169,12 @@ impl Scenario for Operation {
         create_volume(ops.clone(), VOLUME, Source::Blank)
             .await
             .unwrap();
+        if self.has_backup {
+            backups::prepare(&ops, site.path()).await;
+        }
+        if self.has_damage {
+            backups::damage(&ops, site.path()).await;
+        }
         self.stop(ops).await;
         site
     }
@@ -223,16 +236,29 @@ impl Scenario for Operation {
         let mut snapshots =
             Vec::from_iter(ops.snapshots().into_iter().map(|it| (it.name, it.state)));
         snapshots.retain(|(name, _)| !name.starts_with("before-rollback"));
+        if self.has_backup {
+            text += &backups::observe(ops).await;
+        }
         let own = images(&ops.data_dir().images().unwrap());
-        let pooled = images(iscsi.pools[0].path.as_ref().unwrap());
+        let pooled = images(&ops.data_dir().path().with_file_name("pool"));
         let volumes = Vec::from_iter(
-            iscsi.pools[0]
-                .devices(iscsi)
+            iscsi
+                .pools
+                .iter()
+                .flat_map(|pool| pool.devices(iscsi))
                 .map(|(_, device)| san_config::pool::volume_size(device)),
         );
-        text + &format!(
-            "secrets {secrets:?}; snapshots {snapshots:?}; images {own:?}; volumes {volumes:?} in {} files",
-            pooled.len()
+        let text = text
+            + &format!(
+                "secrets {secrets:?}; snapshots {snapshots:?}; images {own:?}; {} pool with volumes {volumes:?} in {} files",
+                iscsi.pools.len(),
+                pooled.len()
+            );
+        // The name of a restored image has the backup's random ID.
+        let name = own.iter().find(|(name, _)| name.starts_with("spare-"));
+        name.map_or_else(
+            || text.clone(),
+            |(name, _)| text.replace(name, "restored.img"),
         )
     }
 
@@ -377,41 +403,6 @@ fn clone_a_snapshot() {
 }
 
 #[test]
-fn restore_into_an_existing_device() {
-    // The copy stands in for the backup worker, which is a separate process.
-    Operation::of(|ops| {
-        let old = ops.san().config().device("spare").unwrap().clone();
-        let path = ops.data_dir().images().unwrap().join("restored.img");
-        let mut new = old.clone();
-        new.backing = body(json!({"kind": "image", "path": path, "size": MIB}));
-        let task = by().task(TaskKind::Restore, [], String::new());
-        let admin = Admin::clone(&ops);
-        let started = ops.tasks().spawn(task, |running| async move {
-            let copy = async |observer: ImageObserver| {
-                admin.step("copy the backup").await?;
-                let write = move || {
-                    disk::write_image(&path, MIB, None, |it| it.write_at(0, &[b'b'; 512]).is_ok())
-                };
-                let file = tasks::blocking(|| observer.during(write)).await?;
-                admin.step("report the copy").await.ok();
-                Ok(Some(file.unwrap()))
-            };
-            devices::restore::replace(
-                &admin,
-                (by(), String::new()),
-                [old, new],
-                None,
-                Some(&running),
-                copy,
-            )
-            .await
-        });
-        Box::pin(async { started.map(Some) })
-    })
-    .check();
-}
-
-#[test]
 fn create_grow_and_delete_a_volume() {
     // The pool lists a file that nothing serves, and the cluster's intent repeats the request or deletes the volume.
     let copy = |ops| {
@@ -443,6 +434,25 @@ fn create_grow_and_delete_a_volume() {
     };
     Operation {
         unfinished: Some("volumes [] in 1 files"),
+        ..Operation::of(delete)
+    }
+    .check();
+}
+
+#[test]
+fn delete_a_pool_with_its_disks() {
+    let delete = |ops: SanOps| {
+        Box::pin(async move {
+            requests::pools::release(ops.clone(), "main".into(), by()).await?;
+            let how = body(json!({"delete_disks": true}));
+            requests::pools::remove(ops, "main".into(), by(), how)
+                .await
+                .map(|_| None)
+        }) as Started
+    };
+    // The pool stays until its disks are gone, so the command can be repeated.
+    Operation {
+        unfinished: Some("1 pool with volumes []"),
         ..Operation::of(delete)
     }
     .check();

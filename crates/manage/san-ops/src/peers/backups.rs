@@ -108,7 +108,7 @@ impl Access {
         task.objects.push(ObjectType::Repository.named(&repository));
         let own = self.clone();
         self.ops.tasks().spawn(task, |running| async move {
-            let jobs = own.ops.backups();
+            let jobs = &own.ops.backups;
             let job = jobs.begin(&own.ops, &own.by, &repository, &running).await?;
             Box::pin(work(own, job)).await
         })
@@ -217,7 +217,7 @@ impl Backups for Access {
 
     async fn backups(&self, repository: String) -> Result<Vec<VmBackup>> {
         check_granted(&self.pool, &repository)?;
-        let mut backups = self.ops.backups().list(&self.ops, &repository).await?;
+        let mut backups = self.ops.backups.list(&self.ops, &repository).await?;
         backups.retain(|backup| pools::may_read(&self.pool, backup));
         Ok(sets::complete(&backups))
     }
@@ -269,14 +269,14 @@ impl Backups for Access {
             job.back_up_vm(service, disks, &order.definition, order.full)
                 .await
         })?;
-        let mut thaws = self.ops.schedules().thaws.lock();
+        let mut thaws = self.ops.schedules.thaws.lock();
         thaws.retain(|_, waiting| !waiting.is_closed());
         thaws.insert(task.id, report);
         Ok(task)
     }
 
     async fn thawed(&self, task: TaskRef, frozen: bool) -> Result<()> {
-        let (task, thaws) = (self.find_task(&task)?, &self.ops.schedules().thaws);
+        let (task, thaws) = (self.find_task(&task)?, &self.ops.schedules.thaws);
         if let Some(waiting) = task.and_then(|task| thaws.lock().remove(&task.id)) {
             let _ = waiting.send(frozen);
         }

@@ -68,14 +68,14 @@ pub(super) async fn cancel(ops: &SanOps, pool: &Pool, id: &str) -> Result<()> {
 }
 
 pub(super) fn creation_of(ops: &SanOps, pool: &Pool, id: &str) -> Option<Arc<Creation>> {
-    let all = ops.pools().creations.lock();
+    let all = ops.pools.creations.lock();
     let has_volume = |it: &&Arc<Creation>| it.volume_ids.iter().any(|own| own == id);
     let mut own = all.iter().filter(|creation| creation.pool_id == pool.id);
     own.find(has_volume).cloned()
 }
 
 fn forget(ops: &SanOps, creation: &Arc<Creation>) {
-    ops.pools()
+    ops.pools
         .creations
         .lock()
         .retain(|other| !Arc::ptr_eq(other, creation));
@@ -122,7 +122,7 @@ fn check(pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<()> {
 /// Returns the creation of these volumes, and starts it if there is none.
 fn start(ops: &SanOps, pool: &Pool, group: &str, volumes: &[NewVolume]) -> Result<Arc<Creation>> {
     let volume_ids: Vec<_> = volumes.iter().map(|volume| volume.id.clone()).collect();
-    let mut all = ops.pools().creations.lock();
+    let mut all = ops.pools.creations.lock();
     let is_own = |creation: &&Arc<Creation>| creation.pool_id == pool.id;
     match all
         .iter()
@@ -287,7 +287,7 @@ impl Job {
             ..RestoreBackup::default()
         };
         let job = ops
-            .backups()
+            .backups
             .begin(ops, &by(pool), repository, running)
             .await?;
         let restore = job.plan_restore(request).await?;

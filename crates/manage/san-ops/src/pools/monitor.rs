@@ -19,7 +19,7 @@ pub(crate) async fn follow(ops: &SanOps) {
         if let Ok(views) = measure(ops).await {
             ops.health()
                 .report("pools", views.iter().flat_map(checks).collect());
-            *ops.pools().views.lock() = views;
+            *ops.pools.views.lock() = views;
         }
     }
 }
@@ -29,7 +29,7 @@ async fn measure(ops: &SanOps) -> Result<Vec<PoolView>> {
     for pool in &ops.current()?.document.iscsi.pools {
         let view = usage::view(ops, pool).await?;
         let is_available = |last: &PoolView| last.name == pool.name && last.error.is_none();
-        let was_available = ops.pools().views.lock().iter().any(is_available);
+        let was_available = ops.pools.views.lock().iter().any(is_available);
         if !was_available && view.error.is_none() && pool.path.is_some() {
             load_devices(ops, pool).await;
             if let Err(problem) = volumes::restore_sizes(ops, pool).await {

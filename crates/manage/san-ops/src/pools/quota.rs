@@ -28,7 +28,7 @@ pub(super) async fn reserve(
         volumes,
         snapshots,
     });
-    let mut all = ops.pools().reservations.lock().await;
+    let mut all = ops.pools.reservations.lock().await;
     all.retain(|other| other.strong_count() > 0);
     // The reservations are read first, so that an operation that ends meanwhile is not missed.
     let mut pending = Vec::from_iter(all.iter().filter_map(Weak::upgrade));

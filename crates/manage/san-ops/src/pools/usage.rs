@@ -45,7 +45,7 @@ pub(super) async fn snapshot_bytes(ops: &SanOps, pool: &Pool) -> Result<u64> {
         return Ok(0);
     }
     let usage = {
-        let mut all = ops.pools().usage.lock();
+        let mut all = ops.pools.usage.lock();
         all.retain(|name, _| config.pool(name).is_some());
         Arc::clone(all.entry(pool.name.clone()).or_default())
     };

@@ -19,10 +19,10 @@ use crate::{SanOps, backups, snapshots};
 /// Lists backup repositories with the last results of their jobs.
 #[boxed::future]
 pub async fn repositories(ops: SanOps) -> Result<Vec<RepositoryView>> {
-    Ok(ops.backups().views(&ops))
+    Ok(ops.backups.views(&ops))
 }
 
-/// Creates a backup repository, or connect to an existing one.
+/// Creates a backup repository, or connects to an existing one.
 #[boxed::future]
 pub async fn add(ops: SanOps, by: By, new: NewRepository) -> Result<RepositoryAdded> {
     ops.expected(&by)?;
@@ -45,31 +45,26 @@ pub async fn add(ops: SanOps, by: By, new: NewRepository) -> Result<RepositoryAd
         })
     });
     checked.await?;
+    let name = new.settings.name.clone();
     if new.replace
-        && ops.backups().is_busy(&new.settings.name)
-        && backup_jobs::repository(&ops, &new.settings.name)?.location != new.settings.location
+        && ops.backups.is_busy(&name)
+        && backup_jobs::repository(&ops, &name)?.location != new.settings.location
     {
-        let what = format!(
-            "cannot change the location of repository {}: a job is using it",
-            new.settings.name
-        );
+        let what = format!("cannot change the location of repository {name}: a job is using it");
         return Err(Problem::new(Code::InUse, what).next("wait for the job, or cancel it"));
     }
-    let name = new.settings.name.clone();
-    let what = format!(
-        "{} backup repository {name}",
-        if new.replace { "replace" } else { "add" }
-    );
-    let created = ops.backups().create(&ops, &new).await;
+    let verb = if new.replace { "replace" } else { "add" };
+    let what = format!("{verb} backup repository {name}");
+    let created = ops.backups.create(&ops, &new).await;
     let created = created.map_err(|problem| problem.context(&format!("cannot {what}")))?;
     let changed =
         ops.edit_with_secrets(by, what, move |document| Ok(((), insert(document, &new)?)));
     let generation = changed.await?.generation;
     if created {
-        ops.backups().forget(&ops, &name).await;
+        ops.backups.forget(&ops, &name).await;
     }
     // A listing records the ID and the backups. If this one fails, the first job does that.
-    _ = ops.backups().list(&ops, &name).await;
+    _ = ops.backups.list(&ops, &name).await;
     Ok(RepositoryAdded {
         generation,
         created,
@@ -78,14 +73,10 @@ pub async fn add(ops: SanOps, by: By, new: NewRepository) -> Result<RepositoryAd
 
 /// Puts the repository into the document and returns its secrets.
 fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets> {
-    let (repository, invalid) = (&new.settings, |what: String| {
-        Problem::new(Code::InvalidRequest, what)
-    });
-    match document
-        .repositories
-        .iter_mut()
-        .find(|other| other.name == repository.name)
-    {
+    let repository = &new.settings;
+    let invalid = |what: String| Problem::new(Code::InvalidRequest, what);
+    let mut all = document.repositories.iter_mut();
+    match all.find(|other| other.name == repository.name) {
         None => document.repositories.push(repository.clone()),
         Some(existing) => {
             let what = format!("backup repository {}", repository.name);
@@ -95,19 +86,15 @@ fn insert(document: &mut Document, new: &NewRepository) -> Result<NewSecrets> {
         }
     }
     if repository.user.is_some() != new.user_secret.is_some() {
-        return Err(invalid(
-            "give both the user or access key and its secret, or neither".to_owned(),
-        ));
+        let what = "give both the user or access key and its secret, or neither";
+        return Err(invalid(what.to_owned()));
     }
     let password = new.password.expose();
     if password.trim() != password {
         let what = "the password must not start or end with white space, which restic removes from a password file";
         return Err(invalid(what.to_owned()));
     }
-    let user_secret = new
-        .user_secret
-        .iter()
-        .map(|secret| ("secret", secret.expose()));
+    let user_secret = new.user_secret.iter().map(|it| ("secret", it.expose()));
     let values = std::iter::once(("password", password)).chain(user_secret);
     let mut secrets = NewSecrets::new();
     for (name, (kind, value)) in repository.secrets().zip(values) {
@@ -127,7 +114,7 @@ pub async fn remove(ops: SanOps, name: String, by: By) -> Result<Applied> {
     let secrets = Vec::from_iter(repository.secrets());
     let what = format!("delete backup repository {name}");
     let in_use = |why: &str| problem!(InUse, "cannot {what}: {why}");
-    if ops.backups().is_busy(&name) {
+    if ops.backups.is_busy(&name) {
         return Err(in_use("a job is using it").next("wait for the job, or cancel it"));
     }
     let current = ops.current()?;
@@ -156,7 +143,7 @@ pub async fn remove(ops: SanOps, name: String, by: By) -> Result<Applied> {
         changed.settled()
     });
     let applied = changed.await?.applied();
-    ops.backups().forget(&ops, &name).await;
+    ops.backups.forget(&ops, &name).await;
     if let Some(service) = ops.san().running().cloned() {
         ops.ask(async move { service.release_checkpoints(&name).await })
             .await;
@@ -167,7 +154,7 @@ pub async fn remove(ops: SanOps, name: String, by: By) -> Result<Applied> {
 /// Lists the backups in a repository, oldest first.
 #[boxed::future]
 pub async fn list(ops: SanOps, name: String) -> Result<Vec<BackupInfo>> {
-    ops.backups().list(&ops, &name).await
+    ops.backups.list(&ops, &name).await
 }
 
 /// Backs up a device or a consistency group.
@@ -246,7 +233,11 @@ pub async fn verify(ops: SanOps, name: String, by: By, request: VerifyBackups) -
 pub async fn prune(ops: SanOps, name: String, by: By, request: PruneBackups) -> Result<Task> {
     let what = format!("prune repository {name}");
     let task = by.task(TaskKind::Prune, [], what);
-    backups::start(ops, by, name, task, move |job, _| async move {
+    backups::start(ops, by, name.clone(), task, |job, running| async move {
+        let selected = backup_jobs::catalog::to_prune(job.list().await?, &request);
+        let ids = selected.into_iter().flatten().filter(|_| !request.free_now);
+        let goal = Goal::NoBackups(name, ids.map(|it| it.id).collect());
+        running.set_goal(&goal).await;
         job.prune_as(&request).await
     })
 }
@@ -254,7 +245,7 @@ pub async fn prune(ops: SanOps, name: String, by: By, request: PruneBackups) -> 
 /// Lists the backups that pruning would delete.
 #[boxed::future]
 pub async fn preview(ops: SanOps, name: String, request: PruneBackups) -> Result<Vec<BackupInfo>> {
-    ops.backups().preview_prune(&ops, &name, &request).await
+    ops.backups.preview_prune(&ops, &name, &request).await
 }
 
 /// Repairs a repository.
@@ -262,7 +253,10 @@ pub async fn preview(ops: SanOps, name: String, request: PruneBackups) -> Result
 pub async fn repair(ops: SanOps, name: String, by: By, request: RepairBackups) -> Result<Task> {
     let what = format!("repair repository {name}");
     let task = by.task(TaskKind::Repair, [], what);
-    backups::start(ops, by, name, task, move |job, _| async move {
+    let goal =
+        (backups::has_fault(&ops, &name) == Some(true)).then(|| Goal::Repaired(name.clone()));
+    backups::start(ops, by, name, task, move |job, running| async move {
+        running.set_goal(&goal).await;
         job.repair(request).await
     })
 }

@@ -12,7 +12,7 @@ use crate::{SanOps, limits, snapshot_exports};
 /// Lists the NBD exports of snapshots.
 #[boxed::future]
 pub async fn list(ops: SanOps) -> Result<Vec<SnapshotExport>> {
-    Ok(ops.exports().list().await)
+    Ok(ops.exports.list().await)
 }
 
 /// Exports a snapshot and its changed blocks over NBD, on a private Unix socket.
@@ -26,7 +26,7 @@ pub async fn start(
     let (device, name) = names;
     ops.expected(&by)?;
     let snapshot = find(&ops, &device, &name)?;
-    let export = ops.exports().start(&ops, &snapshot, new.since).await?;
+    let export = ops.exports.start(&ops, &snapshot, new.since).await?;
     let what = format!("exported snapshot {name} of device {device} over NBD");
     ops.record(&by, "snapshot-exported", &device, what);
     Ok(export)
@@ -37,7 +37,7 @@ pub async fn start(
 pub async fn end(ops: SanOps, names: Names, by: By) -> Result<()> {
     let (device, name) = names;
     ops.expected(&by)?;
-    ops.exports().end(&device, &name).await?;
+    ops.exports.end(&device, &name).await?;
     let what = format!("ended the export of snapshot {name} of device {device}");
     ops.record(&by, "snapshot-unexported", &device, what);
     Ok(())

@@ -1,0 +1,128 @@
+//! The operations on a backup repository. Each run of the real worker is a step.
+
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::path::Path;
+
+use changes::testing::by;
+use serde_json::json;
+use step_driver::outcome;
+
+use super::{Operation, Started, body};
+use crate::SanOps;
+use crate::backups::has_fault;
+use crate::devices::restore;
+use crate::requests::backups;
+
+fn nas() -> String {
+    "nas".to_owned()
+}
+
+/// The service looks for the worker beside its own program, which here is the test.
+fn link_worker() {
+    let link = std::env::current_exe()
+        .unwrap()
+        .with_file_name("sanctum-backup");
+    // Another test may have made the link.
+    std::os::unix::fs::symlink("../sanctum-backup", &link).ok();
+    assert!(link.exists(), "run `cargo build --workspace --bins` first");
+}
+
+/// Backs up `spare`, and then changes it.
+pub(super) async fn prepare(ops: &SanOps, site: &Path) {
+    link_worker();
+    let directory = site.join("repository");
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::set_permissions(site, PermissionsExt::from_mode(0o755)).unwrap();
+    // The worker does not run as root. Other users own the directory already.
+    std::os::unix::fs::chown(&directory, Some(65534), Some(65534)).ok();
+    let new = json!({"settings": {"name": "nas", "location": directory}, "password": "only for this test"});
+    backups::add(ops.clone(), by(), body(new)).await.unwrap();
+    let image = ops.data_dir().images().unwrap().join("spare.img");
+    let file = std::fs::File::options().write(true).open(image).unwrap();
+    file.write_all_at(b"old", 0).unwrap();
+    let task = back_up(ops.clone(), "spare").await.unwrap().unwrap();
+    outcome(ops.tasks(), &task).await.unwrap();
+    file.write_all_at(b"new", 0).unwrap();
+}
+
+/// Loses the data of the backup, lets a verification find that, and backs up again.
+pub(super) async fn damage(ops: &SanOps, site: &Path) {
+    let directories = std::fs::read_dir(site.join("repository/data")).unwrap();
+    for file in directories.flat_map(|it| std::fs::read_dir(it.unwrap().path()).unwrap()) {
+        std::fs::remove_file(file.unwrap().path()).unwrap();
+    }
+    let verify = backups::verify(ops.clone(), nas(), by(), body(json!({}))).await;
+    outcome(ops.tasks(), &verify.unwrap()).await.unwrap_err();
+    let task = back_up(ops.clone(), "spare").await.unwrap().unwrap();
+    outcome(ops.tasks(), &task).await.unwrap();
+}
+
+pub(super) async fn observe(ops: &SanOps) -> String {
+    let all = backups::list(ops.clone(), nas()).await.unwrap();
+    let devices = Vec::from_iter(all.into_iter().map(|backup| backup.device));
+    format!(
+        "backups of {devices:?}, fault {:?}; ",
+        has_fault(ops, "nas")
+    )
+}
+
+fn check(start: fn(SanOps) -> Started) {
+    Operation {
+        has_backup: true,
+        ..Operation::of(start)
+    }
+    .check();
+}
+
+fn back_up(ops: SanOps, device: &str) -> Started {
+    let new = body(json!({"devices": [device]}));
+    Box::pin(async { backups::run(ops, nas(), by(), new).await.map(Some) })
+}
+
+#[test]
+fn back_up_a_device() {
+    check(|ops| back_up(ops, "disk"));
+}
+
+#[test]
+fn restore_as_a_new_device() {
+    check(|ops| {
+        let how = body(json!({"backup": "spare", "name": "more"}));
+        Box::pin(async { restore::add(ops, nas(), by(), how).await.map(Some) })
+    });
+}
+
+#[test]
+fn restore_into_an_existing_device() {
+    check(|ops| {
+        let how = body(json!({"backup": "spare", "in_place": true}));
+        Box::pin(async { restore::add(ops, nas(), by(), how).await.map(Some) })
+    });
+}
+
+#[test]
+fn delete_a_backup() {
+    check(|ops| {
+        Box::pin(async {
+            let all = backups::list(ops.clone(), nas()).await?;
+            let how = body(json!({"backups": [all[0].id]}));
+            backups::prune(ops, nas(), by(), how).await.map(Some)
+        })
+    });
+}
+
+#[test]
+fn repair_a_repository() {
+    let repair = |ops| {
+        let how = body(json!({"accept_loss": true}));
+        Box::pin(async move { backups::repair(ops, nas(), by(), how).await.map(Some) }) as Started
+    };
+    Operation {
+        has_backup: true,
+        has_damage: true,
+        // The warning outlasts the damaged backup until a repair has ended.
+        unfinished: Some(r#"["spare"], fault Some(true)"#),
+        ..Operation::of(repair)
+    }
+    .check();
+}
