@@ -9,7 +9,7 @@
 //! | [`config`] | the settings document's own words (portal, device, target ...), used as request bodies |
 //! | [`view`] | what is answered: configured things together with their live state |
 //! | [`request`] | bodies and query strings of requests that are not a settings type |
-//! | [`problem`] | the one error type, its codes and their HTTP statuses |
+//! | [`mod@problem`] | the one error type, its codes and their HTTP statuses |
 //! | [`initiator`] | what this host attaches, and its disks |
 //! | [`branch`] | the branch cache |
 //! | [`cluster`] | the failover cluster, and this host as others know it |
