@@ -66,7 +66,11 @@ function fieldsOf(type: Type): Field[] {
 /** Only changed fields are sent, which keeps stored secrets and another user's changes to other fields. */
 function changeOf(fields: Field[], before: Values, values: Values): Schemas["AlertChange"] {
   const changed = fields.filter((field) => values[field] !== before[field]);
-  const value = (field: Field) => (field === "to" || field === "codes" ? values[field].split(/[,;]/) : values[field]);
+  const value = (field: Field) => {
+    // The service splits the recipients, whose quoted names may contain commas.
+    if (field === "to") return [values.to];
+    return field === "codes" ? values.codes.split(/[,;]/) : values[field];
+  };
   return Object.fromEntries(changed.map((field) => [field, value(field)]));
 }
 

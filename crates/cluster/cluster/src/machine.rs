@@ -133,8 +133,10 @@ pub enum Bus {
 pub enum Firmware {
     /// Legacy BIOS.
     #[default]
+    #[serde(alias = "BIOS", alias = "Bios")]
     Bios,
     /// UEFI. Each node needs the Debian package `ovmf`.
+    #[serde(alias = "UEFI", alias = "Uefi", alias = "EFI", alias = "efi")]
     Uefi,
 }
 

@@ -17,7 +17,8 @@ use crate::cluster::RoleText;
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewVmSnapshot {
-    /// Snapshot name: 1 to 64 letters, digits, `-`, `_` and `.`.
+    /// Snapshot name: 1 to 64 letters, digits, `-`, `_` and `.`. Spaces become `-`.
+    #[serde(deserialize_with = "crate::snapshot::name")]
     pub name: String,
 }
 

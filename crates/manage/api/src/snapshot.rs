@@ -21,7 +21,8 @@ pub struct SnapshotQuery {
 pub struct NewSnapshot {
     /// Device names. Several devices form a consistency group.
     pub devices: Vec<String>,
-    /// Snapshot name: 1 to 64 letters, digits, `-`, `_` and `.`.
+    /// Snapshot name: 1 to 64 letters, digits, `-`, `_` and `.`. Spaces become `-`.
+    #[serde(deserialize_with = "name")]
     pub name: String,
     /// Script to run before and after the snapshot: a file name in `snapshot-scripts` in the data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,4 +47,13 @@ pub struct SnapshotLock {
     /// End of the lock, at most 3660 days from now.
     #[schemars(with = "String", extend("format" = "date-time"))]
     pub until: Timestamp,
+}
+
+/// A snapshot name as it is stored: "Before update" becomes "Before-update".
+pub fn stored_name(typed: &str) -> String {
+    Vec::from_iter(typed.split_whitespace()).join("-")
+}
+
+pub(crate) fn name<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    String::deserialize(deserializer).map(|typed| stored_name(&typed))
 }

@@ -93,6 +93,7 @@ pub(crate) struct Name {
     /// Device name
     device: String,
     /// Snapshot name
+    #[arg(value_parser = name())]
     name: String,
 }
 
@@ -131,7 +132,7 @@ pub(crate) struct Delete {
     /// Device name
     device: String,
     /// Snapshot names
-    #[arg(value_name = "NAME", required_unless_present = "all")]
+    #[arg(value_name = "NAME", required_unless_present = "all", value_parser = name())]
     names: Vec<String>,
     /// Delete all snapshots of the device
     #[arg(long, conflicts_with = "names")]
@@ -220,7 +221,7 @@ impl Create {
     async fn run(self, context: &Context) -> Result<(), Failure> {
         let (client, script, consent) = (&context.client, self.script, self.consent);
         let mut devices = [vec![self.device], self.rest].concat();
-        let name = devices.pop().unwrap_or_default();
+        let name = api::snapshot::stored_name(&devices.pop().unwrap_or_default());
         san_config::snapshot::check_name(&name)
             .map_err(|what| Problem::new(Code::InvalidRequest, what))?;
         let mut notes = copy_costs(context, &devices).await?;
@@ -397,4 +398,11 @@ impl Delete {
             .output
             .done(&snapshots, &format!("{object} deleted"))
     }
+}
+
+/// Parses a snapshot name.
+pub(crate) fn name() -> impl clap::builder::TypedValueParser<Value = String> {
+    clap::builder::TypedValueParser::map(clap::builder::StringValueParser::new(), |typed| {
+        api::snapshot::stored_name(&typed)
+    })
 }

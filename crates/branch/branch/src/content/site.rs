@@ -133,7 +133,7 @@ impl Site {
                 let cause = format!("secret {} is not in the secrets store, so its account cannot sign in", account.secret);
                 trouble(cause, "remove the content and add it again with `sanctum branch content add --user NAME`");
             }
-            Some((hashed(&account.user), hashed(&secret?)))
+            Some((hashed(&account.user.to_ascii_lowercase()), hashed(&secret?)))
         });
         let accounts: Vec<_> = accounts.collect();
         let names = content.path.split('/').filter(|name| !name.is_empty());
@@ -244,7 +244,8 @@ impl Site {
 
 /// Looks at all accounts, whatever is found: the time tells nothing.
 fn is_one(accounts: &[(Digest, Digest)], user: &str, secret: &str) -> bool {
-    let [user, secret] = [user, secret].map(|text| Algorithm::Sha256.hash(text.as_bytes()));
+    let [user, secret] =
+        [&user.to_ascii_lowercase(), secret].map(|text| Algorithm::Sha256.hash(text.as_bytes()));
     let same = |one: &Digest, other: &Digest| {
         constant_time::verify_slices_are_equal(one.as_slice(), other.as_slice()).is_ok()
     };

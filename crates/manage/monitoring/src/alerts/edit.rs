@@ -165,6 +165,20 @@ fn code(text: &str) -> Result<String, String> {
     }
 }
 
+/// Splits at commas and semicolons outside quotes. A client may already have split inside a quoted name.
+fn recipients(parts: &[String]) -> Vec<String> {
+    let mut is_quoted = false;
+    let is_separator = |c: char| {
+        is_quoted ^= c == '"';
+        !is_quoted && matches!(c, ',' | ';')
+    };
+    parts
+        .join(",")
+        .split(is_separator)
+        .map(str::to_owned)
+        .collect()
+}
+
 fn address(text: &str) -> Result<String, String> {
     match text.parse::<Mailbox>() {
         Ok(_) => Ok(text.to_owned()),
@@ -191,7 +205,9 @@ fn apply_mail(mail: &mut Mail, change: &AlertChange, store: Store<'_>) -> Result
         mail.from = address(trim(from))?;
     }
     if let Some(to) = &change.to {
-        mail.to = non_empty(to).map(address).collect::<Result<_, _>>()?;
+        mail.to = non_empty(&recipients(to))
+            .map(address)
+            .collect::<Result<_, _>>()?;
     }
     match change.user.as_deref().map(trim) {
         None => {}
@@ -235,4 +251,22 @@ fn apply_webhook(
         };
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quoted_name_may_contain_a_separator() {
+        let whole = r#""Example, A" <a@example.com>; b@example.com"#;
+        for parts in [vec![whole], whole.split(',').collect()] {
+            let found = recipients(&Vec::from_iter(parts.into_iter().map(str::to_owned)));
+            let found: Result<Vec<_>, _> = non_empty(&found).map(address).collect();
+            assert_eq!(
+                found.unwrap(),
+                [r#""Example, A" <a@example.com>"#, "b@example.com"]
+            );
+        }
+    }
 }

@@ -34,6 +34,9 @@ async fn auth_required_before_ci() {
     // "branch:correct"
     let right = [("authorization", "Basic YnJhbmNoOmNvcnJlY3Q=")];
     site.get("/file", &right).await.is_content(&data);
+    // "Branch:correct"
+    let capital = [("authorization", "Basic QnJhbmNoOmNvcnJlY3Q=")];
+    site.get("/file", &capital).await.is_content(&data);
     let asking = [&ASKING[..], &right[..]].concat();
     site.get("/file", &asking).await.information();
 }

@@ -178,6 +178,16 @@ fn files_in_the_earlier_format_keep_their_meaning() {
 }
 
 #[test]
+fn firmware_may_be_written_in_capitals() {
+    assert_eq!(
+        machine(&VM.replace("uefi", "UEFI"), None),
+        machine(VM, None)
+    );
+    let bios = machine("firmware = \"BIOS\"\nmemory = \"64M\"", None);
+    assert_eq!(bios.firmware, machine("memory = \"64M\"", None).firmware);
+}
+
+#[test]
 fn a_vm_file_is_flat() {
     insta::assert_snapshot!(shortest(&read(VM, None).unwrap()).unwrap(), @r#"
     uuid = "5f0c1e9a-7a3e-4b5b-9d0e-3c1f2a4b5c6d"

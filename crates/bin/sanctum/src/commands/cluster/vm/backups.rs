@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use user_text::size;
 
 pub(crate) use self::snapshots::DiskSnapshot;
+pub(super) use self::snapshots::list as list_snapshots;
 use crate::cli::Context;
 use crate::commands::nothing_done;
 use crate::commands::snapshot::view::local_time;

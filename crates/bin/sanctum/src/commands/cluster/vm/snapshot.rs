@@ -18,7 +18,8 @@ use crate::prompt::Consent;
 pub(crate) struct Snapshot {
     /// VM name
     vm: String,
-    /// Snapshot name: letters, digits, "-", "_" and "."
+    /// Snapshot name: letters, digits, "-", "_" and "."; spaces become "-"
+    #[arg(value_parser = crate::commands::snapshot::name())]
     name: String,
     #[command(flatten)]
     consent: Consent,
@@ -27,6 +28,20 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = &context.client;
+        // `vm snapshot list web`, unless a VM has the name `list`.
+        if matches!(self.vm.as_str(), "list" | "ls")
+            && client
+                .cluster()
+                .await?
+                .roles
+                .iter()
+                .all(|role| role.name != self.vm)
+        {
+            return super::backups::list_snapshots(
+                context,
+                &client.vm_snapshots(&self.name).await?,
+            );
+        }
         san_config::snapshot::check_name(&self.name)
             .map_err(|why| Problem::new(Code::InvalidRequest, why))?;
         // Only the snapshots in pools can be listed. The SAN checks the name in any case.

@@ -27,6 +27,7 @@ pub(crate) enum VmSnapshot {
         /// VM name
         vm: String,
         /// Snapshot name
+        #[arg(value_parser = crate::commands::snapshot::name())]
         name: String,
         #[command(flatten)]
         flags: RollbackFlags,
@@ -37,6 +38,7 @@ pub(crate) enum VmSnapshot {
         /// VM name
         vm: String,
         /// Snapshot name
+        #[arg(value_parser = crate::commands::snapshot::name())]
         name: String,
     },
 }
@@ -70,6 +72,7 @@ pub(crate) struct Name {
     /// Cluster disk name
     disk: String,
     /// Snapshot name
+    #[arg(value_parser = crate::commands::snapshot::name())]
     name: String,
 }
 
@@ -144,7 +147,7 @@ impl RollbackFlags {
     }
 }
 
-fn list(context: &Context, all: &[PoolSnapshot]) -> Result<(), Failure> {
+pub(crate) fn list(context: &Context, all: &[PoolSnapshot]) -> Result<(), Failure> {
     let row = |one: &PoolSnapshot| {
         vec![
             one.name.clone(),
