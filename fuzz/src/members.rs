@@ -19,6 +19,8 @@ use trust::Fingerprint;
 static FOUNDED: LazyLock<State> = LazyLock::new(|| {
     let host = wire::Introduction {
         unique_initiator: true,
+        role: None,
+        portals: Vec::new(),
         name: "n1".to_owned(),
         public_key: String::new(),
         addresses: Vec::new(),

@@ -7,10 +7,11 @@ pub(crate) mod synonyms;
 mod tips;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use api::Client;
 use api::request::Change;
+use api::view::ServiceRole;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
@@ -18,11 +19,11 @@ use crate::commands::{
     disk, doctor, event, host, initiator, isns, lun, manual, portal, session, settings, setup,
     status, target, token, trace, user,
 };
-use crate::commands::{backup, capacity, gateway, health, pool, schedule, snapshot, task};
+use crate::commands::{backup, capacity, gateway, health, pool, schedule, site, snapshot, task};
+use crate::destination::{self, Subject};
 use crate::failure::Failure;
-use crate::hosts::{HERE, Hosts};
+use crate::hosts::HERE;
 use crate::output::{Format, Output};
-use crate::prompt;
 
 /// Help heading of the global options.
 const GLOBAL: &str = "Global options";
@@ -78,8 +79,8 @@ pub(crate) struct Global {
     )]
     socket: Option<PathBuf>,
 
-    /// Run the command on a host added with `sanctum host add`, or on `local` (default: the host selected with
-    /// `sanctum host use`, otherwise local)
+    /// Run the command on a host of the site (HOST or HOST/ROLE), on a host added with `sanctum host add`, or on `local`
+    /// (default: the host selected with `sanctum host use`, otherwise local)
     #[arg(
         long,
         global = true,
@@ -110,6 +111,9 @@ fn overview() -> String {
 enum Noun {
     /// Set up this host as a SAN, cluster node, witness or branch cache
     Setup(Box<setup::Setup>),
+    /// Set up and manage a site: all hosts as one system, with one sign-in
+    #[command(subcommand)]
+    Site(Box<site::Command>),
     /// Show the state of the service on this host
     #[command(after_help = "Examples:\n  sanctum status\n  sanctum status --on san1 --json")]
     Status,
@@ -223,6 +227,7 @@ impl Noun {
         match self {
             Self::Host(command) => command.is_done_here(),
             Self::Branch(command) => command.is_done_here(),
+            Self::Site(command) => command.is_done_here(),
             Self::Apply(_)
             | Self::Bench(_)
             | Self::Trace(_)
@@ -237,11 +242,45 @@ impl Noun {
 }
 
 impl Noun {
-    /// The socket that it goes to where none is said.
-    fn socket(&self) -> PathBuf {
+    /// The role whose service the command prefers.
+    fn subject(&self) -> Subject {
         match self {
-            Self::Branch(_) => api::branch_socket(),
-            _ => api::default_socket(),
+            Self::Branch(_) => Subject::Role(ServiceRole::Branch),
+            Self::Cluster(command)
+                if matches!(
+                    **command,
+                    cluster::Command::Forget {
+                        witness_of: Some(_),
+                        ..
+                    }
+                ) =>
+            {
+                Subject::Role(ServiceRole::San)
+            }
+            Self::Cluster(_) | Self::Vm(_) | Self::Site(_) => Subject::Role(ServiceRole::Node),
+            Self::Host(command) => command.subject(),
+            Self::Lun(_)
+            | Self::Target(_)
+            | Self::Device(_)
+            | Self::Snapshot(_)
+            | Self::Backup(_)
+            | Self::Pool(_)
+            | Self::Schedule(_)
+            | Self::Portal(_)
+            | Self::Access(_)
+            | Self::Chap(_)
+            | Self::Discovery(_)
+            | Self::Isns(_)
+            | Self::Gateway(_)
+            | Self::Session(_) => Subject::Role(ServiceRole::San),
+            Self::User(_)
+            | Self::Token(_)
+            | Self::Directory(_)
+            | Self::Alert(_)
+            | Self::Health(_)
+            | Self::Capacity
+            | Self::Task(_) => Subject::Site,
+            _ => Subject::Service,
         }
     }
 }
@@ -302,14 +341,18 @@ impl Cli {
             true => Some(HERE.to_owned()),
             false => self.global.on,
         };
-        let usual = || self.noun.socket();
-        let client = match (client(on, self.global.socket.as_deref(), usual), &self.noun) {
+        let is_local = self.global.socket.is_none() && on.is_none();
+        let client = match (
+            destination::client(on, self.global.socket.as_deref(), self.noun.subject()).await,
+            &self.noun,
+        ) {
             (Err(failure), Noun::Health(command)) => return command.unknown(failure),
             (client, _) => client?.with_change(change),
         };
         let context = Context { client, output };
         match self.noun {
             Noun::Status => status::run(&context).await,
+            Noun::Site(command) => Box::pin(command.run(&context, is_local)).await,
             Noun::Health(command) => command.run(&context).await,
             Noun::Capacity => capacity::run(&context).await,
             Noun::Target(command) => command.run(&context).await,
@@ -350,32 +393,6 @@ impl Cli {
             Noun::Setup(setup) => setup.run(output),
         }
     }
-}
-
-/// Whom the command goes to: a host that was named, a socket that was, the host in use, or this one.
-pub(crate) fn client(
-    on: Option<String>,
-    socket: Option<&Path>,
-    usual: impl FnOnce() -> PathBuf,
-) -> Result<Client, Failure> {
-    let here = || Ok(Client::new(socket.map_or_else(usual, Path::to_path_buf))?);
-    if let Some(name) = on {
-        return match name.as_str() {
-            HERE => here(),
-            name => Hosts::load()?.named(name)?.client(),
-        };
-    }
-    let hosts = match socket {
-        Some(_) => return here(),
-        None => Hosts::load()?,
-    };
-    let Some(name) = &hosts.chosen else {
-        return here();
-    };
-    if prompt::interactive() {
-        eprintln!("on {name}:");
-    }
-    hosts.named(name)?.client()
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub(crate) mod schedule;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod setup;
+pub(crate) mod site;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod support_bundle;

@@ -8,6 +8,7 @@
 
 mod cli;
 mod commands;
+mod destination;
 mod end_time;
 mod failure;
 mod hosts;

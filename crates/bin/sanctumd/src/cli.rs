@@ -161,6 +161,9 @@ pub(crate) struct Init {
     /// Size of the first LUN, a thin-provisioned image, such as 8G
     #[arg(long, value_name = "BYTES", default_value_t = 8 << 30, value_parser = user_text::size::parse)]
     pub(crate) size: u64,
+    /// Create no portal, target or LUN
+    #[arg(long)]
+    pub(crate) no_lun: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Format,

@@ -64,7 +64,7 @@ pub(crate) fn init(wanted: &Init) -> Result<Report, Problem> {
     }
     let mut secrets = Secrets::load(dir.path()).map_err(|error| errors::secrets(&error))?;
     let mut document = host_document(wanted);
-    if wanted.role == Role::San {
+    if wanted.role == Role::San && !wanted.no_lun {
         for name in [USER, MUTUAL] {
             if !secrets.contains(name) {
                 secrets
@@ -85,7 +85,20 @@ pub(crate) fn init(wanted: &Init) -> Result<Report, Problem> {
     store
         .commit(plan, &who, "initial setup")
         .map_err(|error| errors::commit(&error))?;
-    Ok(report(&dir, &document, wanted.portal.port(), true))
+    let mut report = report(&dir, &document, wanted.portal.port(), true);
+    if let Some(moved) = document
+        .service
+        .listen
+        .iter()
+        .find(|address| !wanted.listen.contains(address))
+    {
+        report.setup.notes.push(format!(
+            "port {} is in use, so cluster traffic uses port {}",
+            settings::PORT,
+            moved.port()
+        ));
+    }
+    Ok(report)
 }
 
 /// What is there already. Read without a lock, so that it works beside a running service.
@@ -196,7 +209,7 @@ fn host_document(wanted: &Init) -> Document {
     let system = rustix::system::uname();
     let mut document = Document::default();
     document.service.name = host_label(system.nodename().to_string_lossy().as_ref());
-    document.service.listen.clone_from(&wanted.listen);
+    document.service.listen = listen_addresses(&wanted.listen);
     let usual = SocketAddr::from((Ipv4Addr::LOCALHOST, settings::PORT));
     // Another service of this host may have it.
     let free = || Some(SocketAddr::new(usual.ip(), free_port(usual).ok()?));
@@ -210,6 +223,30 @@ fn host_document(wanted: &Init) -> Document {
         Role::Branch => settings::Role::Branch,
     };
     document
+}
+
+/// Replaces the default port with the next free one if another service of this host has it on one of the addresses.
+fn listen_addresses(wanted: &[SocketAddr]) -> Vec<SocketAddr> {
+    let is_default = |address: &&SocketAddr| address.port() == settings::PORT;
+    let is_taken = |address: &SocketAddr, port| {
+        TcpListener::bind((address.ip(), port))
+            .is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+    };
+    let mut ports = settings::PORT..=settings::PORT + limits::PORTS_TRIED;
+    let port = ports.find(|port| {
+        !wanted
+            .iter()
+            .filter(is_default)
+            .any(|address| is_taken(address, *port))
+    });
+    let moved = |address: &SocketAddr| {
+        SocketAddr::new(
+            address.ip(),
+            port.filter(|_| is_default(&address))
+                .unwrap_or_else(|| address.port()),
+        )
+    };
+    wanted.iter().map(moved).collect()
 }
 
 /// A portal, and a target with one image.

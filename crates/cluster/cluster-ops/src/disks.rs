@@ -186,7 +186,10 @@ fn leftovers(state: &cluster::State, name: &str) -> Vec<Command> {
             .helpers
             .get(san)
             .is_some_and(|san| san.voter.is_some());
-        !votes && state.pool_on(san).is_none() && !others().any(|(_, other)| other.is_on(san))
+        !votes
+            && state.service(san).is_none()
+            && state.pool_on(san).is_none()
+            && !others().any(|(_, other)| other.is_on(san))
     });
     let secrets = secrets.map(|name| Command::RemoveSecret { name });
     let san = san.cloned().map(|name| Command::RemoveHelper { name });

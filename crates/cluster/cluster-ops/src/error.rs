@@ -79,6 +79,15 @@ pub enum Error {
     /// Quorum cannot be forced while the cluster has one.
     #[error("cannot force quorum: the cluster already has quorum")]
     HasQuorum,
+    /// The cluster is not a site.
+    #[error("this cluster is not a site")]
+    NotASite,
+    /// The site has no such host or service. Holds its description.
+    #[error("the site has no {0}")]
+    NotInSite(String),
+    /// A change of the site is refused. Holds the reason and the advice.
+    #[error("{0}")]
+    Site(String, &'static str),
     /// The cluster refused a command or could not commit it.
     #[error(transparent)]
     Command(#[from] AskError),
@@ -96,6 +105,14 @@ impl Error {
     /// What the administrator should do.
     pub fn next_step(&self) -> String {
         let advice = match self {
+            Self::InvalidToken(_, Purpose::Site)
+            | Self::WrongPurpose {
+                wanted: Purpose::Site,
+                ..
+            } => "run `sanctum site prepare` on that host to create a new token",
+            Self::NotASite => "make it one with `sanctum site create`",
+            Self::NotInSite(_) => "list the hosts with `sanctum site status`",
+            Self::Site(_, advice) => advice,
             Self::InvalidToken(_, wanted) | Self::WrongPurpose { wanted, .. } => {
                 return format!(
                     "run `sanctum host token --for {wanted}` on that host to create a new token"

@@ -12,6 +12,7 @@ use node::consensus::Failure;
 use node::home::Home;
 use node::node::{ClusterBackup, Node, NodeError, Options};
 use node::roster::Rosters;
+use node::site::Management;
 use node::trust::{Purpose, Token, Tokens, Trust};
 use node::wire::{GatewayHost, Introduction, Join, Joined};
 use node::witness::Witness;
@@ -37,6 +38,7 @@ struct Inner {
     lost: Option<String>,
     witness: Witness,
     rosters: Rosters,
+    management: Management,
     gateways: RwLock<Vec<GatewayHost>>,
     node: RwLock<Option<Node>>,
     changed: watch::Sender<()>,
@@ -98,6 +100,7 @@ impl ClusterHost {
             lost,
             witness,
             rosters: Rosters::open(place.data_dir.join("rosters.json")),
+            management: Management::open(place.data_dir.join("trust/site.json"), trust.clone()),
             gateways: RwLock::default(),
             node: RwLock::default(),
             changed: watch::Sender::new(()),
@@ -157,6 +160,11 @@ impl ClusterHost {
         &self.0.rosters
     }
 
+    /// The site that manages this service, unless it is a node.
+    pub fn management(&self) -> &Management {
+        &self.0.management
+    }
+
     /// The node that this host is.
     pub fn node(&self) -> Option<Node> {
         self.0.node.read().clone()
@@ -177,6 +185,21 @@ impl ClusterHost {
         if self.node().is_none() && self.0.trouble.read().is_none() {
             drop(tokio::time::timeout(node::limits::TRY_AGAIN, self.0.changing.lock()).await);
         }
+    }
+
+    /// Waits until all new nodes have reported their capacity for VMs, which they do within seconds.
+    #[boxed::future]
+    pub async fn capacity_known(&self) {
+        let Some(node) = self.node() else { return };
+        let is_missing = |state: &cluster::State| {
+            let mut nodes = state.nodes.values();
+            state.settings.feature_level >= cluster::MACHINES
+                && nodes.any(|node| {
+                    node.capacity.is_none() && !node.is_vacant() && node.losses.is_empty()
+                })
+        };
+        let mut changes = node.member().voter().watch();
+        while node.member().voter().look(is_missing) && changes.changed().await.is_ok() {}
     }
 
     /// Whether other machines can know this host.
@@ -226,6 +249,8 @@ impl ClusterHost {
             feature_level: cluster::FEATURE_LEVEL,
             cluster: self.node().map(|node| node.cluster().to_owned()),
             unique_initiator: true,
+            role: None,
+            portals: Vec::new(),
         }
     }
 

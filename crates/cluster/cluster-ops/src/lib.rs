@@ -11,10 +11,13 @@ mod host;
 pub mod lifecycle;
 mod limits;
 pub mod members;
+mod networks;
 pub mod nodes;
 pub mod pools;
 mod progress;
 pub mod restore;
+pub mod site;
+pub mod site_changes;
 pub mod witness;
 
 pub use error::Error;

@@ -50,13 +50,36 @@ pub async fn create(
         return Err(Error::NotListening);
     }
     let mut guests = Vec::new();
-    for token in new.node_tokens {
+    for token in &new.node_tokens {
         guests.push(contact(host, token, Purpose::Join).await?);
     }
     let witness = match new.witness_token {
         Some(token) => Some(contact(host, token, Purpose::Witness).await?),
         None => None,
     };
+    let node = found(host, &new, progress).await?;
+    for guest in &guests {
+        nodes::join(&node, guest, progress).await;
+    }
+    if let Some(guest) = &witness {
+        witness::join(&node, guest, progress).await;
+        crate::networks::mark_storage(&node, &guest.introduction.portals, progress).await;
+    } else if guests.len() == 1 {
+        progress.advise(
+            "add a witness with `sanctum cluster witness set`: without one, only one of the two nodes has a vote, \
+             and the cluster stops if that node fails",
+        );
+    }
+    progress.advise("add a cluster disk with `sanctum cluster disk add`");
+    Ok(())
+}
+
+/// Makes this host the only node of a new cluster.
+pub(crate) async fn found(
+    host: &ClusterHost,
+    new: &NewCluster<'_>,
+    progress: &mut Progress,
+) -> Result<Node, Error> {
     let cluster = node::node::NewCluster {
         name: new.name.to_owned(),
         addresses: parse_addresses(new.addresses)?,
@@ -70,20 +93,7 @@ pub async fn create(
     let what = format!("create cluster {} on {}", new.name, host.options().name);
     let created = progress.step(what, work).await;
     created.map_err(|error| Error::NotCreated(error.reason))?;
-    let node = first.ok_or(Error::NotANode)?;
-    for guest in &guests {
-        nodes::join(&node, guest, progress).await;
-    }
-    if let Some(guest) = &witness {
-        witness::join(&node, guest, progress).await;
-    } else if guests.len() == 1 {
-        progress.advise(
-            "add a witness with `sanctum cluster witness set`: without one, only one of the two nodes has a vote, \
-             and the cluster stops if that node fails",
-        );
-    }
-    progress.advise("add a cluster disk with `sanctum cluster disk add`");
-    Ok(())
+    first.ok_or(Error::NotANode)
 }
 
 /// Ends the cluster on all hosts and returns its name. Running roles are stopped only with `force`.
@@ -110,6 +120,12 @@ pub async fn destroy(
         let sans: BTreeSet<String> = sans.collect();
         (state.settings.name.clone(), others(state, &own), sans)
     });
+    for service in look(&node, crate::site::services)
+        .iter()
+        .filter(|service| !service.is_node())
+    {
+        crate::site::release(&node, service, progress).await;
+    }
     for (member, place) in &members {
         if !dismiss(&node, member, place, progress).await {
             progress.advise(format!("run `sanctum cluster forget` on {member}"));

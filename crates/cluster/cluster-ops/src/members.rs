@@ -10,6 +10,7 @@ use node::links::Place;
 use node::node::Node;
 use node::route;
 use node::trust::{Purpose, Token};
+use node::wire::Introduction;
 use tokio::time::timeout;
 
 use crate::error::Error;
@@ -59,11 +60,40 @@ pub(crate) async fn contact(
     let token = token.trim().parse::<Token>();
     let token = token.map_err(|error| Error::InvalidToken(error, wanted))?;
     let found = token.purpose();
-    if found != wanted {
+    // A node enters a site with a join token.
+    if found != wanted && (found, wanted) != (Purpose::Join, Purpose::Site) {
         return Err(Error::WrongPurpose { found, wanted });
     }
-    let guest = Guest::meet(&host.trust(), &token).await;
-    guest.map_err(Error::Unreachable)
+    let mut guest = Guest::meet(&host.trust(), &token)
+        .await
+        .map_err(Error::Unreachable)?;
+    // A witness on a node's host must not pass for another host.
+    if let Some(node) = host
+        .node()
+        .filter(|_| matches!(wanted, Purpose::Disk | Purpose::Pool))
+    {
+        name_as_helper(&node, &mut guest);
+    }
+    Ok(guest)
+}
+
+/// Gives a service the name that the cluster knows it by.
+pub(crate) fn name_as_helper(node: &Node, guest: &mut Guest) {
+    let Introduction {
+        name,
+        role,
+        addresses,
+        ..
+    } = &guest.introduction;
+    let name = look(node, |state| {
+        state.helper_name(
+            name,
+            role.unwrap_or_default(),
+            &guest.fingerprint(),
+            addresses,
+        )
+    });
+    guest.introduction.name = name;
 }
 
 /// Where a member is reached, from its entry in the cluster state.

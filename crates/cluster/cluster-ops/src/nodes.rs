@@ -25,17 +25,20 @@ pub async fn add(
     Ok(guest.introduction.name)
 }
 
-/// Makes a contacted host a node.
-pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) {
+/// Makes a contacted host a node. Returns whether that succeeded.
+pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) -> bool {
     let name = &guest.introduction.name;
     let work = async { Ok(format!("node ID {}", admit::node(node, guest).await?)) };
     if let Err(error) = progress.step(format!("add node {name}"), work).await {
-        progress.advise(format!(
-            "run `sanctum host token --for join` on {name}, then `sanctum cluster node add` with the new token"
-        ));
+        progress.advise(match look(node, |state| state.site.is_some()) {
+            true => format!("run `sanctum site prepare` on {name}, then `sanctum site add` with the new token"),
+            false => format!("run `sanctum host token --for join` on {name}, then `sanctum cluster node add` with the new token"),
+        });
         node.member()
             .tell(Note::new(Event::NodeRefused, name, &error.reason));
+        return false;
     }
+    true
 }
 
 /// Evicts a node, and tells it to leave if it is reachable. A node that is down is evicted only with `force`.
@@ -59,6 +62,7 @@ pub async fn evict(
     }
     node.member().ask(Command::RemoveNode { node: id }).await?;
     progress.done(format!("evict node {name}"));
+    crate::site::announce_nodes(&node, progress).await;
     let Some(place) = place else { return Ok(()) };
     let is_own = place.host == host.trust().fingerprint();
     // A node that is down cannot be notified. That is not a failed step.

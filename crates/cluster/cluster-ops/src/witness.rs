@@ -53,6 +53,11 @@ pub(crate) async fn join(node: &Node, guest: &Guest, progress: &mut Progress) ->
     let is_set = progress.step(what, work).await.is_ok();
     if !is_set {
         progress.advise("set a witness with `sanctum cluster witness set`");
+    } else if let Some(shared) = look(node, |state| node_beside(state, guest)) {
+        progress.advise(format!(
+            "warning: the witness runs on the same host as node {shared}, so the cluster loses two votes with that host; \
+             move it with `sanctum cluster witness set`"
+        ));
     }
     is_set
 }
@@ -72,4 +77,18 @@ async fn retire(node: &Node, witness: &Helper, progress: &mut Progress) -> Resul
         ));
     }
     Ok(())
+}
+
+/// The node that has one of the host's IP addresses.
+fn node_beside(state: &cluster::State, guest: &Guest) -> Option<String> {
+    let addresses = Vec::from_iter(
+        guest
+            .introduction
+            .addresses
+            .iter()
+            .copied()
+            .filter(|address| !address.ip().is_loopback()),
+    );
+    let host = state.host_at(&guest.fingerprint(), &addresses)?;
+    state.node_named(host).map(|_| host.to_owned())
 }

@@ -265,6 +265,11 @@ pub enum Command {
         /// The change.
         change: PoolCommand,
     },
+    /// Changes the site.
+    Site {
+        /// The change.
+        change: crate::site::SiteCommand,
+    },
     /// Adds a role.
     AddRole {
         /// Its name.
@@ -556,6 +561,7 @@ impl Command {
                 return crate::POOLS;
             }
             Self::AddDisk { disk, .. } if disk.volume.is_some() => return crate::POOLS,
+            Self::Site { .. } => return crate::SITES,
             Self::DeleteDisk { .. } | Self::Pool { .. } | Self::Device { .. } => {
                 return crate::POOLS;
             }
@@ -614,6 +620,7 @@ impl Command {
                 | Self::AddDisk { .. }
                 | Self::SetSecret { .. }
                 | Self::AddNode { .. }
+                | Self::Site { .. }
                 | Self::SetHelper { .. }
                 | Self::Device {
                     step: Step::Begin(_),

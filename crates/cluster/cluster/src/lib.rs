@@ -63,6 +63,7 @@ mod planner;
 pub mod pool;
 pub mod room;
 mod sight;
+pub mod site;
 mod state;
 #[cfg(test)]
 mod testing;
@@ -98,7 +99,11 @@ pub use votes::{Step, step, voters};
 /// | 5 | records shared by the nodes (users, alerts), maintenance, and the DNS name of the cluster |
 /// | 6 | cluster disks with several gateways |
 /// | 7 | pools, templates, hot-plug, VLANs, Secure Boot and TPM |
-pub const FEATURE_LEVEL: u32 = 7;
+/// | 8 | sites |
+pub const FEATURE_LEVEL: u32 = 8;
+
+/// The level of sites.
+pub const SITES: u32 = 8;
 
 /// The level of virtual machines.
 pub const MACHINES: u32 = 2;

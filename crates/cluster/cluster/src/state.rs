@@ -11,6 +11,7 @@ mod pools;
 mod records;
 mod restore;
 mod roles;
+mod site;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -52,6 +53,9 @@ pub struct State {
     pub last_node: NodeId,
     /// Witness and SANs, by name.
     pub helpers: BTreeMap<String, Helper>,
+    /// Present if the cluster is a site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<crate::site::Site>,
     /// Certificates of voters that were put out, oldest first.
     #[serde(default)]
     pub barred: VecDeque<String>,
@@ -400,6 +404,7 @@ impl State {
             | Command::AddDisk { .. }
             | Command::DeleteDisk { .. }
             | Command::Pool { .. }
+            | Command::Site { .. }
             | Command::RemoveDisk { .. } => self.change_rest(at, command),
             Command::SetMaintenance { .. }
             | Command::WishResource { .. }

@@ -18,6 +18,7 @@ use cluster::State;
 use cluster::command::{Answer, Command};
 use cluster::model::{Account, Disk, Helper, NodeId};
 use cluster::pool::{Pool, PoolCommand};
+use cluster::site::{Service, SiteCommand};
 use consensus::VoterId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,6 +30,7 @@ use crate::member::AskError;
 use crate::node::{Node, NodeError, certify, introduced};
 use crate::pool::PoolGrant;
 use crate::route::{self, Route};
+use crate::site::{NodeList, SiteInvitation};
 use crate::wire::{DiskGrant, DiskGranted, Introduction, Join, Joined, Sealed, bytes, text};
 
 /// Why a host was not taken in.
@@ -135,6 +137,18 @@ impl Guest {
         } else {
             Err(AdmitError::Purpose { made, wanted })
         }
+    }
+
+    /// The fingerprint of the host's key.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        self.place.host.to_string()
+    }
+
+    /// What its token is for.
+    #[must_use]
+    pub const fn purpose(&self) -> Purpose {
+        self.purpose
     }
 
     fn invitation(&self, node: &Node) -> Result<Join, AdmitError> {
@@ -403,5 +417,39 @@ pub async fn pool(node: &Node, guest: &Guest, name: &str, remote: &str) -> Resul
         PoolCommand::Add(name.to_owned(), pool).into(),
     ];
     node.member().ask(Command::Each { commands }).await?;
+    Ok(())
+}
+
+/// Makes a service that is not a node a managed service of the site.
+#[boxed::future]
+pub async fn service(node: &Node, guest: &Guest, service: Service) -> Result<(), AdmitError> {
+    guest.is_for(Purpose::Site)?;
+    let name = &guest.introduction.name;
+    let invitation = guest.invitation(node)?;
+    let (commands, checked) = node.member().voter().look(|state| {
+        let known = state
+            .helpers
+            .get(name)
+            .filter(|known| known.host == guest.fingerprint());
+        let helper = helper(
+            guest,
+            shown(&invitation),
+            known.and_then(|known| known.voter),
+        );
+        let commands = vec![
+            Command::SetHelper { helper },
+            SiteCommand::Add(name.clone(), service).into(),
+        ];
+        let commands = Command::Each { commands };
+        let checked = state.clone().apply(0, &commands);
+        (commands, checked)
+    });
+    checked.map_err(AskError::from)?;
+    let invitation = SiteInvitation {
+        membership: invitation.membership,
+        nodes: NodeList::of(node),
+    };
+    let () = call(&guest.links, &guest.place, route::SITE_JOIN, &invitation).await?;
+    node.member().ask(commands).await?;
     Ok(())
 }

@@ -30,6 +30,7 @@ pub mod roster;
 pub mod route;
 mod runner;
 mod shutdown;
+pub mod site;
 mod uplinks;
 pub mod wire;
 pub mod witness;

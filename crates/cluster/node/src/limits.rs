@@ -158,3 +158,18 @@ pub const FORMER_NODE_MEMORY: Duration = Duration::from_secs(30);
 
 /// Old copies of moved disks that a SAN or witness remembers for each cluster.
 pub const OLD_COPIES_MAX: usize = 4096;
+
+/// Interval at which a new node checks whether it has the cluster's database.
+pub const DATABASE_POLL: Duration = Duration::from_millis(100);
+
+/// Interval at which a managed host asks the nodes of its site for the current nodes.
+pub const SITE_POLL: Duration = Duration::from_secs(5);
+
+/// Time for a node to answer that request.
+pub const SITE_QUERY_TIME: Duration = Duration::from_secs(4);
+
+/// A managed host asks again before it obeys a node if it last asked longer ago than this.
+pub const SITE_LIST_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// Evicted nodes that a managed host remembers.
+pub const SITE_EVICTED_MAX: usize = 256;

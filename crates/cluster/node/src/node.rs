@@ -580,6 +580,8 @@ impl Inner {
             feature_level: FEATURE_LEVEL,
             cluster: None,
             unique_initiator: self.membership.is_some(),
+            role: None,
+            portals: Vec::new(),
         };
         let trust = &self.options.trust;
         let certificate = trust.certificate(&self.home.cluster);

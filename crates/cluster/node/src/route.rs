@@ -15,6 +15,7 @@ use crate::inspect::{Inspect, Inspected};
 use crate::node::Activity;
 use crate::pool::PoolGrant;
 use crate::roster::{Report, Response};
+use crate::site::{NodeList, SiteInvitation, SitePool};
 use crate::wire::{
     AskGuest, DiskGrant, DiskGranted, GatewayInvitation, HeardOf, Introduction, Join, Joined,
     SanAddresses, TargetPortals,
@@ -34,6 +35,12 @@ pub enum Sender {
     Member,
     /// A current node, and the receiver is a node or the witness.
     Node,
+    /// A current node of the site that manages the receiver.
+    Site,
+    /// [`Node`](Self::Node) or [`Site`](Self::Site).
+    NodeOrSite,
+    /// [`Site`](Self::Site) if that cluster manages the receiver, otherwise [`Member`](Self::Member).
+    SiteOrMember,
 }
 
 /// A request `Q` with the response `A`.
@@ -112,4 +119,20 @@ routes! {
     HEARD: Node "heard" (Fingerprint) -> HeardOf;
     /// Controls a VM of the receiver.
     GUEST: Node "guest" (AskGuest) -> Result<Guest, GuestError>;
+    /// Makes the receiver a managed service of a site.
+    SITE_JOIN: Invited "site" (SiteInvitation) -> ();
+    /// The nodes of the receiver's cluster.
+    SITE_NODES: Certified "site-nodes" (()) -> NodeList;
+    /// Has the receiver update its list of the site's nodes. Returns their fingerprints.
+    SITE_REFRESH: Certified "site-refresh" (()) -> Vec<String>;
+    /// Ends the site's management of the receiver.
+    SITE_RELEASE: Site "site-release" (()) -> ();
+    /// A site token for each other service on the receiving node's host.
+    SITE_SERVICES: Site "site-services" (()) -> Vec<String>;
+    /// A token that makes the receiver the witness.
+    SITE_WITNESS: Site "site-witness" (()) -> String;
+    /// Has a node give a directory to the SAN on its host.
+    SITE_DIRECTORY: Site "site-directory" (std::path::PathBuf) -> ();
+    /// Creates a pool, unless it exists. Returns a token for its grant.
+    SITE_POOL: Site "site-pool" (SitePool) -> Result<String, String>;
 }

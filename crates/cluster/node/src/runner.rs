@@ -303,7 +303,13 @@ async fn deaths(host: Host, news: mpsc::Sender<News>) {
 async fn find_out(inner: Arc<Inner>, host: Host) {
     let mut failures = 0;
     loop {
-        if inner.look(|state| state.settings.feature_level >= cluster::MACHINES) {
+        let level = inner.look(|state| state.settings.feature_level);
+        if level == 0 {
+            // The database of a new node arrives in a moment.
+            sleep(limits::DATABASE_POLL).await;
+            continue;
+        }
+        if level >= cluster::MACHINES {
             let found = host.capacity().await;
             failures = if found.is_ok() { 0 } else { failures + 1 };
             match found {

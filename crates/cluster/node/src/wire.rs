@@ -35,6 +35,12 @@ pub struct Introduction {
     /// The host gets a new initiator name each time it joins. Earlier releases do not.
     #[serde(default)]
     pub unique_initiator: bool,
+    /// The role of the service. Only the response to a token has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<cluster::site::ServiceRole>,
+    /// Its iSCSI portals. Only the response to a token has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub portals: Vec<SocketAddr>,
 }
 
 /// Takes a host in as a node or as the witness.

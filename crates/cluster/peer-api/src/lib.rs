@@ -52,18 +52,20 @@ node::routes! {
     STATUS: Certified "status" (()) -> ClusterView;
     /// The receiver's log of the last seconds.
     LOG: Node "log" (u64) -> Vec<String>;
+    /// The receiver's events.
+    EVENTS: NodeOrSite "events" (events::Filter) -> Vec<events::Event>;
     /// The receiver's tasks, without their steps and reports.
-    TASKS: Node "tasks" (()) -> Vec<Task>;
+    TASKS: NodeOrSite "tasks" (()) -> Vec<Task>;
     /// The task with this number. With a version, waits a limited time for a later one.
-    TASK: Node "task" ((u64, Option<u64>)) -> Result<Task, Problem>;
+    TASK: NodeOrSite "task" ((u64, Option<u64>)) -> Result<Task, Problem>;
     /// Cancels the task with this number.
-    CANCEL_TASK: Node "cancel-task" (u64) -> Result<Task, Problem>;
+    CANCEL_TASK: NodeOrSite "cancel-task" (u64) -> Result<Task, Problem>;
     /// A signed [`volumes::Request`].
-    VOLUMES: Member "pool" (SignedCall) -> Encoded;
+    VOLUMES: SiteOrMember "pool" (SignedCall) -> Encoded;
     /// A signed [`backups::Request`].
-    BACKUPS: Member "vm-backup" (SignedCall) -> Encoded;
+    BACKUPS: SiteOrMember "vm-backup" (SignedCall) -> Encoded;
     /// A step of a VM's snapshot on its SAN.
-    SNAPSHOT: Member "vm-snapshot" ((snapshots::Group, snapshots::Request)) -> Encoded;
+    SNAPSHOT: SiteOrMember "vm-snapshot" ((snapshots::Group, snapshots::Request)) -> Encoded;
     /// Has a VM's owner freeze the guest for the cut of a snapshot.
     FREEZE_SNAPSHOT: Node "vm-freeze" (snapshots::Group) -> Result<snapshots::Cut, Problem>;
     /// Has a VM's owner freeze the guest for the cut of a backup. Returns the SAN's task, and why the guest was not frozen.

@@ -78,6 +78,7 @@ pub mod collect;
 pub mod facts;
 pub mod fix;
 pub mod limits;
+pub mod ownership;
 pub mod report;
 pub mod rules;
 pub mod show;

@@ -92,6 +92,8 @@ pub struct Client {
     http: reqwest::Client,
     place: Place,
     change: Change,
+    /// `HOST/ROLE` of the service that the node passes all requests on to.
+    forward: Option<String>,
 }
 
 impl fmt::Debug for Client {
@@ -121,6 +123,7 @@ impl Client {
             http,
             place: Place::Socket(socket),
             change: Change::default(),
+            forward: None,
         })
     }
 
@@ -182,6 +185,7 @@ impl Client {
             http,
             place: Place::Host(host.to_owned()),
             change: Change::default(),
+            forward: None,
         })
     }
 
@@ -190,6 +194,18 @@ impl Client {
     pub fn with_change(mut self, change: Change) -> Self {
         self.change = change;
         self
+    }
+
+    /// Has the node that this client talks to pass all requests on to a service of its site.
+    #[must_use]
+    pub fn forwarded(mut self, service: &crate::site::SiteService) -> Self {
+        self.forward = Some(format!("{}/{}", service.host, service.role.name()));
+        self
+    }
+
+    /// Whether requests go to another host, or may.
+    pub const fn is_remote(&self) -> bool {
+        self.forward.is_some() || matches!(self.place, Place::Host(_))
     }
 
     /// What it sends with every changing request.
@@ -204,14 +220,40 @@ impl Client {
 
     /// A request's address: that of another host, where one is asked.
     fn at(&self, url: &Url) -> Result<Url, ClientError> {
+        let mut url = url.clone();
+        if let Some(service) = &self.forward {
+            let path = url.path().trim_start_matches(crate::PREFIX).to_owned();
+            url.set_path(&format!(
+                "{}{}{service}{path}",
+                crate::PREFIX,
+                crate::site::FORWARD
+            ));
+        }
         let Place::Host(host) = &self.place else {
-            return Ok(url.clone());
+            return Ok(url);
         };
         let to = Url::parse(&format!("https://{host}"));
         let mut to = to.map_err(|error| ClientError::Setup(error.into()))?;
         to.set_path(url.path());
         to.set_query(url.query());
         Ok(to)
+    }
+
+    /// Waits until the service listens on all its addresses for other hosts. It binds new ones shortly after a change.
+    #[boxed::future]
+    pub async fn wait_until_listening(&self) -> Result<(), ClientError> {
+        for _ in 0..limits::LISTEN_POLLS {
+            let host = self.host().await?;
+            if host
+                .listening
+                .as_ref()
+                .is_none_or(|bound| host.listen.iter().all(|address| bound.contains(address)))
+            {
+                return Ok(());
+            }
+            tokio::time::sleep(limits::LISTEN_POLL).await;
+        }
+        Err(Problem::new(Code::Refused, "the service cannot listen on all its addresses").next("find the cause with `sanctum health`, and change them with `sanctum host set --listen`").into())
     }
 
     /// The cluster as this host sees it.

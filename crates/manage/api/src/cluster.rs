@@ -80,6 +80,8 @@ pub enum TokenPurpose {
     Disk,
     /// Grant a pool of this host to a cluster.
     Pool,
+    /// Add this host to a site, which then manages it.
+    Site,
 }
 
 impl From<TokenPurpose> for trust::Purpose {
@@ -90,6 +92,7 @@ impl From<TokenPurpose> for trust::Purpose {
             TokenPurpose::Witness => Self::Witness,
             TokenPurpose::Disk => Self::Disk,
             TokenPurpose::Pool => Self::Pool,
+            TokenPurpose::Site => Self::Site,
         }
     }
 }

@@ -59,6 +59,7 @@ pub mod request;
 pub mod schedule;
 pub mod secret;
 pub mod sign_in;
+pub mod site;
 pub mod snapshot;
 pub mod snapshot_export;
 pub mod task;

@@ -44,6 +44,12 @@ pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// service's own words about the delay arrive.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(130);
 
+/// Interval at which the client checks whether a service listens on new addresses.
+pub const LISTEN_POLL: Duration = Duration::from_millis(100);
+
+/// How many times it checks.
+pub const LISTEN_POLLS: u32 = 100;
+
 /// Longest message that the client takes of what a virtual machine says, in bytes.
 pub const PIECE_BYTES_MAX: usize = 1024 * 1024;
 

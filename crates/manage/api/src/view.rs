@@ -57,20 +57,7 @@ pub struct Status {
     pub attention: Vec<String>,
 }
 
-/// Role of a service. Each role runs as a separate process.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ServiceRole {
-    /// Serves LUNs to initiators.
-    #[default]
-    San,
-    /// Runs roles as a node of a failover cluster.
-    Node,
-    /// Provides a quorum vote to clusters.
-    Witness,
-    /// Runs a branch cache.
-    Branch,
-}
+pub use cluster::site::ServiceRole;
 
 /// A count of objects, total and working.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]

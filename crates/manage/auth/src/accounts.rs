@@ -109,6 +109,18 @@ impl Accounts {
         self.users.iter().find(|user| user.name == name)
     }
 
+    /// The stored spelling of a user name that was typed in another letter case, if only one user fits. Otherwise `typed`.
+    pub fn spelling<'a>(&'a self, typed: &'a str) -> &'a str {
+        let mut similar = self
+            .users
+            .iter()
+            .filter(|user| user.name.eq_ignore_ascii_case(typed));
+        match (similar.next(), similar.next()) {
+            (Some(only), None) => &only.name,
+            _ => typed,
+        }
+    }
+
     /// Finds a token by name.
     pub fn token(&self, name: &str) -> Option<&Token> {
         self.tokens.iter().find(|token| token.name == name)

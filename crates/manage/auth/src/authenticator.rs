@@ -55,6 +55,8 @@ pub struct Authenticator {
     unsaved: AtomicBool,
     /// Held during a change of the accounts, so that it cannot overlap their import into a cluster.
     pub changing: tokio::sync::Mutex<()>,
+    /// The revision of the site's sessions that was merged last. Held during an exchange, so that revisions are merged in order.
+    pub sharing: tokio::sync::Mutex<u64>,
     /// Directory users whose sessions and tokens are refused, because their stored access is not confirmed.
     pub suspended: RwLock<BTreeSet<String>>,
     directory_slots: Semaphore,
@@ -86,6 +88,7 @@ impl Authenticator {
             writing: Mutex::default(),
             unsaved: AtomicBool::default(),
             changing: tokio::sync::Mutex::default(),
+            sharing: tokio::sync::Mutex::default(),
             suspended: RwLock::default(),
             directory_slots: Semaphore::new(limits::DIRECTORY_SIGN_INS_MAX),
             sessions: Mutex::default(),
@@ -240,9 +243,14 @@ impl Authenticator {
 
     /// Ends the session that a request came with.
     pub fn close(&self, headers: &HeaderMap) {
-        if let Some(id) = cookie(headers) {
+        for id in cookies(headers) {
             self.sessions.lock().end(id);
         }
+    }
+
+    /// Exchanges sessions with the site's record. Returns whether `shared` has to be written. Hold [`Self::sharing`].
+    pub fn merge_sessions(&self, shared: &mut sessions::Shared, clock: u64) -> bool {
+        self.sessions.lock().merge(shared, tasks::now(), clock)
     }
 
     /// Where a user is signed in.
@@ -290,12 +298,11 @@ impl Authenticator {
             });
         }
         let nobody = || unknown("not signed in, or the session has expired");
-        let id = cookie(headers).ok_or_else(nobody)?;
-        let guard = headers.get(GUARD).and_then(|guard| guard.to_str().ok());
-        let guard = guard.or_else(|| guard_of_socket(headers));
+
         let password = |name: &str| Some(book.user(name)?.password.expose().to_owned());
         let mut sessions = self.sessions.lock();
-        let name = sessions.look(id, guard.unwrap_or_default(), tasks::now(), password);
+        let name = cookies(headers)
+            .find_map(|id| sessions.look(id, guard(headers), tasks::now(), password));
         let user = name.and_then(|name| book.user(&name)).ok_or_else(nobody)?;
         Ok(Caller {
             name: user.name.clone(),
@@ -308,7 +315,7 @@ impl Authenticator {
     pub fn still(&self, caller: &Caller) -> Result<(), Problem> {
         let book = self.book();
         let now = match &caller.proof {
-            Credential::Here => caller.role,
+            Credential::Here | Credential::Forwarded(_) => caller.role,
             Credential::User(name, password) => book
                 .user(name)
                 .filter(|user| same(&sum(user.password.expose()), password))
@@ -329,16 +336,15 @@ impl Authenticator {
     /// since, either. `headers` are those of that request.
     pub fn goes_on(&self, caller: &Caller, headers: &HeaderMap) -> bool {
         let is_here = match &caller.proof {
-            Credential::User(..) => {
-                cookie(headers).is_some_and(|id| self.sessions.lock().lasts(id, tasks::now()))
-            }
+            Credential::User(..) => cookies(headers)
+                .any(|id| self.sessions.lock().lasts(id, guard(headers), tasks::now())),
             // Another one may have its name by now.
             Credential::Token(name, _) => {
                 let book = self.book();
                 let shown = book.shown(bearer(headers));
                 shown.is_some_and(|token| token.name == *name)
             }
-            Credential::Here => true,
+            Credential::Here | Credential::Forwarded(_) => true,
         };
         is_here && self.still(caller).is_ok()
     }
@@ -356,6 +362,14 @@ fn bearer(headers: &HeaderMap) -> &str {
     shown.unwrap_or_default()
 }
 
+/// The second secret of a session, which only the page that signed in knows.
+fn guard(headers: &HeaderMap) -> &str {
+    let header = headers.get(GUARD).and_then(|guard| guard.to_str().ok());
+    header
+        .or_else(|| guard_of_socket(headers))
+        .unwrap_or_default()
+}
+
 /// What a page knows that opens a WebSocket.
 fn guard_of_socket(headers: &HeaderMap) -> Option<&str> {
     let lines = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter();
@@ -365,14 +379,16 @@ fn guard_of_socket(headers: &HeaderMap) -> Option<&str> {
     protocols.find_map(|protocol| protocol.trim().strip_prefix(GUARD_PROTOCOL))
 }
 
-/// What a browser keeps for this host.
-fn cookie(headers: &HeaderMap) -> Option<&str> {
+/// The session IDs that a browser keeps for this host. Each service on the host has its own, named `COOKIE-SUFFIX`.
+fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines
         .filter_map(|line| line.to_str().ok())
         .flat_map(|line| line.split(';'));
-    let mut ours = pairs.filter_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='));
-    ours.next()
+    pairs.filter_map(|pair| {
+        let (suffix, id) = pair.trim().strip_prefix(COOKIE)?.split_once('=')?;
+        (suffix.is_empty() || suffix.starts_with('-')).then_some(id)
+    })
 }
 
 #[cfg(test)]
@@ -385,12 +401,14 @@ mod tests {
     fn the_cookie_is_found_among_others() {
         let mut headers = HeaderMap::new();
         headers.append(header::COOKIE, "a=b; __Host-sanctumx=no".parse().unwrap());
-        assert_eq!(cookie(&headers), None);
+        assert_eq!(cookies(&headers).next(), None);
         headers.append(
             header::COOKIE,
-            "c=d; __Host-sanctum=id; e=f".parse().unwrap(),
+            "c=d; __Host-sanctum=id; e=f; __Host-sanctum-1a=own"
+                .parse()
+                .unwrap(),
         );
-        assert_eq!(cookie(&headers), Some("id"));
+        assert_eq!(Vec::from_iter(cookies(&headers)), ["id", "own"]);
     }
 
     #[test]

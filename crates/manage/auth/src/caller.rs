@@ -31,6 +31,8 @@ pub enum Credential {
     User(String, String),
     /// A token by its name, and whose it is.
     Token(String, Option<String>),
+    /// A user whom a node of this host's site has authenticated.
+    Forwarded(String),
 }
 
 impl Credential {
@@ -40,6 +42,7 @@ impl Credential {
             Self::Here => "here".to_owned(),
             Self::User(name, _) => format!("user {name}"),
             Self::Token(name, _) => format!("token {name}"),
+            Self::Forwarded(name) => format!("site user {name}"),
         }
     }
 

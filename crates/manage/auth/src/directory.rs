@@ -90,6 +90,12 @@ impl Directory {
         .await
     }
 
+    /// The SID or `entryUUID` of a group.
+    #[boxed::future]
+    pub async fn group_id(&self, group: &str) -> Result<String, Problem> {
+        in_time(async { Connection::open(self).await?.group_id(group).await }).await
+    }
+
     /// Tests every server, and the access of a user.
     #[boxed::future]
     pub async fn test(&self, user: Option<&str>) -> Result<DirectoryTested, Problem> {

@@ -171,3 +171,9 @@ pub const ACCOUNTS_SAVE_WAIT: Duration = Duration::from_secs(5);
 
 /// Terms in the directory's user filter.
 pub(crate) const FILTER_TERMS_MAX: usize = 32;
+
+/// Sessions that the nodes of a site share. Further ones are valid only on the node that opened them.
+pub(crate) const SHARED_SESSIONS_MAX: usize = 300;
+
+/// Activity in a session is shared at this interval.
+pub(crate) const SHARED_ACTIVITY: Duration = Duration::from_mins(10);

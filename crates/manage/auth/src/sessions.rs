@@ -1,4 +1,6 @@
-//! Login sessions. They are kept in memory, so users sign in again after a restart.
+//! Login sessions. They are kept in memory, so users sign in again after a restart. The nodes of a site share them.
+
+mod shared;
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -7,6 +9,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::{constant_time, rand};
 
+pub use self::shared::Shared;
 use crate::limits;
 
 /// A secret of chance: 256 bits, as hexadecimal digits.
@@ -52,7 +55,7 @@ pub struct Opened {
 
 /// All sessions, by the sums of what browsers keep.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(HashMap<String, Session>);
+pub(crate) struct Sessions(HashMap<String, Session>, shared::Exchanged);
 
 impl Sessions {
     /// Signs somebody in. Of one user the oldest session makes room, and then that of anybody.
@@ -119,9 +122,9 @@ impl Sessions {
     }
 
     /// Whether somebody is still signed in. Asking is no use of the session: it ends as if nobody had asked.
-    pub(crate) fn lasts(&self, id: &str, now: Instant) -> bool {
+    pub(crate) fn lasts(&self, id: &str, guard: &str, now: Instant) -> bool {
         let session = self.0.get(&sum(id));
-        session.is_some_and(|session| session.counts(now))
+        session.is_some_and(|session| session.counts(now) && same(&sum(guard), &session.guard))
     }
 
     /// Signs somebody out.
@@ -185,9 +188,12 @@ mod tests {
         let mut sessions = Sessions::default();
         let opened = sessions.open("anna", HASH, now).unwrap();
         let end = now + limits::SESSION_IDLE_MAX;
-        assert!(sessions.lasts(&opened.id, end - Duration::from_secs(1)));
-        assert!(!sessions.lasts(&opened.id, end));
-        assert!(!sessions.lasts("another", now));
+        assert!(sessions.lasts(&opened.id, &opened.guard, end - Duration::from_secs(1)));
+        assert!(!sessions.lasts(&opened.id, &opened.guard, end));
+        assert!(
+            !sessions.lasts("another", &opened.guard, now)
+                && !sessions.lasts(&opened.id, "another", now)
+        );
     }
 
     #[test]

@@ -218,6 +218,7 @@ impl Evaluator {
             mutes: self.monitor.mutes.lock().mutes.clone(),
             file_systems: capacity.file_systems.clone(),
             lost_portals: self.probes.lost_portals(),
+            managed: false,
         };
         add_members(&mut capacity.file_systems, &peers);
         Snapshot {
@@ -227,10 +228,7 @@ impl Evaluator {
             revision,
             report,
             unknown,
-            members: peers
-                .into_iter()
-                .map(|(name, peer)| (name, peer.report))
-                .collect(),
+            members: peers.into_iter().collect(),
             evaluated: Some(now),
             duration: now.elapsed(),
         }

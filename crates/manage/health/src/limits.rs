@@ -116,7 +116,7 @@ pub const SMARTCTL: process::Limits = process::Limits {
 pub(crate) fn delays(check: &str) -> (Duration, Duration) {
     let (raise, clear) = match check {
         "host-unreachable" => (29, 3),
-        "quorum-lost" | "no-leader" => (13, 3),
+        "host-unmanaged" | "quorum-lost" | "no-leader" => (13, 3),
         "event-log" | "failover-capacity" | "node-inactive" => (9, 3),
         "network-down" | "path-lost" | "storage-unreachable" => (7, 3),
         "attachment-down" | "rbd-image" | "file-system-error" | "clock-skew" | "role-blocked" => {

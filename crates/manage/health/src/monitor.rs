@@ -17,7 +17,7 @@ use crate::capacity::{self, Image};
 use crate::checks::protection::Protection;
 use crate::limits;
 use crate::mutes::Mutes;
-use crate::peers::{AlertRoute, HostReport};
+use crate::peers::{AlertRoute, HostReport, Peer};
 use crate::probe::{self, Measurements, Usage};
 use crate::tracker::{self, Group};
 
@@ -40,7 +40,7 @@ pub struct Snapshot {
     pub(crate) report: HostReport,
     pub(crate) unknown: BTreeSet<Group>,
     /// The last reports of the cluster's other hosts.
-    pub(crate) members: BTreeMap<String, Arc<HostReport>>,
+    pub(crate) members: BTreeMap<String, Peer>,
     pub(crate) evaluated: Option<Instant>,
 }
 
@@ -52,7 +52,7 @@ impl Snapshot {
             .as_ref()
             .filter(|_| check.scope == CheckScope::Member);
         let report = host.and_then(|host| self.members.get(host));
-        let mut unknown = report.into_iter().flat_map(|report| &report.unknown);
+        let mut unknown = report.into_iter().flat_map(|peer| &peer.report.unknown);
         tracker::covers(&self.unknown, check)
             || unknown.any(|(name, subject)| {
                 *name == check.name && subject.as_ref().is_none_or(|one| *one == check.subject)
@@ -63,7 +63,7 @@ impl Snapshot {
     pub fn alert_routes(&self) -> BTreeMap<&str, &[AlertRoute]> {
         let members = self.members.iter();
         members
-            .map(|(name, report)| (name.as_str(), report.alert_routes.as_slice()))
+            .map(|(name, peer)| (name.as_str(), peer.report.alert_routes.as_slice()))
             .collect()
     }
 
@@ -147,14 +147,28 @@ impl Monitor {
         self.ceph.lock().space(pool)
     }
 
-    /// This host's answer to a node of its cluster.
-    pub fn host_report(&self) -> HostReport {
+    /// Why the last probe of another member failed.
+    pub fn probe_error(&self, member: &str) -> Option<String> {
+        self.last()?.members.get(member)?.error.clone()
+    }
+
+    /// Why a member of the site cannot be managed. A member that has not been probed yet counts as such.
+    pub fn obstacle(&self, member: &str, is_node: bool) -> Option<String> {
+        let peer = self
+            .last()
+            .and_then(|last| last.members.get(member).cloned());
+        peer.unwrap_or_default().obstacle(is_node)
+    }
+
+    /// This host's answer to a node of its cluster. `managed` says whether that node may administer this host.
+    pub fn host_report(&self, managed: bool) -> HostReport {
         let report = self
             .last()
             .filter(|last| last.is_recent())
             .map(|last| last.report.clone());
         HostReport {
             clock: node::clock(),
+            managed,
             ..report.unwrap_or_default()
         }
     }
@@ -303,7 +317,7 @@ mod tests {
                 },
                 ..Snapshot::default()
             })));
-            assert_eq!(monitor.host_report().complete, is_complete);
+            assert_eq!(monitor.host_report(false).complete, is_complete);
         }
     }
 
@@ -314,7 +328,14 @@ mod tests {
             ..HostReport::default()
         };
         let snapshot = Snapshot {
-            members: [("san".to_owned(), Arc::new(report))].into(),
+            members: [(
+                "san".to_owned(),
+                Peer {
+                    report: Arc::new(report),
+                    ..Peer::default()
+                },
+            )]
+            .into(),
             ..Snapshot::default()
         };
         let is_unknown = |host: &str, disk| {

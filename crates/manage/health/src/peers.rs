@@ -49,6 +49,8 @@ pub struct HostReport {
     pub(crate) file_systems: Vec<FileSystemSpace>,
     /// Portals of cluster disks that accept no connection from the host.
     pub(crate) lost_portals: BTreeSet<SocketAddr>,
+    /// The host lets the node that asked administer it.
+    pub(crate) managed: bool,
 }
 
 /// The last known state of another host.
@@ -59,6 +61,18 @@ pub(crate) struct Peer {
     pub(crate) error: Option<String>,
     /// Milliseconds by which the host's clock is ahead.
     pub(crate) offset: i64,
+}
+
+impl Peer {
+    /// Why a node cannot manage this host.
+    pub(crate) fn obstacle(&self, is_node: bool) -> Option<String> {
+        match &self.error {
+            Some(error) => Some(error.clone()),
+            None if self.report.clock == 0 => Some("no response yet".to_owned()),
+            None => (!is_node && !self.report.managed)
+                .then(|| "the service does not accept the site's nodes".to_owned()),
+        }
+    }
 }
 
 /// One task for each host and portal. A task ends when its receiver is dropped.
@@ -118,11 +132,6 @@ impl Probes {
 }
 
 fn targets(state: &State) -> (Vec<(String, Place)>, BTreeSet<SocketAddr>) {
-    let sans: BTreeSet<_> = state
-        .disks
-        .values()
-        .flat_map(cluster::model::Disk::sans)
-        .collect();
     let nodes = state
         .nodes
         .values()
@@ -130,7 +139,7 @@ fn targets(state: &State) -> (Vec<(String, Place)>, BTreeSet<SocketAddr>) {
     let helpers = state
         .helpers
         .values()
-        .filter(|helper| helper.voter.is_some() || sans.contains(&helper.name));
+        .filter(|helper| helper.voter.is_some() || state.uses_san(&helper.name));
     let helpers = helpers.map(|helper| (&helper.name, &helper.host, &helper.addresses));
     let mut seen = BTreeSet::new();
     let hosts = nodes.chain(helpers).filter_map(|(name, host, addresses)| {

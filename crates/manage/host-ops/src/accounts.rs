@@ -3,6 +3,7 @@
 pub mod console_access;
 mod recheck;
 mod record;
+pub mod sessions;
 mod sync;
 
 use api::{Code, Result, Secret};
@@ -21,6 +22,7 @@ pub async fn follow(ops: HostOps) {
     tokio::join!(
         Box::pin(sync::follow(&ops)),
         Box::pin(recheck::follow(&ops)),
+        Box::pin(sessions::follow(&ops)),
         Box::pin(console_access::follow(&ops))
     );
 }

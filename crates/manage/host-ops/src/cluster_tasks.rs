@@ -1,12 +1,13 @@
-//! Lists, shows and cancels the tasks of all nodes. Each host stores its own.
+//! Lists, shows and cancels the tasks of all nodes and managed services, and lists their events. Each stores its own.
 
+use api::site::HostEvents;
 use api::task::{HostTasks, Task};
 use api::{Result, problem};
-use cluster::model::Life;
-use cluster_ops::members::{look, node_named};
+use cluster_ops::members::look;
+use cluster_ops::site::{Service, services};
 use futures_util::future::join_all;
 use node::limits::CALL_TIME_MAX;
-use node::links::{CallError, Place};
+use node::links::CallError;
 use node::route::Route;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -31,29 +32,64 @@ fn own_name(ops: &HostOps) -> String {
     )
 }
 
-/// The tasks of each node, this host first. A node that does not respond has an error instead.
-#[boxed::future]
-pub async fn list(ops: &HostOps) -> Vec<HostTasks> {
-    let (host, tasks) = (own_name(ops), summaries(ops));
-    let nodes = ops
+fn others(ops: &HostOps) -> Vec<Service> {
+    let mut all = ops
         .cluster()
         .node()
-        .map(|node| look(&node, |state| state.nodes.clone()));
-    let others = nodes
-        .into_iter()
-        .flatten()
-        .filter(|(_, node)| node.name != host);
-    let others = others.map(|(_, node)| async move {
-        let listed = call(ops, &node.name, peer_api::TASKS, &(), TASK_LIST_TIME).await;
-        let error = listed.as_ref().err().map(|problem| problem.what.clone());
-        HostTasks {
-            host: node.name,
-            tasks: listed.unwrap_or_default(),
-            error,
-        }
-    });
-    let (others, error) = (join_all(Vec::from_iter(others)).await, None);
-    [vec![HostTasks { host, tasks, error }], others].concat()
+        .map(|node| look(&node, services))
+        .unwrap_or_default();
+    all.retain(|service| service.name != own_name(ops));
+    all
+}
+
+/// Asks all other services at once. One that failed its last health probe is not waited for.
+async fn ask_all<Q: Serialize + Sync, A: DeserializeOwned>(
+    ops: &HostOps,
+    route: &Route<Q, Vec<A>>,
+    request: &Q,
+) -> Vec<(String, Vec<A>, Option<String>)> {
+    let ask = async |service: Service| {
+        let answer = match ops.health().probe_error(&service.name) {
+            Some(error) => Err(unknown(route.name, &service.name, &error)),
+            None => call(ops, &service.name, route, request, TASK_LIST_TIME).await,
+        };
+        let error = answer.as_ref().err().map(|problem| problem.what.clone());
+        (service.name, answer.unwrap_or_default(), error)
+    };
+    join_all(Vec::from_iter(others(ops).into_iter().map(ask))).await
+}
+
+/// The tasks of each service, this one first. A service that does not respond has an error instead.
+#[boxed::future]
+pub async fn list(ops: &HostOps) -> Vec<HostTasks> {
+    let own = (own_name(ops), summaries(ops), None);
+    let all = std::iter::once(own).chain(ask_all(ops, peer_api::TASKS, &()).await);
+    all.map(|(host, tasks, error)| HostTasks { host, tasks, error })
+        .collect()
+}
+
+/// The events of each service, as in [`list`].
+#[boxed::future]
+pub async fn events(ops: &HostOps, query: &events::Filter) -> Vec<HostEvents> {
+    let own = (own_name(ops), ops.events().query(query), None);
+    let all = std::iter::once(own).chain(ask_all(ops, peer_api::EVENTS, query).await);
+    all.map(|(host, events, error)| HostEvents {
+        host,
+        events,
+        error,
+    })
+    .collect()
+}
+
+/// `route` is the name of the request that failed.
+fn unknown(route: &str, host: &str, why: &str) -> api::Problem {
+    let subject = if route == peer_api::EVENTS.name {
+        "events"
+    } else {
+        "tasks"
+    };
+    problem!(Busy, "the {subject} of {host} are unknown: {why}")
+        .next("check `sanctum cluster status`")
 }
 
 /// A task of `host`. With `after`, waits a limited time for a later version.
@@ -84,15 +120,16 @@ async fn call<Q: Serialize + Sync, A: DeserializeOwned>(
 ) -> Result<A> {
     let alone = problem!(NotFound, "host {host} is unknown").next("give only the task's number");
     let node = ops.cluster().node().ok_or(alone)?;
-    let other = look(&node, |state| {
-        node_named(state, host).map(|id| state.nodes[&id].clone())
+    let all = others(ops);
+    let exact = all.iter().find(|service| service.name == host);
+    let other = exact.or_else(|| {
+        all.iter()
+            .find(|service| service.name.eq_ignore_ascii_case(host))
     });
-    let other = other.map_err(cluster_problem)?;
-    let unknown = |why: &str| {
-        problem!(Busy, "the tasks of {host} are unknown: {why}")
-            .next("check `sanctum cluster status`")
-    };
-    let place = Place::of(&other.host, &other.addresses).filter(|_| other.life != Life::Down);
+    let other =
+        other.ok_or_else(|| cluster_problem(cluster_ops::Error::UnknownNode(host.to_owned())))?;
+    let unknown = |why: &str| unknown(route.name, host, why);
+    let place = other.place.clone().filter(|_| !other.is_down);
     let place = place.ok_or_else(|| unknown("the node is down"))?;
     let response = node.member().links().call(&place, route, request, limit);
     response.await.map_err(|error| match error {

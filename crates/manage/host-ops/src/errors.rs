@@ -10,7 +10,11 @@ pub fn cluster_problem(error: impl Into<Error>) -> Problem {
     let error = error.into();
     let code = match &error {
         Error::NoTemporaryIdentity(_) | Error::UnreadableMember(_) => Code::Internal,
-        Error::NotANode | Error::UnknownNode(_) | Error::NoWitness => Code::NotFound,
+        Error::NotASite
+        | Error::NotInSite(_)
+        | Error::NotANode
+        | Error::UnknownNode(_)
+        | Error::NoWitness => Code::NotFound,
         Error::InvalidToken(..)
         | Error::WrongPurpose { .. }
         | Error::InvalidAddress(_)
@@ -34,6 +38,7 @@ pub fn cluster_problem(error: impl Into<Error>) -> Problem {
         | Error::StopUnconfirmed(_)
         | Error::NodeDown(_)
         | Error::HasQuorum
+        | Error::Site(..)
         | Error::Command(_) => Code::Refused,
     };
     let problem = Problem::new(code, error.to_string()).next(error.next_step());

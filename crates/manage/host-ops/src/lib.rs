@@ -9,6 +9,7 @@ pub mod creation;
 mod errors;
 mod limits;
 pub mod pacer;
+pub mod site;
 mod state;
 pub mod validator;
 

@@ -13,3 +13,15 @@ pub(crate) const CONSOLE_POLL: Duration = Duration::from_millis(500);
 
 /// How long a list of tasks waits for another node.
 pub(crate) const TASK_LIST_TIME: Duration = Duration::from_secs(2);
+
+/// How long a sign-in or sign-out waits until the site has it.
+pub(crate) const SESSIONS_SHARE_TIME: Duration = Duration::from_secs(2);
+
+/// How long a node waits for its copy of the database to be current before it obeys another node.
+pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+
+/// The port after that of the node, at which the other services of its host start to look for a free one.
+pub(crate) const SECOND_PORT: u16 = 7261;
+
+/// How long a change of the site waits for the first probes of new hosts.
+pub(crate) const PROBES_WAIT: Duration = Duration::from_secs(5);

@@ -80,6 +80,7 @@ impl App {
         self.tasks().fail_interrupted();
         tokio::join!(
             san_ops::follow(self.san.clone()),
+            host_ops::site::follow(HostOps::clone(&self)),
             vm_ops::follow(self.vms.clone(), self.cluster().clone())
         );
     }

@@ -26,7 +26,8 @@ mod san;
 mod sessions;
 mod settings;
 mod sign_in;
-mod status;
+mod site;
+pub(crate) mod status;
 mod targets;
 mod tasks;
 mod uploads;
@@ -51,6 +52,7 @@ pub(crate) fn routes(admin: &Admin) -> Routes {
         .merge(folder::routes())
         .merge(maintenance::routes())
         .merge(recovery::routes())
+        .merge(site::routes())
         .merge(validation::routes())
         .wrap(|router| router.layer(from_fn(run_to_completion)).layer(record));
     let branch = branch::routes().wrap(|router| router.layer(from_fn(run_to_completion)));

@@ -29,8 +29,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use node::trust::is_of_hosts;
 use parking_lot::RwLock;
-use socket2::{SockRef, TcpKeepalive};
-use tokio::io::AsyncWriteExt as _;
+
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -40,14 +39,9 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tower::ServiceExt as _;
 
-use crate::listen_addresses::{bind, is_unassigned};
-use crate::router::{Routers, answer_network_request};
-use crate::{App, certificate, limits, peer_api, unread_body};
-
-/// What somebody hears who forgot the `s` of `https`.
-const PLAIN: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-    This port requires HTTPS: put https:// before the address.\n";
+use crate::listen_addresses::{bind, is_unassigned, notice_loss};
+use crate::router::{Routers, answer_forwarded_request, answer_network_request};
+use crate::{App, certificate, forward, limits, peer_api, plain_http, unread_body};
 
 /// The event code and health check for an address that cannot be bound, or that the host does not have.
 const UNUSABLE: &str = "address-unusable";
@@ -329,19 +323,8 @@ impl Places {
     }
 }
 
-/// Ends a connection soon whose other end has lost its power: it may have something that only one can have.
-fn notice_loss(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    let probes = TcpKeepalive::new()
-        .with_time(limits::PROBE_AFTER)
-        .with_interval(limits::PROBE_AFTER);
-    // Without it the connection ends later.
-    let _ = socket.set_tcp_keepalive(&probes);
-    let _ = socket.set_tcp_user_timeout(Some(limits::LOST_AFTER));
-}
-
 /// Finds out who has connected, and serves them.
-async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
+async fn greet(stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
     let _ = stream.set_nodelay(true);
     notice_loss(&stream);
     let (Ok(peer), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else {
@@ -353,7 +336,11 @@ async fn greet(mut stream: TcpStream, front: Front, who: Arc<AtomicU8>) {
         return;
     }
     if first != [HANDSHAKE] {
-        let _ = timeout(limits::HEAD_TIME_MAX, stream.write_all(PLAIN)).await;
+        let _ = timeout(
+            limits::HEAD_TIME_MAX,
+            plain_http::answer(stream, local, front.serves_console(local)),
+        )
+        .await;
         return;
     }
     let open = front.open.read().get(&local).copied().unwrap_or_default();
@@ -395,10 +382,24 @@ async fn serve_machine(stream: TlsStream<TcpStream>, front: &Front, who: &Atomic
     if peer_api::is_member(&front.app, &caller) {
         who.store(MEMBER, Ordering::Relaxed);
     }
-    let router = &front.machines;
     let answer = |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
-        router.clone().oneshot(request.map(Body::new))
+        let (front, caller) = (front.clone(), caller.clone());
+        async move {
+            if !forward::is_forwarded(&request) {
+                return front.machines.oneshot(request.map(Body::new)).await;
+            }
+            let mut task = JoinSet::new();
+            task.spawn_on(
+                async move {
+                    answer_forwarded_request(front.app, front.people, caller, taken(request).await)
+                        .await
+                },
+                &front.api,
+            );
+            let response = task.join_next().await.and_then(Result::ok);
+            Ok(response.unwrap_or_else(|| StatusCode::INTERNAL_SERVER_ERROR.into_response()))
+        }
     };
     serve(stream, limits::MACHINE_IDLE_MAX, answer).await;
 }

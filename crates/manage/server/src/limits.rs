@@ -103,3 +103,11 @@ pub(crate) const UPLOAD_CHUNK_TIME_MAX: Duration = Duration::from_secs(100);
 
 /// How long a support bundle waits for its parts.
 pub(crate) const SUPPORT_BUNDLE_TIME: Duration = Duration::from_secs(40);
+
+/// How long a node waits for the response to a forwarded request: longer than the destination works on it, and shorter
+/// than the client waits.
+pub(crate) const FORWARD_TIME_MAX: Duration =
+    api::limits::REQUEST_TIME_MAX.saturating_add(Duration::from_secs(5));
+
+/// How long a new VM or role waits for a node that has just joined to report its capacity.
+pub(crate) const CAPACITY_WAIT: Duration = Duration::from_secs(10);

@@ -6,8 +6,8 @@ use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 
 use api::{Result, problem};
 use parking_lot::Mutex;
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::TcpListener;
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::limits;
 
@@ -72,4 +72,15 @@ pub(crate) fn check(bound: &Bound, addresses: &[SocketAddr]) -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// Ends a connection soon whose other end has lost its power: it may have something that only one can have.
+pub(crate) fn notice_loss(stream: &TcpStream) {
+    let socket = SockRef::from(stream);
+    let probes = TcpKeepalive::new()
+        .with_time(limits::PROBE_AFTER)
+        .with_interval(limits::PROBE_AFTER);
+    // Without it the connection ends later.
+    let _ = socket.set_tcp_keepalive(&probes);
+    let _ = socket.set_tcp_user_timeout(Some(limits::LOST_AFTER));
 }

@@ -40,13 +40,25 @@ pub(crate) async fn audit_cluster_request(
     let (Found::Operation(operation), Some(caller)) = (found, caller) else {
         return next.run(request).await;
     };
-    let of_cluster = ["/cluster", "/validation", "/host/tokens", "/host/cluster"];
+    let of_cluster = [
+        "/site",
+        "/host/site",
+        "/cluster",
+        "/validation",
+        "/host/tokens",
+        "/host/cluster",
+    ];
     let recorded =
         request.method() != Method::GET && of_cluster.iter().any(|start| path.starts_with(start));
     let answer = next.run(request).await;
     let done = answer.status().is_success();
     // What changes a cluster tells more of it by itself.
-    if !recorded || (done && path.starts_with("/cluster")) {
+    if !recorded
+        || (done
+            && ["/cluster", "/site"]
+                .iter()
+                .any(|start| path.starts_with(start)))
+    {
         return answer;
     }
     let (user, action) = (&caller.name, action(operation, &path));

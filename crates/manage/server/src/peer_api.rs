@@ -4,6 +4,7 @@ mod activity;
 pub(crate) mod membership;
 mod routes;
 mod senders;
+mod site;
 mod vm_console;
 
 use std::net::SocketAddr;
@@ -30,13 +31,15 @@ use tokio::time::timeout;
 use self::routes::{Call, Routes};
 pub(crate) use self::senders::is_member;
 use self::senders::{host, member, of_node, refuse, refused};
+pub(crate) use self::site::unmanaged;
+use crate::handlers::status::service_role;
 use crate::middleware::run_to_completion;
 use crate::{App, Failed, limits};
 
 /// The routes. Each request has its [`Caller`] as an extension.
 pub(crate) fn router(app: App) -> Router {
     let below = |rest: &str| format!("{PREFIX}/clusters/{{cluster}}/{rest}");
-    cluster_routes(management_routes(Routes::default()))
+    cluster_routes(management_routes(site::routes()))
         .0
         .route(&below("message"), post(message))
         .route(&below("machines/{epoch}"), get(vm_console::give))
@@ -112,6 +115,9 @@ fn management_routes(routes: Routes) -> Routes {
         .on(::peer_api::LOG, |call, seconds| async move {
             call.app.read_log(seconds).await
         })
+        .on(::peer_api::EVENTS, |call, query| async move {
+            Ok(call.app.events().query(&query))
+        })
         .on(::peer_api::TASKS, |call, ()| async move {
             Ok(cluster_tasks::summaries(&call.app))
         })
@@ -141,7 +147,10 @@ fn management_routes(routes: Routes) -> Routes {
             call.once(work).await
         })
         .on(health::HOST_REPORT, |call, ()| async move {
-            Ok(call.app.health().host_report())
+            Ok(call
+                .app
+                .health()
+                .host_report(host_ops::site::lists(&call.app, &call.caller)))
         })
         .on(monitoring::history::VM_HISTORY, |call, query| async move {
             let history = call.app.usage.of_local_vm(&query.uuid, query.range);
@@ -201,7 +210,19 @@ async fn hello(call: Call, (): ()) -> Result<Introduction, Problem> {
         sender,
         node::now(),
     ) {
-        Ok(()) | Err(Refused::Purpose { .. }) => Ok(own.introduction()),
+        Ok(()) | Err(Refused::Purpose { .. }) => {
+            let document = &call.app.current()?.document;
+            let portals = document
+                .iscsi
+                .portals
+                .iter()
+                .map(api::config::Portal::socket_address);
+            Ok(Introduction {
+                role: Some(service_role(document.service.role)),
+                portals: portals.collect(),
+                ..own.introduction()
+            })
+        }
         Err(refusal) => Err(refuse(&call.app, sender, refusal)),
     }
 }

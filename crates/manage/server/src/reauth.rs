@@ -10,14 +10,23 @@ use axum::http::{Extensions, HeaderMap};
 use changes::Admin;
 use tokio::time::sleep;
 
-use crate::{Failed, limits};
+use crate::{App, Failed, limits};
 
 /// Somebody, with all that lets them in: it is not to be shown.
+#[derive(Clone)]
 pub(crate) struct Authorization {
     caller: Caller,
     headers: HeaderMap,
     /// Of who came by the management socket.
     peer: Option<Peer>,
+    forwarder: Option<Forwarder>,
+}
+
+/// The node that has forwarded a request. That node checks the user again.
+#[derive(Clone)]
+pub(crate) struct Forwarder {
+    pub(crate) app: App,
+    pub(crate) sender: node::trust::Caller,
 }
 
 impl Authorization {
@@ -27,11 +36,15 @@ impl Authorization {
             caller: extensions.get::<Caller>()?.clone(),
             headers: headers.clone(),
             peer: extensions.get::<Peer>().copied(),
+            forwarder: extensions.get().cloned(),
         })
     }
 
     /// Whether they may still do what they might when they came.
     pub(crate) async fn lasts(&self, admin: &Admin) -> bool {
+        if let Some(Forwarder { app, sender }) = &self.forwarder {
+            return host_ops::site::lists(app, sender);
+        }
         if let Some(peer) = self.peer.filter(|peer| !peer.is_own()) {
             return admin.socket_access().caller(peer).await.role >= self.caller.role;
         }

@@ -4,7 +4,7 @@
 mod tests;
 
 use api::operations::Found;
-use auth::Address;
+use auth::{Address, Caller};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Method;
@@ -14,7 +14,7 @@ use changes::Admin;
 use tower::ServiceExt as _;
 
 use crate::middleware::{add_headers, asked, authorize, in_time, reauthorize, unknown_path};
-use crate::{App, Failed, console, handlers, idempotency};
+use crate::{App, Failed, console, forward, handlers, idempotency, limits};
 
 /// The management API. The caller's identity must be in the request's extensions.
 pub(crate) fn router(app: App) -> Router {
@@ -27,9 +27,11 @@ pub(crate) fn router(app: App) -> Router {
         .layer(from_fn_with_state(Admin::clone(&app), reauthorize))
         .layer(from_fn_with_state(Admin::clone(&app), add_headers))
         .layer(from_fn(authorize))
-        .with_state(app);
-    // A support bundle sends further requests.
-    api.clone().layer(axum::Extension(api))
+        .with_state(app.clone());
+    // A support bundle sends further requests, and so does a node that forwards to itself.
+    let api = api.clone().layer(axum::Extension(api));
+    api.clone()
+        .layer(from_fn_with_state((app, api), forward::send))
 }
 
 async fn after_node_restart(app: axum::extract::State<App>, request: Request) -> Request {
@@ -41,6 +43,11 @@ async fn after_node_restart(app: axum::extract::State<App>, request: Request) ->
     if path.starts_with("/cluster") {
         app.cluster().restarted().await;
     }
+    if request.method() == Method::POST
+        && ["/cluster/roles", "/cluster/machines", "/cluster/imports"].contains(&path)
+    {
+        let _ = tokio::time::timeout(limits::CAPACITY_WAIT, app.cluster().capacity_known()).await;
+    }
     request
 }
 
@@ -49,7 +56,7 @@ pub(crate) async fn answer_network_request(
     admin: &Admin,
     doors: Routers,
     from: Address,
-    mut request: Request,
+    request: Request,
     is_known: impl FnOnce(),
 ) -> Response {
     if !request.uri().path().starts_with(api::PREFIX) {
@@ -59,28 +66,32 @@ pub(crate) async fn answer_network_request(
     }
     let by_anybody =
         matches!(asked(&request), Found::Operation(operation) if operation.least.is_none());
-    let mut _place = None;
-    if !by_anybody {
-        let people = admin.auth();
-        let caller = people.caller(request.headers());
-        let changes = request.method() != Method::GET;
-        let let_in = caller.and_then(|caller| {
-            let change = changes.then(|| people.changes.take(&caller)).transpose()?;
-            Ok(((people.requests.take(&caller)?, change), caller))
-        });
-        match let_in {
-            Ok((place, caller)) => {
-                _place = Some(place);
-                request.extensions_mut().insert(caller);
-            }
-            Err(problem) => return Failed(problem).into_response(),
-        }
-        // Before anything is begun: strangers make room, and with their connection what they have begun ends.
-        is_known();
+    match (!by_anybody)
+        .then(|| admin.auth().caller(request.headers()))
+        .transpose()
+    {
+        Ok(caller) => doors.serve(admin, caller, from, request, is_known).await,
+        Err(problem) => Failed(problem).into_response(),
     }
-    request.extensions_mut().insert(from);
-    let answer = doors.api.oneshot(request).await;
-    answer.unwrap_or_else(|never| match never {})
+}
+
+/// Answers a request that another host has forwarded.
+pub(crate) async fn answer_forwarded_request(
+    app: App,
+    routers: Routers,
+    sender: node::trust::Caller,
+    mut request: Request,
+) -> Response {
+    // Only sign-ins use the address.
+    let from = Address(std::net::Ipv4Addr::UNSPECIFIED.into());
+    match forward::admit(&app, sender, &mut request).await {
+        Ok(caller) => {
+            routers
+                .serve(&app, Some(caller), from, request, || ())
+                .await
+        }
+        Err(problem) => Failed(problem).into_response(),
+    }
 }
 
 /// What people reach over the network.
@@ -96,5 +107,33 @@ impl Routers {
             api: router(app.clone()),
             console: console::router(assets),
         }
+    }
+
+    /// Serves an API request within the caller's limits on concurrent requests.
+    async fn serve(
+        self,
+        admin: &Admin,
+        caller: Option<Caller>,
+        from: Address,
+        mut request: Request,
+        is_known: impl FnOnce(),
+    ) -> Response {
+        let mut _permits = None;
+        if let Some(caller) = caller {
+            let auth = admin.auth();
+            let change = (request.method() != Method::GET)
+                .then(|| auth.changes.take(&caller))
+                .transpose();
+            match change.and_then(|change| Ok((auth.requests.take(&caller)?, change))) {
+                Ok(permits) => _permits = Some(permits),
+                Err(problem) => return Failed(problem).into_response(),
+            }
+            request.extensions_mut().insert(caller);
+            // Before the work starts, because an anonymous connection may be closed to make room.
+            is_known();
+        }
+        request.extensions_mut().insert(from);
+        let Ok(response) = self.api.oneshot(request).await;
+        response
     }
 }

@@ -27,10 +27,13 @@ pub enum Purpose {
     Disk,
     /// To grant a cluster one of its storage pools.
     Pool,
+    /// To add it to a site, which then manages it.
+    Site,
 }
 
 impl Purpose {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
+        Self::Site,
         Self::Join,
         Self::Validate,
         Self::Witness,
@@ -45,6 +48,7 @@ impl Purpose {
             Self::Witness => "witness",
             Self::Disk => "disk",
             Self::Pool => "pool",
+            Self::Site => "site",
         }
     }
 }

@@ -10,7 +10,7 @@ mod maintenance;
 mod network;
 mod node;
 mod pool;
-mod process;
+pub(super) mod process;
 mod restore;
 mod role;
 mod settings;
@@ -189,7 +189,7 @@ pub(crate) enum Witness {
     /// Set or replace the witness
     #[command(after_help = "Examples:\n  sanctum cluster witness set -")]
     Set {
-        /// Token from `sanctum host token --for witness` on the new witness; `-` reads it from standard input
+        /// Token from `sanctum host token --for witness` on the new witness, or the name of a host of the site; `-` reads a token from standard input
         #[arg(value_parser = host::token)]
         token: Secret,
     },
@@ -301,7 +301,7 @@ impl Witness {
         let client = &context.client;
         let (report, sentence) = match self {
             Self::Set { token } => {
-                let token = host::read_token(&token, &[Purpose::Witness])?;
+                let token = host::token_or_host(context, &token, Purpose::Witness).await?;
                 let admit = Admit { token };
                 let asked = client.set_witness(&admit);
                 let report = progress::waiting("setting the witness", asked).await?;

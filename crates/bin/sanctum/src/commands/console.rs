@@ -8,10 +8,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::site::forwarded_headers;
 use api::{Client, ClientError, Code, Fingerprint, KnownBy, Passed, Problem, Secret};
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Json, Router};
 use clap::Args;
@@ -37,26 +38,6 @@ pub(crate) struct Console {
     port: u16,
 }
 
-/// Those with which a WebSocket begins.
-const OF_SOCKETS: [HeaderName; 6] = [
-    header::CONNECTION,
-    header::UPGRADE,
-    header::SEC_WEBSOCKET_KEY,
-    header::SEC_WEBSOCKET_VERSION,
-    header::SEC_WEBSOCKET_PROTOCOL,
-    header::SEC_WEBSOCKET_ACCEPT,
-];
-
-/// Headers that are passed on to a host, and back.
-const PASSED: [HeaderName; 6] = [
-    header::ACCEPT,
-    header::CONTENT_TYPE,
-    header::IF_MATCH,
-    header::ETAG,
-    header::LINK,
-    HeaderName::from_static("idempotency-key"),
-];
-
 impl Console {
     /// `socket`: of this host's service, where it is named.
     pub(crate) async fn run(self, socket: Option<PathBuf>) -> Result<(), Failure> {
@@ -75,7 +56,9 @@ impl Console {
         }
         let own = Own {
             secret,
-            socket: socket.unwrap_or_else(api::default_socket),
+            socket: socket.unwrap_or_else(|| {
+                crate::destination::local_socket(crate::destination::Subject::Site)
+            }),
         };
         let router = Router::new().fallback(answer).with_state(Arc::new(own));
         let serving = axum::serve(listener, router);
@@ -272,9 +255,14 @@ async fn pass_on(
     })?;
     let query = parts.uri.query().map(|query| format!("?{query}"));
     let place = format!("/{wanted}{}", query.unwrap_or_default());
-    let asked = client.pass_on(parts.method, &place, passed(&parts.headers), body.into());
+    let asked = client.pass_on(
+        parts.method,
+        &place,
+        forwarded_headers(&parts.headers),
+        body.into(),
+    );
     let answer = asked.await.map_err(unreachable)?;
-    let (status, mut headers) = (answer.status(), passed(answer.headers()));
+    let (status, mut headers) = (answer.status(), forwarded_headers(answer.headers()));
     // What a host answers is data for the page, never a page of its own: that would be one of all hosts.
     headers.insert(
         header::CONTENT_SECURITY_POLICY,
@@ -315,15 +303,6 @@ fn is_own_page(headers: &HeaderMap) -> bool {
     host.is_some_and(|own| said(header::ORIGIN) == Some(&own))
 }
 
-fn passed(headers: &HeaderMap) -> HeaderMap {
-    let of_sockets = OF_SOCKETS.into_iter().filter(|_| begins_socket(headers));
-    let ours = PASSED.into_iter().chain(of_sockets).filter_map(|name| {
-        let value = headers.get(&name)?.clone();
-        Some((name, value))
-    });
-    ours.collect()
-}
-
 fn unreachable(error: ClientError) -> Problem {
     match error {
         ClientError::Problem(problem) => problem,
@@ -361,9 +340,9 @@ mod tests {
             assert_eq!(is_own_page(&headers), own, "{origin}");
         }
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-        assert!(passed(&headers).is_empty());
+        assert!(forwarded_headers(&headers).is_empty());
         headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-        assert_eq!(passed(&headers).len(), 2);
+        assert_eq!(forwarded_headers(&headers).len(), 2);
     }
 
     #[test]

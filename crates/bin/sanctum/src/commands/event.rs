@@ -194,7 +194,7 @@ fn change(event: &Event) -> String {
     output::line(&cells(event)) + "\n" + &lines.collect::<String>()
 }
 
-fn cells(event: &Event) -> Vec<String> {
+pub(crate) fn cells(event: &Event) -> Vec<String> {
     let mut message = event.message.clone();
     if let Some(cause) = &event.cause {
         message.push_str(&format!(" ({cause})"));

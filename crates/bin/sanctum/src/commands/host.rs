@@ -7,11 +7,13 @@ use std::net::SocketAddr;
 use api::Secret;
 use api::cluster::{HostView, Listen, NewToken, Token, TokenError, TokenPurpose};
 use api::people::ConsoleAt;
+use api::view::ServiceRole;
 use clap::{ArgGroup, Subcommand, ValueEnum};
 
 use crate::cli::Context;
 use crate::commands::backup_file::{BackupFile, Scope};
 use crate::commands::{duration, listed, portal, remote};
+use crate::destination::Subject;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::prompt;
@@ -117,6 +119,8 @@ pub(crate) enum Purpose {
     Disk,
     /// Grant a storage pool of this host to a cluster
     Pool,
+    /// Add this host to a site, which then manages it
+    Site,
 }
 
 impl From<Purpose> for TokenPurpose {
@@ -127,6 +131,7 @@ impl From<Purpose> for TokenPurpose {
             Purpose::Witness => Self::Witness,
             Purpose::Disk => Self::Disk,
             Purpose::Pool => Self::Pool,
+            Purpose::Site => Self::Site,
         }
     }
 }
@@ -140,6 +145,7 @@ impl Purpose {
             Self::Witness => "witness",
             Self::Disk => "disk",
             Self::Pool => "pool",
+            Self::Site => "site",
         }
     }
 
@@ -155,6 +161,7 @@ impl Purpose {
             }
             Self::Disk => "`sanctum cluster disk add NAME --san TOKEN`",
             Self::Pool => "`sanctum cluster pool add NAME --san TOKEN`",
+            Self::Site => "`sanctum site create NAME --host TOKEN` or `sanctum site add TOKEN`",
         }
     }
 }
@@ -185,10 +192,10 @@ pub(crate) fn read_token(given: &Secret, purposes: &[Purpose]) -> Result<Secret,
         _ => given.clone(),
     };
     let words: Vec<&str> = purposes.iter().map(|purpose| purpose.word()).collect();
-    let next = format!(
-        "create a token on the other host with `sanctum host token --for {}`",
-        words.first().unwrap_or(&"join")
-    );
+    let next = match words.first().unwrap_or(&"join") {
+        &"site" => "create a token on the other host with `sanctum site prepare`".to_owned(),
+        word => format!("create a token on the other host with `sanctum host token --for {word}`"),
+    };
     let read: Result<Token, TokenError> = text.expose().parse();
     let token = read.map_err(|error| Failure::usage(error.to_string(), next.clone()))?;
     let is_for = |purpose: &Purpose| token.purpose() == TokenPurpose::from(*purpose).into();
@@ -201,6 +208,32 @@ pub(crate) fn read_token(given: &Secret, purposes: &[Purpose]) -> Result<Secret,
         token.purpose()
     );
     Err(Failure::usage(what, next))
+}
+
+/// As [`read_token`]. In a site, the name of a managed host stands for a new token of that host.
+pub(crate) async fn token_or_host(
+    context: &Context,
+    given: &Secret,
+    purpose: Purpose,
+) -> Result<Secret, Failure> {
+    let name = given.expose();
+    if name != "-"
+        && !name.trim_start().starts_with("sanctum-")
+        && let Some(Ok(host)) = crate::destination::in_site(
+            context.client.clone(),
+            name,
+            Subject::Role(ServiceRole::San),
+        )
+        .await
+    {
+        return Ok(host
+            .make_token(&NewToken {
+                purpose: purpose.into(),
+            })
+            .await?
+            .token);
+    }
+    read_token(given, &[purpose])
 }
 
 /// Where the host of a token is.
@@ -220,6 +253,17 @@ impl Command {
             self,
             Self::Add(_) | Self::List | Self::Use { .. } | Self::Group { .. } | Self::Remove { .. }
         )
+    }
+
+    /// The role whose service the command prefers.
+    pub(crate) const fn subject(&self) -> Subject {
+        match self {
+            Self::Token {
+                purpose: Purpose::Join | Purpose::Validate,
+            } => Subject::Role(ServiceRole::Node),
+            Self::Token { .. } => Subject::Role(ServiceRole::San),
+            _ => Subject::Service,
+        }
     }
 
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use api::view::ServiceRole as Role;
 use api::{Code, Problem};
 use clap::Args;
 
@@ -56,30 +57,6 @@ pub(crate) struct Setup {
     non_interactive: bool,
 }
 
-/// What a host does.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Role {
-    /// Serves LUNs to initiators
-    San,
-    /// Runs what fails over, with others in a cluster
-    Node,
-    /// Has a vote in clusters of others
-    Witness,
-    /// Has a part in a branch cache
-    Branch,
-}
-
-impl Role {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::San => "san",
-            Self::Node => "node",
-            Self::Witness => "witness",
-            Self::Branch => "branch",
-        }
-    }
-}
-
 fn role(text: &str) -> Result<Role, String> {
     match text.to_lowercase().as_str() {
         "san" => Ok(Role::San),
@@ -100,7 +77,8 @@ struct Answers {
     console: Option<SocketAddr>,
     interface: Option<String>,
     listen: Vec<SocketAddr>,
-    size: u64,
+    /// Size of the first LUN of a SAN. `None` creates no LUN and no portal.
+    size: Option<u64>,
 }
 
 impl Setup {
@@ -137,7 +115,7 @@ impl Setup {
             console: self.console,
             interface: self.interface,
             listen: self.listen,
-            size: self.size,
+            size: Some(self.size),
         }
     }
 
@@ -172,7 +150,7 @@ impl Setup {
             console: self.console,
             interface: self.interface,
             listen: self.listen,
-            size: self.size,
+            size: Some(self.size),
         };
         match role {
             Role::San if self.address.is_none() => answers.ask_portal()?,
@@ -236,7 +214,7 @@ fn listen(text: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// The address that this host talks to the rest of the world from.
-fn main_address() -> Option<IpAddr> {
+pub(crate) fn main_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     // Nothing is sent: the kernel only chooses a way there. TEST-NET-1 is nobody's.
     socket.connect("192.0.2.1:9").ok()?;
@@ -271,7 +249,7 @@ fn interface(text: &str) -> Result<String, String> {
 }
 
 /// The address, where this host holds it: a socket can be bound to it.
-fn own(address: SocketAddr) -> Result<SocketAddr, String> {
+pub(crate) fn own(address: SocketAddr) -> Result<SocketAddr, String> {
     match TcpListener::bind((address.ip(), 0)) {
         Ok(_) => Ok(address),
         Err(error) => Err(format!(
@@ -297,6 +275,22 @@ fn unit(role: Role, data_dir: Option<&Path>) -> Option<Unit> {
     }
 }
 
+/// Creates the data directory of a unit, without addresses or LUNs. An existing one stays as it is.
+pub(crate) fn init_unit(role: Role, unit: Unit) -> Result<(), Failure> {
+    let data_dir = unit.data_dir.clone();
+    let answers = Answers {
+        role,
+        unit: Some(unit),
+        data_dir,
+        address: default_address(),
+        console: None,
+        interface: None,
+        listen: Vec::new(),
+        size: None,
+    };
+    init(&answers).map(drop)
+}
+
 /// Runs `sanctumd init` and reads its report.
 fn init(answers: &Answers) -> Result<Report, Failure> {
     let program = service_program();
@@ -304,14 +298,18 @@ fn init(answers: &Answers) -> Result<Report, Failure> {
     command
         .args(["init", "--output", "json", "--data-dir"])
         .arg(&answers.data_dir);
-    match answers.role {
-        Role::San => {
-            let (portal, size) = (answers.address.to_string(), answers.size.to_string());
-            command.args(["--role", "san", "--portal", &portal, "--size", &size]);
+    command.args(["--role", answers.role.name()]);
+    match (answers.role, answers.size) {
+        (Role::San, Some(size)) => {
+            _ = command.args([
+                "--portal",
+                &answers.address.to_string(),
+                "--size",
+                &size.to_string(),
+            ])
         }
-        Role::Node | Role::Witness | Role::Branch => {
-            command.args(["--role", answers.role.name()]);
-        }
+        (Role::San, None) => _ = command.arg("--no-lun"),
+        _ => {}
     }
     if let Some(unit) = &answers.unit {
         unit.run_by(&mut command);

@@ -83,7 +83,7 @@ async fn collect(
     client: &api::Client,
     data_dir: Option<PathBuf>,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    let Place::Socket(socket) = client.place() else {
+    let (Place::Socket(socket), false) = (client.place(), client.is_remote()) else {
         return Ok(client.support_bundle().await?);
     };
     let (files, cluster) = tokio::join!(

@@ -104,7 +104,7 @@ fn groups(path: &str, share: &Share, has_keytab: bool) -> Checked {
         if !is_sid(group) {
             let reason = format!(
                 "{group:?} is not a SID such as S-1-5-21-1-2-3-1104; find a group's SID with `Get-ADGroup NAME` or \
-                 `samba-tool group show NAME`"
+                 `samba-tool group show NAME`, or run `sanctum directory set` to use group names"
             );
             return fail(path, reason);
         }

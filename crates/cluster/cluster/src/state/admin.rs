@@ -38,6 +38,7 @@ impl State {
             Command::RemoveDisk { name } => self.remove_disk(at, name)?,
             Command::DeleteDisk { name } => self.delete_disk(at, name)?,
             Command::Pool { change } => self.change_pools(at, change)?,
+            Command::Site { change } => self.change_site(at, change)?,
             _ => return Err(Refusal::Form),
         }
         Ok(Answer::Done)
@@ -272,7 +273,7 @@ impl State {
         Ok(())
     }
 
-    fn remove_helper(&mut self, at: Millis, name: &str) -> Result<(), Refusal> {
+    pub(super) fn remove_helper(&mut self, at: Millis, name: &str) -> Result<(), Refusal> {
         if !self.helpers.contains_key(name) {
             return Err(unknown("witness or SAN", name));
         }
@@ -287,6 +288,13 @@ impl State {
             return Err(Refusal::Needed {
                 name: name.to_owned(),
                 by: format!("pool {pool}"),
+            });
+        }
+        if self.service(name).is_some() {
+            let by = "the site: use `sanctum site remove`".to_owned();
+            return Err(Refusal::Needed {
+                name: name.to_owned(),
+                by,
             });
         }
         if let Some(removed) = self.helpers.remove(name) {

@@ -433,9 +433,11 @@ impl State {
             .map(|(name, _)| name.as_str())
     }
 
-    /// Whether a disk or a pool is on this SAN.
+    /// Whether a disk or a pool is on this SAN, or the site manages it.
     #[must_use]
     pub fn uses_san(&self, san: &str) -> bool {
-        self.pool_on(san).is_some() || self.disks.values().any(|disk| disk.is_on(san))
+        self.service(san).is_some()
+            || self.pool_on(san).is_some()
+            || self.disks.values().any(|disk| disk.is_on(san))
     }
 }

@@ -98,7 +98,10 @@ impl State {
                 certificates.append(&mut helper.certificates);
             }
             let mut disks = self.disks.values();
-            disks.any(|disk| disk.is_on(name))
+            self.site
+                .as_ref()
+                .is_some_and(|site| site.services.contains_key(name))
+                || disks.any(|disk| disk.is_on(name))
                 || self.pools.values().any(|pool| pool.sans.contains(name))
         });
         self.bar(&certificates);

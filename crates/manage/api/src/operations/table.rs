@@ -23,6 +23,7 @@ pub mod pools;
 pub mod recovery;
 pub mod schedules;
 pub mod sign_in;
+pub mod site;
 pub mod snapshot_exports;
 pub mod snapshots;
 pub mod vm_backups;
@@ -84,6 +85,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     recovery::ALL,
     schedules::ALL,
     sign_in::ALL,
+    site::ALL,
     snapshots::ALL,
     snapshot_exports::ALL,
     vm_snapshots::ALL,

@@ -58,7 +58,8 @@ impl Authenticator {
         name: &str,
         password: Secret,
     ) -> Result<Verified, Problem> {
-        let (book, name) = (self.book(), name.trim());
+        let book = self.book();
+        let name = book.spelling(name.trim());
         let user = book.user(name).filter(|user| user.directory.is_none());
         if let (None, Some(directory)) = (user, &book.directory) {
             return self

@@ -36,6 +36,7 @@ impl Cluster<'_> {
         checks.extend(self.storage(&mut findings.unknown));
         checks.extend(self.unreachable_hosts(&mut findings.unknown));
         checks.extend(self.clock_skew());
+        checks.extend(self.unmanaged_services());
         checks
             .iter_mut()
             .for_each(|check| check.scope = CheckScope::Cluster);
@@ -286,6 +287,16 @@ impl Cluster<'_> {
             Some(check.remedy(format!("check the service and the firewall of {name}")))
         });
         checks.collect()
+    }
+
+    fn unmanaged_services(&self) -> impl Iterator<Item = HealthCheck> {
+        self.peers.iter().filter_map(|(name, peer)| {
+            let host = &self.state.service(name)?.host;
+            let check = HealthCheck::new(Warning, "host-unmanaged", name, format!("the site cannot manage {name}"))
+                .cause("the service has left the site, or it does not know the nodes of a restored cluster")
+                .remedy(format!("run `sanctum site prepare` on {host}, then `sanctum site add` with the new token"));
+            (peer.error.is_none() && peer.report.clock > 0 && !peer.report.managed).then_some(check)
+        })
     }
 
     /// One check for the whole cluster, because no host knows which clock is right.

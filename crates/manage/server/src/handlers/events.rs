@@ -130,7 +130,7 @@ async fn news(admin: &Admin, followed: &mut Subscription) -> Option<News> {
     Some(news)
 }
 
-fn bounded(mut query: EventQuery) -> EventQuery {
+pub(super) fn bounded(mut query: EventQuery) -> EventQuery {
     query.limit = query
         .limit
         .map(|limit| limit.clamp(1, api::limits::EVENTS_PER_PAGE_MAX));

@@ -1,6 +1,6 @@
 //! `/host`: this host's identity, addresses and one-time tokens.
 
-use api::cluster::{Forget, HostView, NewToken, TokenMade, TokenPurpose};
+use api::cluster::{Forget, HostView, NewToken, TokenMade};
 use api::view::InterfaceView;
 use api::{Code, Problem, Result, Secret, problem};
 use changes::By;
@@ -137,13 +137,7 @@ async fn console(app: App, by: By, to: api::people::ConsoleAt) -> Result<HostVie
 }
 
 async fn make_token(app: App, new: NewToken) -> Result<TokenMade> {
-    let purpose = match new.purpose {
-        TokenPurpose::Join => Purpose::Join,
-        TokenPurpose::Validate => Purpose::Validate,
-        TokenPurpose::Witness => Purpose::Witness,
-        TokenPurpose::Disk => Purpose::Disk,
-        TokenPurpose::Pool => Purpose::Pool,
-    };
+    let purpose = Purpose::from(new.purpose);
     let token = app.cluster().make_token(purpose).map_err(cluster_problem)?;
     let message = format!(
         "A host token for `{purpose}` was created; it can be used once, within ten minutes"

@@ -17,7 +17,27 @@ use super::users;
 use super::users::NewToken;
 use crate::{App, Routes, limits, op};
 
-type WithCookie<T> = (AppendHeaders<[(header::HeaderName, String); 1]>, T);
+type WithCookie<T> = (AppendHeaders<[(header::HeaderName, String); 2]>, T);
+
+/// Sets the session cookie. A browser sends a cookie to all ports of a host, so each service, or each cluster, also sets
+/// it under a name of its own.
+fn with_cookie<T>(app: &App, value: &str, attributes: &str, body: T) -> WithCookie<T> {
+    let host = app.cluster();
+    let own = host.node().map_or_else(
+        || host.trust().fingerprint().to_string(),
+        |node| node.cluster().to_owned(),
+    );
+    let cookie = |name: String| {
+        (
+            header::SET_COOKIE,
+            format!("{name}={value}; Path=/; Secure; HttpOnly; SameSite=Strict{attributes}"),
+        )
+    };
+    (
+        AppendHeaders([COOKIE.to_owned(), format!("{COOKIE}-{own:.8}")].map(cookie)),
+        body,
+    )
+}
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -97,6 +117,7 @@ async fn sign_in(
     let answer = opened(&app, from, user)?;
     // Whoever had this browser before is signed out.
     app.auth().close(&headers);
+    accounts::sessions::share(&app).await;
     Ok(answer)
 }
 
@@ -151,11 +172,7 @@ fn opened(app: &App, from: Address, user: User) -> Result<WithCookie<Session>> {
         directory: user.directory.is_some(),
         totp: user.totp.is_some(),
     };
-    let cookie = format!(
-        "{COOKIE}={}; Path=/; Secure; HttpOnly; SameSite=Strict",
-        opened.id
-    );
-    Ok((AppendHeaders([(header::SET_COOKIE, cookie)]), session))
+    Ok(with_cookie(app, &opened.id, "", session))
 }
 
 /// Who asks.
@@ -174,14 +191,14 @@ async fn show(app: App, Extension(caller): Extension<Caller>) -> Result<Session>
 /// Signs out. A token that belongs to a user is given up.
 async fn sign_out(app: App, headers: HeaderMap, by: By) -> Result<WithCookie<()>> {
     app.auth().close(&headers);
+    accounts::sessions::share(&app).await;
     if let Credential::Token(name, _) = by.caller.proof.clone() {
         let book = app.auth().book();
         if book.token(&name).is_some_and(|token| token.user.is_some()) {
             users::end_token(&app, by, name).await?;
         }
     }
-    let gone = format!("{COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0");
-    Ok((AppendHeaders([(header::SET_COOKIE, gone)]), ()))
+    Ok(with_cookie(&app, "", "; Max-Age=0", ()))
 }
 
 /// Gives oneself another password. One is signed out everywhere.

@@ -79,7 +79,7 @@ async fn show(admin: Admin) -> Result<Status> {
     })
 }
 
-const fn service_role(role: Role) -> ServiceRole {
+pub(crate) const fn service_role(role: Role) -> ServiceRole {
     match role {
         Role::San => ServiceRole::San,
         Role::Node => ServiceRole::Node,

@@ -75,6 +75,7 @@ pub(super) async fn hashed(new: Secret) -> Result<Secret> {
 
 async fn change(app: App, name: String, by: By, request: UserChange) -> Result<()> {
     let UserChange { role, password } = request;
+    let name = app.auth().book().spelling(&name).to_owned();
     let hash = match password {
         Some(new) => Some(hashed(new).await?),
         None => None,
@@ -109,6 +110,7 @@ pub(super) async fn set_password(app: &App, by: By, name: String, new: Secret) -
 }
 
 async fn remove(app: App, name: String, by: By) -> Result<()> {
+    let name = app.auth().book().spelling(&name).to_owned();
     let deed = AuditEntry::new("user-removed", &name, format!("deleted user {name}"));
     change_accounts(&app, by, deed, move |book| book.remove_user(&name)).await?;
     Ok(())
@@ -180,7 +182,7 @@ pub(super) async fn make_token(app: &App, by: By, new: NewToken) -> Result<Acces
 /// The person behind a token to be, however many tokens are between.
 fn maker(app: &App, caller: &Caller) -> String {
     match &caller.proof {
-        Credential::Here => caller.name.clone(),
+        Credential::Here | Credential::Forwarded(_) => caller.name.clone(),
         Credential::User(user, _) | Credential::Token(_, Some(user)) => user.clone(),
         Credential::Token(token, None) => {
             let book = app.auth().book();

@@ -61,7 +61,7 @@ impl Routes {
                 cluster,
                 headers,
             };
-            call.check(sender)?;
+            call.check(sender).await?;
             Ok::<_, Failed>((
                 [(header::CONTENT_TYPE, "application/json")],
                 handler(call, body).await?,
@@ -72,11 +72,31 @@ impl Routes {
 }
 
 impl Call {
-    fn check(&self, sender: Sender) -> Result<(), Problem> {
+    async fn check(&self, sender: Sender) -> Result<(), Problem> {
         let is_certified =
             matches!(&self.caller, Caller::Member { cluster, .. } if *cluster == self.cluster);
+        let is_managed = self
+            .app
+            .cluster()
+            .management()
+            .site()
+            .is_some_and(|(site, _)| site == self.cluster);
+        let is_node = || of_node(&self.app, &self.caller, &self.cluster).is_ok();
+        let sender = match sender {
+            Sender::NodeOrSite if is_managed && !is_node() => Sender::Site,
+            Sender::NodeOrSite => Sender::Node,
+            Sender::SiteOrMember if is_managed => Sender::Site,
+            Sender::SiteOrMember => Sender::Member,
+            sender => sender,
+        };
         match sender {
             Sender::Invited => Ok(()),
+            Sender::Site
+                if is_certified && host_ops::site::accepts(&self.app, &self.caller).await =>
+            {
+                Ok(())
+            }
+            Sender::Site => Err(super::unmanaged(&self.app)),
             Sender::Certified if is_certified => Ok(()),
             Sender::Member if is_certified && is_member(&self.app, &self.caller) => Ok(()),
             Sender::Node => of_node(&self.app, &self.caller, &self.cluster).map(drop),

@@ -110,6 +110,9 @@ impl Command {
             Self::Connect(settings) => settings.run(context, Some(true)).await,
             Self::List => {
                 let views = context.client.repositories().await?;
+                if views.is_empty() && context.output.format == Format::Table {
+                    name_vm_repositories(context).await;
+                }
                 let header = ["name", "location", "last backup", "verified", "problems"];
                 context
                     .output
@@ -278,5 +281,18 @@ impl Settings {
             }
             None => prompt::secret("repository password", None, "--password-file").map(Some),
         }
+    }
+}
+
+/// On a cluster node, says where the repositories of the VMs are.
+async fn name_vm_repositories(context: &Context) {
+    let pools = context.client.cluster_pools().await.unwrap_or_default();
+    for pool in pools.iter().filter(|pool| !pool.repositories.is_empty()) {
+        eprintln!(
+            "note: the VMs of pool {} are backed up to {} on {}; see `sanctum vm backup list`",
+            pool.name,
+            pool.repositories.join(", "),
+            pool.sans.join(", ")
+        );
     }
 }

@@ -89,7 +89,7 @@ pub(crate) struct Add {
     #[arg(long, value_name = "N", default_value_t = 0)]
     lun: u16,
     /// Token from `sanctum host token --for disk` on a Sanctum SAN, which then sets up access rules and CHAP for all
-    /// nodes; `-` reads it from standard input
+    /// nodes; or the name of a host of the site; `-` reads a token from standard input
     #[arg(long, value_name = "TOKEN", value_parser = host::token)]
     san: Option<Secret>,
     /// Portal of a third-party SAN; repeat for multipath
@@ -180,8 +180,10 @@ impl Command {
 
 impl Add {
     async fn run(self, context: &Context) -> Result<(), Failure> {
-        let san = self.san.as_ref();
-        let san = san.map(|token| host::read_token(token, &[Purpose::Disk]));
+        let san = match &self.san {
+            Some(given) => Some(host::token_or_host(context, given, Purpose::Disk).await),
+            None => None,
+        };
         let chap_secret = self.chap_user.as_deref().map(|user| {
             let file = self.chap_secret_file.as_deref();
             prompt::chap_secret(user, file, "--chap-secret-file")

@@ -29,7 +29,7 @@ pub(crate) enum Command {
     Add {
         /// Pool name
         name: String,
-        /// Token from `sanctum host token --for pool` on the SAN; `-` reads it from standard input
+        /// Token from `sanctum host token --for pool` on the SAN, or the name of a host of the site; `-` reads a token from standard input
         #[arg(long, value_name = "TOKEN", value_parser = host::token)]
         san: Secret,
         /// Name of the pool on the SAN, if it differs
@@ -84,7 +84,7 @@ impl Command {
                 let new = NewClusterPool {
                     name,
                     remote_name,
-                    san: host::read_token(&san, &[Purpose::Pool])?,
+                    san: host::token_or_host(context, &san, Purpose::Pool).await?,
                 };
                 let report =
                     progress::waiting("adding the pool", client.add_cluster_pool(&new)).await?;

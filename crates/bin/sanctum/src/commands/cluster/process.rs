@@ -7,7 +7,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{self, Format, Output};
 
 /// Tells all steps, then that it is done, or which step failed.
-pub(super) fn tell(output: Output, report: &ProcessReport, sentence: &str) -> Result<(), Failure> {
+pub(crate) fn tell(output: Output, report: &ProcessReport, sentence: &str) -> Result<(), Failure> {
     match output.format {
         Format::Json => output.one(report, Vec::new())?,
         Format::Table => output::text(&show(report, sentence))?,

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use api::Client;
+use api::view::ServiceRole;
 use clap::{Arg, Command};
 use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use user_text::shell;
 
 use crate::failure::Failure;
 use crate::hosts::{HERE, Hosts};
-use crate::{cli, limits};
+use crate::{destination, limits};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Kind {
@@ -26,6 +27,20 @@ enum Kind {
     Alert,
     Schedule,
     Host,
+}
+
+impl Kind {
+    const fn subject(self) -> destination::Subject {
+        match self {
+            Self::Target | Self::Device | Self::Portal | Self::Account | Self::Schedule => {
+                destination::Subject::Role(ServiceRole::San)
+            }
+            Self::Role | Self::Vm | Self::Node | Self::ClusterDisk => {
+                destination::Subject::Role(ServiceRole::Node)
+            }
+            Self::User | Self::Token | Self::Alert | Self::Host => destination::Subject::Site,
+        }
+    }
 }
 
 /// The kind of existing object that an argument names, judged by its command and its value name.
@@ -126,10 +141,18 @@ impl Service {
             .build()
             .ok()?;
         let names = runtime.block_on(async {
-            let client =
-                cli::client(self.on.clone(), self.socket.as_deref(), api::default_socket).ok()?;
-            let names = tokio::time::timeout(limits::COMPLETION_TIME, Box::pin(ask(&client, kind)));
-            names.await.ok()?.ok()
+            let names = async {
+                ask(
+                    &destination::client(self.on.clone(), self.socket.as_deref(), kind.subject())
+                        .await?,
+                    kind,
+                )
+                .await
+            };
+            tokio::time::timeout(limits::COMPLETION_TIME, Box::pin(names))
+                .await
+                .ok()?
+                .ok()
         });
         // Dropping the runtime would wait for a slow DNS lookup.
         runtime.shutdown_background();
@@ -174,7 +197,7 @@ mod tests {
 
     /// The kinds of the arguments of a command.
     fn kinds(line: &str) -> Vec<Kind> {
-        let (root, path) = (cli::command(), shell::words(line));
+        let (root, path) = (crate::cli::command(), shell::words(line));
         let command = path[1..]
             .iter()
             .fold(&root, |parent, name| parent.find_subcommand(name).unwrap());

@@ -34,7 +34,8 @@ impl Restore {
         if self.check {
             return backup.report(context);
         }
-        let Place::Socket(socket) = context.client.place() else {
+        let (Place::Socket(socket), false) = (context.client.place(), context.client.is_remote())
+        else {
             return Err(Failure::usage(
                 "cannot restore a remote host",
                 "copy the backup to that host and run the command there, or add `--on local`",

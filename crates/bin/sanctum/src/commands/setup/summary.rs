@@ -51,15 +51,25 @@ pub(super) fn show(
             }
         }
     }
-    let steps = [
+    let administrator = match role {
+        // The same name on two nodes would clash when they join.
+        Role::Node => {
+            "On one node of the cluster, create the first administrator (there is no default password):"
+        }
+        _ => "Create the first administrator (there is no default password):",
+    };
+    let mut steps = [
         step("Start the service:", &start),
         step(
-            "Create the first administrator (there is no default password):",
+            administrator,
             &[format!("{sanctum} user create admin --role administrator")],
         ),
         sign_in(&report.console, &sanctum),
         first_task(role),
     ];
+    if role == Role::Node {
+        steps[1..].rotate_right(1);
+    }
     text.push_str("\nNext steps:\n");
     for (number, step) in (1..).zip(steps) {
         let _ = writeln!(text, "{number}. {step}");

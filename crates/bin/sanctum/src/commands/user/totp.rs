@@ -43,7 +43,7 @@ fn ask(what: &str) -> Result<Secret, Failure> {
 impl Command {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = &context.client;
-        let is_remote = matches!(client.place(), api::Place::Host(_));
+        let is_remote = client.is_remote();
         let name = match self {
             Self::Enable { name } => return enable(context, &name, is_remote).await,
             Self::Disable { name } if is_remote => {

@@ -72,8 +72,16 @@ fn find(document: &Document, path: &str) -> Result<usize> {
 }
 
 /// Publishes something, in the place of another where one is named.
-async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) -> Result<Applied> {
+async fn put(
+    admin: &Admin,
+    by: By,
+    instead: Option<String>,
+    mut new: NewContent,
+) -> Result<Applied> {
     admin.branch_cache()?;
+    if let Some(share) = &mut new.share {
+        resolve_groups(admin, &mut share.groups).await?;
+    }
     let what = description(&new);
     let at = admin.clone();
     let changed = admin.edit_with_secrets(by, what, move |document| {
@@ -128,6 +136,17 @@ async fn put(admin: &Admin, by: By, instead: Option<String>, new: NewContent) ->
         Ok(((), secrets))
     });
     Ok(changed.await?.applied())
+}
+
+/// Replaces group names with their SIDs, if this host has a directory to ask. The settings check refuses what remains.
+async fn resolve_groups(admin: &Admin, groups: &mut [String]) -> Result<()> {
+    let Some(directory) = &admin.auth().book().directory else {
+        return Ok(());
+    };
+    for group in groups.iter_mut().filter(|group| !group.starts_with("S-1-")) {
+        *group = directory.group_id(group).await?;
+    }
+    Ok(())
 }
 
 /// Describes a request for the settings history.

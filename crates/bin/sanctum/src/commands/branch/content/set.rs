@@ -44,8 +44,8 @@ pub(crate) struct Set {
     /// Remove the share, and keep publishing the content over HTTP
     #[arg(long, conflicts_with_all = ["share", "groups", "remove_group", "hash_tag", "encrypt"], group = "change")]
     no_share: bool,
-    /// Also allow the domain group with this SID to read the share; repeatable
-    #[arg(long = "group", value_name = "SID", value_parser = share::sid(), group = "change")]
+    /// Also allow the domain group with this SID, or with this name after `sanctum directory set`, to read the share; repeatable
+    #[arg(long = "group", value_name = "GROUP", value_parser = share::sid(), group = "change")]
     groups: Vec<String>,
     /// Remove this domain group; repeatable
     #[arg(long, value_name = "SID", value_parser = share::sid(), group = "change")]

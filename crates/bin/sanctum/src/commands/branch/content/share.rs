@@ -18,8 +18,8 @@ pub(super) struct ShareOptions {
     /// Add an SMB listen address for all shares (default port: 445); repeatable; required for the first share
     #[arg(long, value_name = "ADDRESS[:PORT]", value_parser = address, requires = "share")]
     smb_at: Vec<SocketAddr>,
-    /// Allow the members of the domain group with this SID to read the share; repeatable; requires a keytab
-    #[arg(long = "group", value_name = "SID", value_parser = sid(), requires = "share")]
+    /// Allow the members of the domain group with this SID, or with this name after `sanctum directory set`, to read the share; repeatable; requires a keytab
+    #[arg(long = "group", value_name = "GROUP", value_parser = sid(), requires = "share")]
     groups: Vec<String>,
     /// Import or replace the SMB server's Kerberos keytab for cifs/NAME
     #[arg(long, value_name = "FILE", requires = "share")]

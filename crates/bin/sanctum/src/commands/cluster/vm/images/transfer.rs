@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::vm_images::NewUpload;
-use api::{Client, ClientError, Code, Place, Problem};
+use api::{Client, ClientError, Code, Problem};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
 use crate::failure::Failure;
@@ -64,7 +64,7 @@ impl LocalFile {
 }
 
 pub(super) const fn is_local(client: &Client) -> bool {
-    matches!(client.place(), Place::Socket(_))
+    !client.is_remote()
 }
 
 /// Sends files, and runs `work` with their upload IDs. Deletes the uploads after a failure.

@@ -1,0 +1,444 @@
+//! Workflows that create a site, add hosts and pools, and remove hosts. Each can be repeated after a failure, and then does what is missing.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use cluster::site::{ServiceRole, SiteCommand};
+use cluster::{Command, State};
+use node::admit::{self, Guest};
+use node::node::Node;
+use node::route;
+use node::site::SitePool;
+use node::trust::Purpose;
+
+use crate::lifecycle::{self, NewCluster};
+use crate::members::{contact, look, name_as_helper};
+use crate::site::{Service, leave_advice, node_of, release, services, services_of};
+use crate::{ClusterHost, Error, Progress, StepError, networks, nodes, pools, witness};
+
+/// The name of the pool that a new site gets.
+pub const FIRST_POOL: &str = "main";
+
+/// Creates a site with the hosts of `new.node_tokens`, or makes this host's cluster one. `pool` is the first pool.
+#[boxed::future]
+pub async fn create(
+    host: &ClusterHost,
+    new: NewCluster<'_>,
+    pool: Option<SitePool>,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    host.is_itself()?;
+    if host.options().listen.is_empty() {
+        return Err(Error::NotListening);
+    }
+    pool.as_ref()
+        .map_or(Ok(()), |pool| check_path(&pool.path))?;
+    let guests = contact_all(host, &new.node_tokens).await?;
+    let is_new = host.node().is_none();
+    let node = match host.node() {
+        Some(node) => adopt(node, &new).await?,
+        None => lifecycle::found(host, &new, progress).await?,
+    };
+    node.member().ask(SiteCommand::Create.into()).await?;
+    progress.done(format!("create site {}", new.name));
+    let _ = node.member().voter().read().await;
+    let existing = Vec::from_iter(
+        look(&node, services)
+            .into_iter()
+            .filter(Service::is_node)
+            .map(|service| service.name),
+    );
+    let portals = add_all(host, &node, guests, existing, progress).await;
+    if is_new {
+        networks::mark_storage(&node, &portals, progress).await;
+    }
+    match pool {
+        Some(pool) if !look(&node, |state| state.pools.contains_key(&pool.name)) => {
+            let san = look(&node, |state| default_san(state, node.name()));
+            create_pool(host, &node, san, pool, progress).await;
+        }
+        Some(pool) => progress.advise(format!("pool {} exists and keeps its directory; create another pool with `sanctum site add-pool`", pool.name)),
+        None if look(&node, |state| state.pools.is_empty()) => progress
+            .advise("create a pool for VM disks with `sanctum site add-pool main --path DIR`"),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Checks that an existing cluster is the one that was asked for, and gives it the addresses.
+async fn adopt(node: Node, new: &NewCluster<'_>) -> Result<Node, Error> {
+    let settings = look(&node, |state| state.settings.clone());
+    if settings.name != new.name {
+        return Err(Error::Site(
+            format!("this host is a node of cluster {}", settings.name),
+            "give that name to make the cluster a site",
+        ));
+    }
+    let addresses = lifecycle::parse_addresses(new.addresses)?;
+    if !addresses.is_empty() && addresses != settings.addresses {
+        if !settings.addresses.is_empty() {
+            return Err(Error::Site(
+                format!("cluster {} already has other addresses", settings.name),
+                "omit `--address`, and change them with `sanctum cluster set --address`",
+            ));
+        }
+        node.member()
+            .ask(Command::Change {
+                name: None,
+                addresses: Some(addresses),
+                sensitivity: None,
+            })
+            .await?;
+    }
+    Ok(node)
+}
+
+/// Adds the hosts that created these site tokens. Returns their names.
+#[boxed::future]
+pub async fn add(
+    host: &ClusterHost,
+    tokens: &[&str],
+    progress: &mut Progress,
+) -> Result<Vec<String>, Error> {
+    let node = node_of(host)?;
+    let guests = contact_all(host, tokens).await?;
+    if guests.is_empty() {
+        return Err(Error::Site(
+            "no token of another host was given".to_owned(),
+            "run `sanctum site prepare` on the host to add",
+        ));
+    }
+    let names = guests
+        .iter()
+        .map(|guest| guest.introduction.name.clone())
+        .collect();
+    add_all(host, &node, guests, Vec::new(), progress).await;
+    Ok(names)
+}
+
+/// Contacts all hosts before anything is changed. A host that is named twice counts once.
+async fn contact_all(host: &ClusterHost, tokens: &[&str]) -> Result<Vec<Guest>, Error> {
+    let mut guests: Vec<Guest> = Vec::new();
+    for token in tokens {
+        let guest = contact(host, token, Purpose::Site).await?;
+
+        let is_own = guest.fingerprint() == host.trust().fingerprint().to_string();
+        if !is_own
+            && guests
+                .iter()
+                .all(|other| other.fingerprint() != guest.fingerprint())
+        {
+            guests.push(guest);
+        }
+    }
+    Ok(guests)
+}
+
+/// Adds the guests, and the other services on the hosts of new nodes and of `nodes`. Returns the portals of all that were added.
+async fn add_all(
+    host: &ClusterHost,
+    node: &Node,
+    guests: Vec<Guest>,
+    mut nodes: Vec<String>,
+    progress: &mut Progress,
+) -> Vec<SocketAddr> {
+    let (joining, others): (Vec<_>, Vec<_>) = guests
+        .into_iter()
+        .partition(|guest| guest.purpose() == Purpose::Join);
+    for guest in joining {
+        let is_member = guest.introduction.cluster.as_deref() == Some(node.cluster())
+            && look(node, |state| state.is_node(&guest.fingerprint()));
+        if is_member || nodes::join(node, &guest, progress).await {
+            nodes.push(guest.introduction.name);
+        }
+    }
+    let _ = node.member().voter().read().await;
+    let mut pending = Vec::from_iter(others.into_iter().map(|guest| (guest, None)));
+    for one in look(node, services)
+        .into_iter()
+        .filter(|one| one.is_node() && nodes.contains(&one.name))
+    {
+        let work = async {
+            for token in one.call(node, route::SITE_SERVICES, &()).await? {
+                pending.push((
+                    contact(host, &token, Purpose::Site).await?,
+                    Some(one.host.clone()),
+                ));
+            }
+            Ok(String::new())
+        };
+        if progress
+            .step(format!("find the services of {}", one.host), work)
+            .await
+            .is_err()
+        {
+            progress.advise(format!(
+                "fix {}, then repeat `sanctum site create` with only the site's name",
+                one.host
+            ));
+        }
+    }
+    let mut portals = Vec::new();
+    for (guest, host) in pending {
+        portals.extend(&guest.introduction.portals);
+        add_service(node, guest, host, progress).await;
+    }
+    choose_witness(host, node, progress).await;
+    portals
+}
+
+/// `host` is the node that runs the service, if that is known.
+async fn add_service(node: &Node, mut guest: Guest, host: Option<String>, progress: &mut Progress) {
+    let (role, fingerprint) = (
+        guest.introduction.role.unwrap_or_default(),
+        guest.fingerprint(),
+    );
+    let known = look(node, |state| {
+        Some(
+            state
+                .helpers
+                .values()
+                .find(|helper| helper.host == fingerprint)?
+                .name
+                .clone(),
+        )
+    });
+    let own_name = guest.introduction.name.clone();
+    match (known, &host) {
+        (Some(name), _) => guest.introduction.name = name,
+        (None, Some(host)) => guest.introduction.name = format!("{host}-{}", role.name()),
+        (None, None) => name_as_helper(node, &mut guest),
+    }
+    let host = host.unwrap_or(own_name);
+    let what = format!("add the {} service of {host}", role.name());
+    let advice =
+        format!("run `sanctum site prepare` on {host}, then `sanctum site add` with the new token");
+    let work = async {
+        if role == ServiceRole::Node {
+            return Err(StepError::new("a node needs a join token", ""));
+        }
+        admit::service(node, &guest, cluster::site::Service { host, role }).await?;
+        Ok(String::new())
+    };
+    if progress.step(what, work).await.is_err() {
+        progress.advise(advice);
+    }
+    let _ = node.member().voter().read().await;
+}
+
+/// The services with a role on hosts that are not nodes.
+fn separate(state: &State, role: ServiceRole) -> impl Iterator<Item = Service> {
+    let is_apart = |service: &Service| {
+        let addresses = service
+            .place
+            .iter()
+            .flat_map(|place| &place.addresses)
+            .filter(|address| !address.ip().is_loopback());
+        let shared = state.host_at(
+            &service
+                .place
+                .as_ref()
+                .map(|place| place.host.to_string())
+                .unwrap_or_default(),
+            &Vec::from_iter(addresses.copied()),
+        );
+        [Some(service.host.as_str()), shared]
+            .into_iter()
+            .flatten()
+            .all(|host| state.node_named(host).is_none())
+    };
+    services(state)
+        .into_iter()
+        .filter(move |service| service.role == role && is_apart(service))
+}
+
+/// Gives a cluster of several nodes a witness if it has none: a witness host, otherwise a separate SAN.
+async fn choose_witness(host: &ClusterHost, node: &Node, progress: &mut Progress) {
+    let (count, candidate) = look(node, |state| {
+        let candidate = separate(state, ServiceRole::Witness)
+            .chain(separate(state, ServiceRole::San))
+            .next();
+        (
+            if state.witness().is_some() {
+                0
+            } else {
+                state.nodes.len()
+            },
+            candidate,
+        )
+    });
+    match candidate {
+        Some(service) if count > 1 => {
+            let guest = async {
+                Ok::<_, StepError>(
+                    contact(
+                        host,
+                        &service.call(node, route::SITE_WITNESS, &()).await?,
+                        Purpose::Witness,
+                    )
+                    .await?,
+                )
+            };
+            match guest.await {
+                Ok(mut guest) => {
+                    guest.introduction.name = service.name;
+                    witness::join(node, &guest, progress).await;
+                }
+                Err(error) => {
+                    _ = progress
+                        .step(format!("set {} as the witness", service.name), async {
+                            Err(error)
+                        })
+                        .await
+                }
+            }
+        }
+        None if count == 2 => progress.advise(
+            "add a witness: with only two hosts, the site stops if one particular host fails. Run \
+             `sanctum site prepare --witness` on a third host, then `sanctum site add`",
+        ),
+        _ => {}
+    }
+}
+
+/// The first SAN on a host of its own, otherwise the SAN of the node `own`.
+fn default_san(state: &State, own: &str) -> Option<Service> {
+    let local = || {
+        services(state)
+            .into_iter()
+            .find(|service| service.role == ServiceRole::San && service.host == own)
+    };
+    separate(state, ServiceRole::San).next().or_else(local)
+}
+
+fn check_path(path: &Path) -> Result<(), Error> {
+    match path.is_absolute() {
+        true => Ok(()),
+        false => Err(Error::Site(
+            format!(
+                "the pool directory {} is not an absolute path",
+                path.display()
+            ),
+            "give a path such as /srv/pool",
+        )),
+    }
+}
+
+/// Creates a pool on the SAN of the host `san`, or on the default SAN, and adds it to the cluster.
+#[boxed::future]
+pub async fn add_pool(
+    host: &ClusterHost,
+    san: Option<&str>,
+    pool: SitePool,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let node = node_of(host)?;
+    check_path(&pool.path)?;
+    let san = match san {
+        Some(name) => services_of(&node, name)?
+            .into_iter()
+            .find(|service| service.role == ServiceRole::San),
+        None => look(&node, |state| default_san(state, node.name())),
+    };
+    let san = san.ok_or_else(|| Error::NotInSite("SAN on that host".to_owned()))?;
+    let new = cluster::pool::Pool {
+        remote: pool.name.clone(),
+        sans: vec![san.name.clone()],
+    };
+    look(&node, |state| state.check_new_pool(&pool.name, &new))
+        .map_err(node::member::AskError::from)?;
+    create_pool(host, &node, Some(san), pool, progress).await;
+    Ok(())
+}
+
+async fn create_pool(
+    host: &ClusterHost,
+    node: &Node,
+    san: Option<Service>,
+    pool: SitePool,
+    progress: &mut Progress,
+) {
+    let (mut token, name) = (String::new(), &pool.name);
+    let work = async {
+        let advice =
+            "run `sanctum site prepare --san` on a host, and add it with `sanctum site add`";
+        let san = san.ok_or_else(|| StepError::new("the site has no SAN", advice))?;
+        // A node runs as root, and the SAN does not.
+        if let Some(beside) = services_of(node, &san.host)?
+            .iter()
+            .find(|service| service.is_node())
+        {
+            beside.call(node, route::SITE_DIRECTORY, &pool.path).await?;
+        }
+        token = san
+            .call(node, route::SITE_POOL, &pool)
+            .await?
+            .map_err(|reason| StepError::new(reason, ""))?;
+        Ok(format!("on {}", san.host))
+    };
+    let created = progress
+        .step(
+            format!("create pool {name} in {}", pool.path.display()),
+            work,
+        )
+        .await;
+    if created.is_err() {
+        return progress.advise(format!(
+            "fix the cause, then run `sanctum site add-pool {name} --path DIR`"
+        ));
+    }
+    if let Err(error) = pools::add(host, name, name, &token, progress).await {
+        let _ = progress
+            .step(format!("add pool {name}"), async { Err(error.into()) })
+            .await;
+    }
+}
+
+/// Removes a host with all its services. With `force`, the host may be down, and its other services are not contacted.
+#[boxed::future]
+pub async fn remove(
+    host: &ClusterHost,
+    name: &str,
+    force: bool,
+    progress: &mut Progress,
+) -> Result<(), Error> {
+    let node = node_of(host)?;
+    let (nodes, managed): (Vec<_>, Vec<_>) = services_of(&node, name)?
+        .into_iter()
+        .partition(Service::is_node);
+    if nodes.iter().any(|one| one.name == node.name()) {
+        return Err(Error::Site(
+            format!("{name} cannot remove itself from the site"),
+            "run the command on another node; `sanctum cluster destroy` ends the site",
+        ));
+    }
+    let commands = managed
+        .iter()
+        .map(|service| SiteCommand::Remove(service.name.clone()).into())
+        .collect();
+    let removal = Command::Each { commands };
+    look(&node, State::clone)
+        .apply(0, &removal)
+        .map_err(node::member::AskError::from)?;
+    for service in managed.iter().filter(|_| !force) {
+        if let Err(error) = service.call(&node, route::SITE_REFRESH, &()).await {
+            return Err(Error::Site(
+                format!("cannot remove {name}: {error}"),
+                "start the host, or use `--force` if it is lost",
+            ));
+        }
+    }
+    for one in &nodes {
+        nodes::evict(host, &one.name, force, progress).await?;
+    }
+    node.member().ask(removal).await?;
+    progress.done(format!("remove {name} from the site"));
+    for service in &managed {
+        match force {
+            true => progress.advise(leave_advice(service)),
+            false => release(&node, service, progress).await,
+        }
+    }
+    let _ = node.member().voter().read().await;
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! What a node, which runs as root, does for the unprivileged services on its host.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use api::cluster::{Listen, NewToken, TokenPurpose};
+use api::view::ServiceRole;
+use api::{Client, ClientError, Code, Problem, Result, problem};
+
+use crate::{HostOps, limits};
+
+/// The runtime directory of another role, if this service is laid out as the packages do it: `…/ROLE/api.sock`.
+fn runtime_directory(ops: &HostOps, role: ServiceRole) -> Option<PathBuf> {
+    let own = ops.socket_access().socket().path().parent()?;
+    let other = own.with_file_name(role.name());
+    (own.ends_with(ServiceRole::Node.name()) && other.join(api::SOCKET_NAME).exists())
+        .then_some(other)
+}
+
+/// Site tokens of the SAN and the branch cache on this host. A service without addresses gets those of the node.
+#[boxed::future]
+pub async fn tokens(ops: &HostOps) -> Result<Vec<String>> {
+    let mut tokens = Vec::new();
+    for (role, port) in [ServiceRole::San, ServiceRole::Branch]
+        .into_iter()
+        .zip(limits::SECOND_PORT..)
+    {
+        let Some(directory) = runtime_directory(ops, role) else {
+            continue;
+        };
+        let token = async {
+            let client = Client::new(directory.join(api::SOCKET_NAME))?;
+            if client.host().await?.listen.is_empty() {
+                let own = ops.cluster().options().listen;
+                let addresses = own
+                    .iter()
+                    .map(|address| SocketAddr::new(address.ip(), port))
+                    .collect();
+                client.set_listen(&Listen { addresses }).await?;
+            }
+            let token = client
+                .make_token(&NewToken {
+                    purpose: TokenPurpose::Site,
+                })
+                .await?
+                .token;
+            client.wait_until_listening().await?;
+            Ok(token)
+        };
+        let token = token.await.map_err(|error: ClientError| {
+            Problem::new(
+                Code::Refused,
+                format!("cannot use the {} service: {error}", role.name()),
+            )
+            .next(format!("check `systemctl status sanctum-{}`", role.name()))
+        })?;
+        tokens.push(token.expose().to_owned());
+    }
+    Ok(tokens)
+}
+
+/// Gives a new or empty directory to the user of this host's SAN.
+#[boxed::future]
+pub async fn give_directory(ops: &HostOps, path: PathBuf) -> Result<()> {
+    let san = runtime_directory(ops, ServiceRole::San);
+    let san = san.ok_or_else(|| {
+        problem!(Refused, "the SAN service of this host is not running")
+            .next("run `systemctl start sanctum-san`")
+    })?;
+    tasks::blocking(move || {
+        let owner = san.metadata().map_err(|error| tasks::internal(&error))?;
+        give(&path, (owner.uid(), owner.gid()))
+    })
+    .await?
+}
+
+fn give(path: &Path, owner: (u32, u32)) -> Result<()> {
+    doctor::ownership::give_directory(path, owner).map_err(|error| {
+        problem!(Refused, "cannot use {} for a pool: {error}", path.display())
+            .next("choose a new or empty directory, such as /srv/pool")
+    })
+}
