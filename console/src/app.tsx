@@ -23,16 +23,17 @@ import {
   ToolbarItem,
 } from "@patternfly/react-core";
 import { useQueryClient } from "@tanstack/react-query";
-import { Suspense, useEffect, useState } from "react";
+import { Suspense, useEffect, useLayoutEffect, useState } from "react";
 import { Route, Router, Switch } from "wouter";
 import { useHashLocation } from "wouter/use-hash-location";
-import { api, client, guard, isLocal, type Role, type Schemas, SIGNED_OUT, untilAnswered } from "./api/client";
+import { api, client, guard, isLocal, type Role, type Schemas, SIGNED_OUT, target, untilAnswered } from "./api/client";
 import { useLive } from "./api/live";
 import { type Page as Known, pages } from "./pages";
 import { useAct } from "./parts/act";
 import { Menu } from "./parts/menu";
 import { OwnPassword } from "./parts/password";
 import { may, Session } from "./parts/session";
+import { addressOf, HealthBadge, needsService, OnService, type Service, serviceFor, useSite } from "./parts/site";
 import { TaskList } from "./parts/task-list";
 import { dark, setDark } from "./parts/theme";
 import { OwnTotp } from "./parts/totp";
@@ -71,24 +72,36 @@ export function App() {
 }
 
 /** The pages that mean something here, by their groups; nothing until it is known what the service does. */
-function useOffered(): [string, Known[]][] | undefined {
-  const role = api.useQuery("get", "/api/v1/status", {}, untilAnswered).data?.role;
-  if (!role) return undefined;
-  const groups = Object.entries(pages).map(([title, group]): [string, Known[]] => [
-    title,
-    group.filter((page) => !page.of || page.of.includes(role)),
-  ]);
-  return groups.filter(([, group]) => group.length);
+function useOffered(): { groups: [string, Known[]][]; services: Service[] } | undefined {
+  const site = useSite();
+  // A host of an earlier release, through `sanctum console`, has no site.
+  const services = site.data?.services ?? (isLocal && site.error ? [] : undefined);
+  const isAlone = services?.length === 0;
+  const role = api.useQuery("get", "/api/v1/status", {}, { enabled: !target, ...untilAnswered }).data?.role;
+  useEffect(() => {
+    if (isAlone && target) window.location.replace(addressOf("/"));
+  }, [isAlone]);
+  if (!services || (isAlone && !role)) return undefined;
+  const isOffered = (page: Known) =>
+    isAlone && role ? !page.of || page.of.includes(role) : !needsService(page) || serviceFor(page, services);
+  const groups = Object.entries(pages).map(([title, group]): [string, Known[]] => [title, group.filter(isOffered)]);
+  return { groups: groups.filter(([, group]) => group.length), services };
 }
 
 function Frame({ session }: { session: Schemas["Session"] }) {
   const connected = useLive(useQueryClient());
   const offered = useOffered();
+  const services = offered?.services ?? [];
+  const [location] = useHashLocation();
+  useLayoutEffect(() => {
+    // The manual scrolls to its own anchors.
+    if (!location.startsWith("/manual/")) document.getElementById("content")?.scrollTo(0, 0);
+  }, [location]);
   return (
     <Router hook={useHashLocation}>
       <Page
         masthead={<Head session={session} />}
-        sidebar={<Side offered={offered ?? []} role={session.role} />}
+        sidebar={<Side offered={offered?.groups ?? []} services={services} role={session.role} />}
         isManagedSidebar
         skipToContent={
           <SkipToContent
@@ -106,18 +119,21 @@ function Frame({ session }: { session: Schemas["Session"] }) {
       >
         {!connected && (
           <Alert isInline variant="warning" title="The service is not responding">
-            The data on this page may be out of date. The web console reconnects automatically.
+            The data on this page may be out of date. The web console reconnects automatically. After a failover, reload
+            the page if your browser has to accept the new node's certificate.
           </Alert>
         )}
         <Suspense fallback={<Spinner aria-label="Loading" />}>
           {offered ? (
             <Switch>
-              {offered
+              {offered.groups
                 .flatMap(([, group]) => group)
-                .map(({ path, help, view: View }) => (
-                  <Route key={path} path={path} nest={path !== "/"}>
-                    <Help.Provider value={help}>
-                      <View />
+                .map((page) => (
+                  <Route key={page.path} path={page.path} nest={page.path !== "/"}>
+                    <Help.Provider value={page.help}>
+                      <OnService page={page} services={services}>
+                        <page.view />
+                      </OnService>
                     </Help.Provider>
                   </Route>
                 ))}
@@ -134,7 +150,7 @@ function Frame({ session }: { session: Schemas["Session"] }) {
   );
 }
 
-function Side({ offered, role }: { offered: [string, Known[]][]; role: Role }) {
+function Side({ offered, services, role }: { offered: [string, Known[]][]; services: Service[]; role: Role }) {
   const [location] = useHashLocation();
   const isHere = (path: string) => (path === "/" ? location === "/" : location.startsWith(path));
   return (
@@ -146,7 +162,11 @@ function Side({ offered, role }: { offered: [string, Known[]][]; role: Role }) {
               {group
                 .filter((page) => !page.least || may(role, page.least))
                 .map((page) => (
-                  <NavItem key={page.path} to={`#${page.path}`} isActive={isHere(page.path)}>
+                  <NavItem
+                    key={page.path}
+                    to={addressOf(page.path, serviceFor(page, services))}
+                    isActive={isHere(page.path)}
+                  >
                     {page.title}
                   </NavItem>
                 ))}
@@ -159,7 +179,9 @@ function Side({ offered, role }: { offered: [string, Known[]][]; role: Role }) {
 }
 
 function Head({ session }: { session: Schemas["Session"] }) {
-  const host = api.useQuery("get", "/api/v1/setup").data?.host;
+  const site = useSite().data?.name;
+  const own = api.useQuery("get", "/api/v1/setup").data?.host;
+  const host = site ?? own;
   useEffect(() => {
     document.title = host ? `${host} · Sanctum` : "Sanctum";
   }, [host]);
@@ -170,7 +192,7 @@ function Head({ session }: { session: Schemas["Session"] }) {
           <PageToggleButton aria-label="Navigation" isHamburgerButton />
         </MastheadToggle>
         <MastheadBrand>
-          <MastheadLogo href="#/">
+          <MastheadLogo href={addressOf("/")}>
             <Brand src="./icon.svg" alt="Sanctum" heights={{ default: "36px" }} />
           </MastheadLogo>
         </MastheadBrand>
@@ -179,6 +201,11 @@ function Head({ session }: { session: Schemas["Session"] }) {
         <Toolbar>
           <ToolbarContent alignItems="center">
             <ToolbarItem>{host}</ToolbarItem>
+            {site && (
+              <ToolbarItem>
+                <HealthBadge />
+              </ToolbarItem>
+            )}
             <ToolbarItem align={{ default: "alignEnd" }}>
               <TaskList />
             </ToolbarItem>

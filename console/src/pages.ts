@@ -14,6 +14,8 @@ export interface Page {
   least?: Role;
   /** What a service does for which it means something; all services have it unless said. */
   of?: Schemas["ServiceRole"][];
+  /** In a site: the role that shows it by default, or "site" if it is the same for all hosts. Otherwise it shows the site or one service. */
+  on?: "node" | "san" | "branch" | "site";
 }
 
 /** Those that have disks: a branch cache has none. */
@@ -23,8 +25,10 @@ const BRANCH: Page["of"] = ["branch"];
 export const pages: Record<string, Page[]> = {
   Host: [
     { path: "/", title: "Dashboard", help: "health", view: lazy(() => import("./pages/general")) },
+    { path: "/site", on: "site", title: "Site", help: "site", view: lazy(() => import("./pages/site")) },
     {
       path: "/performance",
+      on: "node",
       title: "Performance",
       help: "performance",
       view: lazy(() => import("./pages/performance")),
@@ -32,9 +36,16 @@ export const pages: Record<string, Page[]> = {
     },
     { path: "/events", title: "Events", help: "troubleshooting", view: lazy(() => import("./pages/events")) },
     { path: "/alerts", title: "Alerts", help: "alerts", view: lazy(() => import("./pages/alerts")) },
-    { path: "/settings", title: "Settings", help: "reference/settings", view: lazy(() => import("./pages/settings")) },
+    {
+      path: "/settings",
+      on: "node",
+      title: "Settings",
+      help: "reference/settings",
+      view: lazy(() => import("./pages/settings")),
+    },
     {
       path: "/people",
+      on: "site",
       title: "Users and tokens",
       help: "users",
       view: lazy(() => import("./pages/people")),
@@ -42,15 +53,65 @@ export const pages: Record<string, Page[]> = {
     },
   ],
   "iSCSI SAN": [
-    { path: "/targets", title: "Targets", help: "san", view: lazy(() => import("./pages/targets")), of: DISKS },
-    { path: "/devices", title: "Devices", help: "san", view: lazy(() => import("./pages/devices")), of: DISKS },
-    { path: "/pools", title: "Storage pools", help: "pools", view: lazy(() => import("./pages/pools")), of: DISKS },
-    { path: "/access", title: "Access rules", help: "san", view: lazy(() => import("./pages/access")), of: DISKS },
-    { path: "/chap", title: "CHAP accounts", help: "san", view: lazy(() => import("./pages/chap")), of: DISKS },
-    { path: "/network", title: "Network", help: "san", view: lazy(() => import("./pages/network")), of: DISKS },
-    { path: "/sessions", title: "Sessions", help: "san", view: lazy(() => import("./pages/sessions")), of: DISKS },
+    {
+      path: "/targets",
+      on: "san",
+      title: "Targets",
+      help: "san",
+      view: lazy(() => import("./pages/targets")),
+      of: DISKS,
+    },
+    {
+      path: "/devices",
+      on: "san",
+      title: "Devices",
+      help: "san",
+      view: lazy(() => import("./pages/devices")),
+      of: DISKS,
+    },
+    {
+      path: "/pools",
+      on: "san",
+      title: "Storage pools",
+      help: "pools",
+      view: lazy(() => import("./pages/pools")),
+      of: DISKS,
+    },
+    {
+      path: "/access",
+      on: "san",
+      title: "Access rules",
+      help: "san",
+      view: lazy(() => import("./pages/access")),
+      of: DISKS,
+    },
+    {
+      path: "/chap",
+      on: "san",
+      title: "CHAP accounts",
+      help: "san",
+      view: lazy(() => import("./pages/chap")),
+      of: DISKS,
+    },
+    {
+      path: "/network",
+      on: "san",
+      title: "Network",
+      help: "san",
+      view: lazy(() => import("./pages/network")),
+      of: DISKS,
+    },
+    {
+      path: "/sessions",
+      on: "san",
+      title: "Sessions",
+      help: "san",
+      view: lazy(() => import("./pages/sessions")),
+      of: DISKS,
+    },
     {
       path: "/gateways",
+      on: "san",
       title: "Ceph gateways",
       help: "ceph",
       view: lazy(() => import("./pages/gateways")),
@@ -60,16 +121,25 @@ export const pages: Record<string, Page[]> = {
   "Data protection": [
     {
       path: "/snapshots",
+      on: "san",
       title: "Snapshots",
       help: "snapshots",
       view: lazy(() => import("./pages/snapshots")),
       of: DISKS,
     },
-    { path: "/backups", title: "Backups", help: "backup", view: lazy(() => import("./pages/backups")), of: DISKS },
+    {
+      path: "/backups",
+      on: "san",
+      title: "Backups",
+      help: "backup",
+      view: lazy(() => import("./pages/backups")),
+      of: DISKS,
+    },
   ],
   Disks: [
     {
       path: "/disks",
+      on: "node",
       title: "Initiator and disks",
       help: "initiators",
       view: lazy(() => import("./pages/disks")),
@@ -77,9 +147,17 @@ export const pages: Record<string, Page[]> = {
     },
   ],
   "Failover cluster": [
-    { path: "/cluster", title: "Cluster", help: "cluster", view: lazy(() => import("./pages/cluster")), of: DISKS },
+    {
+      path: "/cluster",
+      on: "site",
+      title: "Cluster",
+      help: "cluster",
+      view: lazy(() => import("./pages/cluster")),
+      of: DISKS,
+    },
     {
       path: "/machines",
+      on: "site",
       title: "Virtual machines",
       help: "vms",
       view: lazy(() => import("./pages/machines")),
@@ -87,14 +165,23 @@ export const pages: Record<string, Page[]> = {
     },
     {
       path: "/storage",
+      on: "site",
       title: "Cluster storage",
       help: "pools",
       view: lazy(() => import("./pages/storage")),
       of: DISKS,
     },
-    { path: "/isos", title: "ISO library", help: "vm-import", view: lazy(() => import("./pages/isos")), of: DISKS },
+    {
+      path: "/isos",
+      on: "site",
+      title: "ISO library",
+      help: "vm-import",
+      view: lazy(() => import("./pages/isos")),
+      of: DISKS,
+    },
     {
       path: "/vm-backups",
+      on: "site",
       title: "VM backups",
       help: "vm-backup",
       view: lazy(() => import("./pages/vm-backups")),
@@ -102,6 +189,7 @@ export const pages: Record<string, Page[]> = {
     },
     {
       path: "/validation",
+      on: "site",
       title: "Validation",
       help: "cluster",
       view: lazy(() => import("./pages/validation")),
@@ -111,6 +199,7 @@ export const pages: Record<string, Page[]> = {
   "Branch cache": [
     {
       path: "/branch",
+      on: "branch",
       title: "Overview",
       help: "branch-cache",
       view: lazy(() => import("./pages/branch")),
@@ -118,6 +207,7 @@ export const pages: Record<string, Page[]> = {
     },
     {
       path: "/fetched",
+      on: "branch",
       title: "Downloads",
       help: "branch-cache",
       view: lazy(() => import("./pages/branch/fetched")),
@@ -126,6 +216,7 @@ export const pages: Record<string, Page[]> = {
     },
     {
       path: "/published",
+      on: "branch",
       title: "Content server",
       help: "branch-cache",
       view: lazy(() => import("./pages/branch/published")),
@@ -133,11 +224,12 @@ export const pages: Record<string, Page[]> = {
     },
     {
       path: "/hosted",
+      on: "branch",
       title: "Hosted cache",
       help: "branch-cache",
       view: lazy(() => import("./pages/branch/hosted")),
       of: BRANCH,
     },
   ],
-  Documentation: [{ path: "/manual", title: "Manual", view: lazy(() => import("./pages/manual")) }],
+  Documentation: [{ path: "/manual", on: "site", title: "Manual", view: lazy(() => import("./pages/manual")) }],
 };

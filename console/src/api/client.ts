@@ -56,8 +56,27 @@ const middleware: Middleware = {
 /** The page lies beside the API, whatever path both have. */
 export const base = new URL(".", document.baseURI).pathname.replace(/\/$/, "");
 
-export const client = createClient<paths>({ baseUrl: base });
+/** The `HOST/ROLE` of the site's service that this page manages, unless that is the service that served it. It changes only with a page load. */
+export const target = new URLSearchParams(window.location.search).get("on")?.match(/^\w[\w.-]*\/[a-z]+$/)?.[0];
+
+/** The path of a request, through the node's forwarding if the page has a target. The session and the site stay with the node. */
+export const routed = (path: string, to = target) =>
+  to ? path.replace(/\/api\/v1\/(?!(session|setup|site|hosts)\b)/, `/api/v1/site/hosts/${to}/`) : path;
+
+/** Requests that go to a service of the site. */
+export const requestTo = (to?: string): typeof Request =>
+  class extends Request {
+    constructor(url: RequestInfo | URL, init?: RequestInit) {
+      super(typeof url === "string" ? routed(url, to) : url, init);
+    }
+  };
+
+export const client = createClient<paths>({ baseUrl: base, Request: requestTo(target) });
 client.use(middleware);
+
+/** Always asks the service that served the page. */
+export const homeClient = createClient<paths>({ baseUrl: base });
+homeClient.use(middleware);
 
 /** Queries and mutations of React for every operation. */
 export const api = createQueries(client);

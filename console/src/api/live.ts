@@ -3,7 +3,7 @@
 import type { QueryClient } from "@tanstack/react-query";
 import { EventSourceParserStream } from "eventsource-parser/stream";
 import { useEffect, useState } from "react";
-import { base, guard, type Schemas } from "./client";
+import { base, guard, routed, type Schemas } from "./client";
 
 /** What is shown is asked for again at most this often, in milliseconds. */
 const REFRESH = 500;
@@ -34,7 +34,7 @@ export function useLive(queries: QueryClient): boolean {
 async function follow(signal: AbortSignal, setConnected: (is: boolean) => void, changed: () => void) {
   while (!signal.aborted) {
     try {
-      const answer = await fetch(`${base}/api/v1/events/stream`, { headers: guard.headers(), signal });
+      const answer = await fetch(routed(`${base}/api/v1/events/stream`), { headers: guard.headers(), signal });
       if (answer.status === 401) return guard.forget();
       if (answer.status === 503) {
         // It answers, and has no place for one more who follows.

@@ -109,6 +109,7 @@ export default function Backups() {
       Add repository
     </Button>
   );
+  const isNode = Boolean(api.useQuery("get", "/api/v1/host").data?.cluster);
   return (
     <View
       title="Backups"
@@ -126,7 +127,17 @@ export default function Backups() {
                 keyOf={({ settings }) => settings.name}
                 columns={COLUMNS}
                 actions={operator ? actions : undefined}
-                empty="Add a new repository for backups, or an existing repository to restore from."
+                empty={
+                  <>
+                    Add a new repository for backups, or an existing repository to restore from.
+                    {isNode && (
+                      <>
+                        {" "}
+                        The backups of VMs are stored by their SAN; see <a href="#/vm-backups">VM backups</a>.
+                      </>
+                    )}
+                  </>
+                }
               />
             )}
           </Answered>

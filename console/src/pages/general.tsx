@@ -8,6 +8,7 @@ import { Facts } from "../parts/facts";
 import { eventColumns } from "../parts/happened";
 import { Connect, isThis, useKnown } from "../parts/hosts";
 import { Listing } from "../parts/listing";
+import { addressOf, useSite } from "../parts/site";
 import { Answered } from "../parts/trouble";
 import { HostUsage } from "../parts/usage";
 import { View } from "../parts/view";
@@ -141,12 +142,17 @@ function Manage() {
   );
 }
 
-/** Each host has a console of its own; who has many of them goes there by the command line. */
+/** A site manages its hosts in one console. The command line also knows hosts outside a site. */
 function Others() {
+  const site = useSite().data;
   if (isLocal) return <Manage />;
   return (
     <>
-      <p>To manage several hosts in one web console, install the sanctum package on your workstation and run:</p>
+      <p>
+        {site?.name ? "This console manages all hosts of the " : "To manage all hosts with one sign-in, create a "}
+        <a href={addressOf("/site")}>site</a>. For hosts outside a site, install the sanctum package on your workstation
+        and run:
+      </p>
       <pre className="exact below">sanctum console</pre>
     </>
   );

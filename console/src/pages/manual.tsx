@@ -9,6 +9,7 @@ import Document from "./manual/document";
 const CONTENTS = {
   Guides: [
     ["install", "Installation", "packages, ports, upgrades and sizing"],
+    ["site", "One site", "setting up all hosts at once, and managing them with one sign-in"],
     ["san", "iSCSI SAN", "targets, LUNs, CHAP, cache modes, reservations and multipath"],
     ["ceph", "Ceph gateways", "highly available LUNs on RBD images"],
     ["snapshots", "Snapshots and clones", "rollback, schedules, locks and changed-block tracking"],

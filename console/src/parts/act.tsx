@@ -2,12 +2,12 @@
 
 import { Alert, AlertActionCloseButton, AlertGroup } from "@patternfly/react-core";
 import { useQueryClient } from "@tanstack/react-query";
-import { createContext, type ReactNode, useCallback, useContext, useMemo, useState } from "react";
+import { createContext, type ReactNode, useCallback, useContext, useEffect, useMemo, useState } from "react";
 import { type Problem, problemOf } from "../api/client";
 import { withCode } from "./code";
 import { ProblemText } from "./trouble";
 
-/** How long good news stay, in milliseconds. Bad news stay until somebody has read them. */
+/** How long good news stay, in milliseconds. An error stays until it is closed or the page changes. */
 const SHOWN = 6000;
 /** A longer result has advice in it, so it stays too. */
 const BRIEF = 120;
@@ -28,6 +28,12 @@ export function NotesAbove({ children }: { children: ReactNode }) {
   const tell = useCallback<Tell>((done, problem) => {
     last += 1;
     setNotes((notes) => [...notes.filter((note) => note.problem).slice(-2), { id: last, done, problem }]);
+  }, []);
+  useEffect(() => {
+    // An error belongs to the page that caused it.
+    const dropErrors = () => setNotes((notes) => notes.filter((note) => !note.problem));
+    window.addEventListener("hashchange", dropErrors);
+    return () => window.removeEventListener("hashchange", dropErrors);
   }, []);
   const close = (id: number) => setNotes((notes) => notes.filter((note) => note.id !== id));
   return (

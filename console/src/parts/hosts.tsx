@@ -1,11 +1,13 @@
-/** Other hosts that this person manages. Only the console on their own machine (`sanctum console`) knows them. */
+/** Other hosts that this person manages. They are those of the site, and those that `sanctum console` knows. */
 
 import { Alert } from "@patternfly/react-core";
 import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
-import { base, isLocal, type Schemas } from "../api/client";
+import { base, homeClient, isLocal, requestTo, type Schemas } from "../api/client";
+import { answerOf } from "./act";
 import { FormDialog } from "./dialog";
 import { SelectField, TextField } from "./fields";
+import { ROLES, targetOf, useSite } from "./site";
 import { CodeField } from "./totp";
 import { Trouble } from "./trouble";
 
@@ -35,6 +37,13 @@ export function useKnown() {
 
 export const isThis = ({ name }: Known) => here(name);
 
+/** The services of a site that can issue a token for a purpose. */
+const SITE_ROLES: Partial<Record<Schemas["TokenPurpose"], Schemas["ServiceRole"][]>> = {
+  disk: ["san"],
+  pool: ["san"],
+  witness: ["san", "witness"],
+};
+
 /** Chooses among the hosts that are known, and has the one that is chosen make a token: nobody carries it over. */
 export function Browse({
   label,
@@ -48,14 +57,23 @@ export function Browse({
   const known = useKnown();
   const [chosen, setChosen] = useState("");
   const [error, setError] = useState<unknown>();
-  const others = (known.data ?? []).filter((host) => !isThis(host));
+  const services = (useSite().data?.services ?? []).filter(({ role }) => SITE_ROLES[purpose]?.includes(role));
+  const others = [
+    ...services.map((one) => [targetOf(one), `${one.host} (${ROLES[one.role]})`] as const),
+    ...(known.data ?? [])
+      .filter((host) => !isThis(host))
+      .map(({ name, address }) => [name, `${name} (${address})`] as const),
+  ];
   if (!others.length) return null;
   const choose = async (name: string) => {
     setChosen(name);
     setError(undefined);
     if (!name) return;
     try {
-      onToken((await beside<Schemas["TokenMade"]>(`${name}/api/v1/host/tokens`, { purpose })).token);
+      const made = name.includes("/")
+        ? answerOf(homeClient.POST("/api/v1/host/tokens", { body: { purpose }, Request: requestTo(name) }))
+        : beside<Schemas["TokenMade"]>(`${name}/api/v1/host/tokens`, { purpose });
+      onToken((await made).token);
     } catch (error) {
       setChosen("");
       setError(error);
@@ -67,7 +85,7 @@ export function Browse({
         label={label}
         value={chosen}
         onChange={(name) => void choose(name)}
-        options={[["", "Select a host"], ...others.map(({ name, address }) => [name, `${name} (${address})`] as const)]}
+        options={[["", "Select a host"], ...others]}
       />
       {error !== undefined && <Trouble error={error} />}
     </>

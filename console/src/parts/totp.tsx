@@ -3,7 +3,7 @@
 import { Content } from "@patternfly/react-core";
 import { useContext, useEffect, useState } from "react";
 import { encode } from "uqr";
-import { client, type Schemas } from "../api/client";
+import { homeClient, type Schemas } from "../api/client";
 import { answerOf } from "./act";
 import { FormDialog } from "./dialog";
 import { TextField } from "./fields";
@@ -57,13 +57,14 @@ export function OwnTotp({ onClose }: { onClose: () => void }) {
   const [recovery, setRecovery] = useState<string[]>();
   useEffect(() => {
     if (!enabled)
-      answerOf(client.POST("/api/v1/users/{user}/totp/key", { params: { path: { user } } })).then(setKey, setError);
+      answerOf(homeClient.POST("/api/v1/users/{user}/totp/key", { params: { path: { user } } })).then(setKey, setError);
   }, [enabled, user]);
   const save = async () => {
     const params = { path: { user } };
-    if (!key) return answerOf(client.POST("/api/v1/users/{user}/totp/disable", { params, body: { password, code } }));
+    if (!key)
+      return answerOf(homeClient.POST("/api/v1/users/{user}/totp/disable", { params, body: { password, code } }));
     const made = await answerOf(
-      client.PUT("/api/v1/users/{user}/totp", { params, body: { key: key.key, password, code } }),
+      homeClient.PUT("/api/v1/users/{user}/totp", { params, body: { key: key.key, password, code } }),
     );
     setRecovery(made.recovery_codes);
     return false;

@@ -39,7 +39,8 @@ export interface ShareContext {
 
 function groupsError(groups: string[], { hasAccount, hasKeytab }: ShareContext) {
   if (groups.length === 0) return !hasAccount && "Add an account or enter a group. Shares have no guest access.";
-  if (!groups.every((sid) => /^S-1(-\d+){2,16}$/.test(sid))) return "Enter SIDs, such as S-1-5-21-1-2-3-1104.";
+  if (groups.some((group) => group.startsWith("S-1") && !/^S-1(-\d+){2,16}$/.test(group)))
+    return "Enter SIDs, such as S-1-5-21-1-2-3-1104.";
   return !hasKeytab && "Domain groups require a keytab. Import one under SMB server first.";
 }
 
@@ -82,7 +83,7 @@ export function ShareFields({ values, context, onChange }: Props) {
             value={values.groups}
             onChange={(groups) => change({ groups })}
             wrong={errors.groups}
-            help="Group SIDs, separated by commas."
+            help="Group SIDs, separated by commas. With a sign-in directory on this host, names work too."
           />
           <CheckField
             label="Require encryption"

@@ -5,6 +5,7 @@ import { client, type Schemas } from "../../api/client";
 import { answerOf } from "../../parts/act";
 import { FormDialog } from "../../parts/dialog";
 import { SelectField, TextField } from "../../parts/fields";
+import { Browse } from "../../parts/hosts";
 import { allDone, Process } from "../../parts/process";
 
 export function AddDisk({ onClose }: { onClose: () => void }) {
@@ -33,6 +34,7 @@ export function AddDisk({ onClose }: { onClose: () => void }) {
       onClose={onClose}
     >
       <TextField label="Name" {...field("name")} required />
+      <Browse label="SAN" purpose="disk" onToken={(san) => setValues((values) => ({ ...values, san }))} />
       <TextField
         label="SAN token"
         {...field("san")}

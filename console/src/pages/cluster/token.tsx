@@ -41,6 +41,7 @@ export function MakeToken({ only, onClose }: { only?: Purpose; onClose: () => vo
           }}
           options={[
             ["join", "Join this host to a cluster"],
+            ["site", "Add this host to a site", "The site's administrators can then manage this host."],
             ["witness", "Use this host as a witness", "A witness has a quorum vote but runs no roles."],
             ["disk", "Use a LUN on this host as a cluster disk"],
             ["pool", "Grant a storage pool of this host to a cluster"],
