@@ -15,6 +15,7 @@ PAGES = {
     "/": "Recent events",
     "/performance": "Current activity",
     "/events": "Message",
+    "/site": "This host is not part of a site",
     "/alerts": "Create alert",
     "/settings": "Active settings",
     "/people": "Create user",

@@ -32,7 +32,7 @@ chmod 755 /var/lib/sanctum
 cd /run/units
 for target in default multi-user basic shutdown exit; do printf '[Unit]\nDefaultDependencies=no\n' > $target.target; done
 printf '[Service]\nStandardOutput=append:/srv/log/%%N.log\n' > service.d/log.conf
-for unit in sanctum-san sanctum-node sanctum-branch postgresql postgresql@ smbd nmbd; do
+for unit in sanctum-san sanctum-node sanctum-witness sanctum-branch postgresql postgresql@ smbd nmbd; do
     ln -s /lib/systemd/system/$unit.service .
 done
 # The kernel identifies a loop device by its file's path, and all hosts share the kernel.
@@ -51,7 +51,7 @@ for program in sanctum sanctumd sanctum-backup; do
     touch /usr/bin/$program; mount --bind /run/programs/$program /usr/bin/$program
 done
 cp systemd/*.service /lib/systemd/system
-for role in san branch; do cat systemd/unprivileged.conf >> /lib/systemd/system/sanctum-$role.service; done
+for role in san witness branch; do cat systemd/unprivileged.conf >> /lib/systemd/system/sanctum-$role.service; done
 systemd-sysusers "$PWD/debian/sanctumd.sysusers"
 systemd-tmpfiles --create "$PWD/debian/sanctumd.tmpfiles"
 """

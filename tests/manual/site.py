@@ -24,6 +24,9 @@ PASSWORD = "test-only-password"
 _PLACEHOLDERS = {
     "JOIN_TOKEN": ("host token", r"(sanctum-join-[\w-]+)"),
     "WITNESS_TOKEN": ("host token", r"(sanctum-witness-[\w-]+)"),
+    "NODE_TOKEN": (r"^node.*site prepare", r"(sanctum-join-[\w-]+)"),
+    "SAN_TOKEN": (r"^san.*site prepare", r"(sanctum-site-[\w-]+)"),
+    "WITNESS_SITE_TOKEN": ("site prepare --witness", r"(sanctum-site-[\w-]+)"),
     "DISK_TOKEN": ("host token", r"(sanctum-disk-[\w-]+)"),
     "POOL_TOKEN": ("host token", r"(sanctum-pool-[\w-]+)"),
     "GATEWAY_TOKEN": ("gateway token", r"(gateway1\.[\w-]+)"),
@@ -73,7 +76,7 @@ class Site:
             output = outputs[typed] = self.host(command.host).type(self.fill_in(command.line), self._answer)
             print(output)
             for name, (source, pattern) in _PLACEHOLDERS.items():
-                if re.search(source, command.line) and (found := re.search(pattern, output)):
+                if re.search(source, typed) and (found := re.search(pattern, output)):
                     self.values[name] = found[1]
         assert outputs, "the manual has no such commands"
         return outputs

@@ -1,0 +1,231 @@
+"""The page about sites."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+from console.window import browsers
+from harness import wait
+from manual import pages
+from manual.site import PASSWORD
+from manual.site_access import Key, User
+from manual.test_cluster import owner
+from manual.test_vms import query
+
+SECONDS = 90
+SECTIONS = ("One server", "Two nodes and a SAN", "Add and remove hosts", "Manage all hosts", "Make a cluster a site")
+SITE, SAN, NODE1, NODE2, HOST1 = "10.0.1.100", "10.0.1.10", "10.0.1.11", "10.0.1.12", "10.0.1.21"
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def follow(site, section):
+    return site.follow(pages.commands("site", section))
+
+
+def add_user(host, name, role):
+    host.check(f"echo {PASSWORD} | sanctum user create {name} --role {role} --password-stdin")
+
+
+def refusal(host, command):
+    return host.check(f"! sanctum {command} 2>&1")
+
+
+def wait_until_online(node, expected):
+    def online():
+        return {(one["host"], one["role"]) for one in query(node, "site status")["services"] if not one["error"]}
+
+    wait.until(f"{expected} are online", lambda: online() == expected, SECONDS)
+
+
+def problems(node):
+    """The failing checks, except those about the small disk of the test machine."""
+    checks = json.loads(node.check("sanctum health --json || true"))["checks"]
+    return [(one["name"], one["subject"]) for one in checks if not one["name"].startswith("file-system")]
+
+
+def test_every_example_is_in_a_tested_section():
+    assert [one for name in SECTIONS for one in pages.commands("site", name)] == pages.commands("site")
+
+
+def test_three_hosts_have_one_sign_in_that_survives_a_failover(site):
+    assert len(follow(site, "Two nodes and a SAN")) <= 5
+    first, second, san, desk = (site.host(name) for name in ("node1", "node2", "san1", "desk"))
+    services = {("node1", "node"), ("node1", "san"), ("node2", "node"), ("node2", "san"), ("san1", "san")}
+    wait_until_online(first, services)
+    status = query(first, "cluster status")
+    assert [one["role"] for one in status["networks"]] == ["client", "storage", "storage"]
+    assert [one["name"] for one in status["voters"] if one["witness"]] == ["san1"]
+    assert problems(first) == []
+
+    outputs = follow(site, "Manage all hosts")
+    assert "root via node1" in outputs["node1# sanctum site events"]
+    assert "data" in san.check("sanctum target list")
+    assert "data" not in first.check("sanctum target list")
+    assert "san1" in first.check("sanctum task list")
+    assert "unknown host" in refusal(first, "status --on node3")
+
+    add_user(first, "anna", "administrator")
+    add_user(second, "victor", "viewer")
+    wait.until("node1 has both users", lambda: len(query(first, "user list")) == 2, SECONDS)
+    anna, victor = User(desk, "Anna", NODE1), User(desk, "victor", NODE1)
+    account = {"user": "backup", "secret": "fourteen chars"}
+    for service in ("san1/san", "node2/san", "node2/node"):
+        assert victor.ask("GET", f"site/hosts/{service}/status")[0] == 200
+        for method, path in (("POST", "chap"), ("GET", "users"), ("POST", "host/tokens")):
+            status, problem = victor.ask(method, f"site/hosts/{service}/{path}", account if method == "POST" else None)
+            assert status == 403
+            assert "victor via node1 is a viewer" in problem["what"]
+    assert anna.ask("POST", "site/hosts/san1/san/chap", account)[0] == 200
+    assert "anna via node1" in san.check("sanctum settings history")
+    assert anna.ask("POST", "site/hosts/san1/san/session", {"user": "anna", "password": PASSWORD})[0] == 403
+    assert anna.ask("GET", "site/hosts/node1/node/tasks/1")[1]["what"] == "create site office"
+    assert anna.ask("GET", "site/hosts/node2/node/site/hosts/san1/san/status")[0] == 404
+    assert desk.check(f"curl -s -o /dev/null -w '%{{redirect_url}}' http://{SITE}:7260/") == f"https://{SITE}:7260/"
+
+    # A forwarded stream carries events, and ends with the session.
+    stream = shlex.join(["curl", "-skN", *victor.options, victor.url("site/hosts/san1/san/events/stream")])
+    desk.machine.start(["sh", "-c", f"cd /srv/home; {stream} > stream; touch ended"])
+
+    def has_event():
+        san.check("sanctum host token --for validate; sanctum host set --console none")
+        return "token-made" in desk.check("cat stream 2>/dev/null || true")
+
+    wait.until("the stream has an event", has_event, SECONDS)
+    assert victor.ask("DELETE", "session")[0] == 200
+    wait.until("the stream ends", (desk.home / "ended").exists, SECONDS)
+
+    anna = User(desk, "anna", SITE)
+    lost = owner(site, "cluster")
+    survivor = second if lost == "node1" else first
+    survivor.check(f"sanctum vm list --json | grep -q '\"node\": \"{lost}\"' || sanctum vm migrate mail {lost}")
+    site.host(lost).machine.power_off()
+    wait.until("the session works on the other node", lambda: anna.ask("GET", "site/hosts/san1/san/status")[0] == 200, SECONDS)
+
+    def runs_on_survivor():
+        roles = query(survivor, "cluster role list")
+        return any((one["name"], one["state"]) == ("mail", "online") and one.get("node") != lost for one in roles)
+
+    wait.until("the VM has failed over", runs_on_survivor, SECONDS)
+    assert anna.ask("GET", f"site/hosts/{lost}/san/status")[0] == 503
+    assert {one["host"] for one in anna.ask("GET", "hosts/tasks")[1] if one.get("error")} == {lost, f"{lost}-san"}
+    assert "--force" in refusal(survivor, f"site remove {lost} --yes")
+    assert "quorum" in refusal(survivor, "site remove san1 --yes")
+    survivor.check(f"sanctum site remove {lost} --force --yes")
+    wait_until_online(survivor, {service for service in services if service[0] != lost})
+
+
+def test_one_server_grows_and_only_current_nodes_administer(site):
+    outputs = follow(site, "One server")
+    assert len(outputs) == 2
+    node = site.host("node1")
+    assert problems(node) == []
+    running = node.check("pgrep -o -f '[q]emu-system.*web'")
+    node.check("sanctum vm snapshot web 'Before update' --yes")
+    assert "Before-update" in node.check("sanctum vm snapshot list web")
+    node.check("sanctum vm delete-snapshot web 'Before update'")
+    node.check("sanctum site create office --pool-path /srv/pool")
+    assert "office" in refusal(node, "site create other")
+    for path, reason in (("/etc/pool", "system directory"), ("/srv", "not empty"), ("pool", "absolute")):
+        assert reason in refusal(node, f"site add-pool bad --path {path}")
+
+    follow(site, "Add and remove hosts")
+    second, witness = site.host("node2"), site.host("host1")
+    node.check(f"sanctum site add {witness.check('sanctum site prepare --branch').split()[1]}")
+    services = {(host, role) for host in ("node1", "node2") for role in ("node", "san")}
+    wait_until_online(node, services | {("host1", "witness"), ("host1", "branch")})
+    assert node.check("pgrep -o -f '[q]emu-system.*web'") == running
+    assert {one["name"] for one in query(node, "cluster pool list")} == {"main", "fast"}
+    assert "pool fast" in refusal(node, "site remove node2 --yes")
+    node.check("sanctum branch status --on host1")
+
+    destinations = [(NODE1, 7260), (NODE1, 7261), (HOST1, 7260), (HOST1, 7261)]
+    evicted = Key(second, "node")
+    assert all(evicted.administers(*destination) for destination in destinations)
+    assert evicted.send(NODE1, 7261, "vm-snapshot", {}) == 400
+    node.check("sanctum cluster node evict node2 --yes")
+    for key in (evicted, Key(witness, "witness"), Key(witness, "branch"), Key(second, "san")):
+        assert not any(key.administers(*destination) for destination in destinations)
+        assert key.send(NODE1, 7261, "vm-snapshot", {}) == 403
+        assert key.send(NODE1, 7260, "site-directory", "/srv/taken") == 403
+
+    # Another site cannot take a managed host, and a host that leaves is reported.
+    other = site.host("san2")
+    token = witness.check("sanctum host token --for site --socket /run/sanctum/branch/api.sock").strip()
+    assert "site office already manages" in refusal(other, f"site create other --host {token}")
+    witness.check("sanctum site leave --yes")
+    wait.until("health reports the host", lambda: ("host-unmanaged", "host1") in problems(node), SECONDS)
+    assert "not a node of the site" in refusal(node, "status --on host1/witness")
+
+
+def test_grants_give_no_rights_until_the_cluster_becomes_a_site(site):
+    site.follow(pages.commands("cluster", "Create a cluster"))
+    site.follow(pages.commands("cluster", "Add a cluster disk"))
+    site.follow(pages.commands("pools", "Create and grant a pool"))
+    node = site.host("node1")
+    assert [one["role"] for one in query(node, "cluster status")["networks"]] == ["client", "storage", "storage"]
+    key = Key(node, "node")
+    assert not key.administers(SAN, 7260)
+    assert not key.administers(NODE2, 7260)
+    assert key.send(SAN, 7260, "site-witness", {}) == 403
+
+    follow(site, "Make a cluster a site")
+    wait_until_online(node, {("node1", "node"), ("node2", "node"), ("san1", "san")})
+    assert key.administers(SAN, 7260)
+    assert query(node, "cluster status")["quorum"]
+    node.check("sanctum vm create mail --disk 8M --memory 64M && sanctum vm stop mail --force")
+    node.check("sanctum cluster destroy --force --yes")
+    assert not key.administers(SAN, 7260)
+
+
+def test_a_san_and_a_node_that_were_set_up_separately_run_a_vm(site):
+    host = site.host("node1")
+    for role in (f"san --address {NODE1}", "node"):
+        host.check(f"sanctum setup --non-interactive --role {role} --listen {NODE1}")
+        host.check(f"systemctl enable --now sanctum-{role.split()[0]}")
+    host.check("sanctum cluster create --name solo --yes")
+    host.check("install -d -o sanctum-san /srv/pool && sanctum pool create main --path /srv/pool")
+    host.check("sanctum host token --for pool | sanctum cluster pool add main --san -")
+    host.check("sanctum vm create web --disk 8M --memory 64M --nic br0")
+    assert owner(site, "web") == "node1"
+    assert query(host, "cluster pool list")[0]["sans"] == ["node1-san"]
+    assert "is a node" in refusal(host, "site prepare --witness")
+
+
+def test_the_console_creates_and_manages_a_site(site, tmp_path):
+    node, desk = site.host("node1"), site.host("desk")
+    link = re.search(r"https://\S+", node.check("sanctum site prepare 2>&1"))[0]
+    token = site.host("san1").check("sanctum site prepare --san --pool-path /srv/pool")
+    with browsers(desk.machine.node, tmp_path, f"https://{NODE1}:7260") as people:
+        window = people.window(width=1366, height=768)
+        window.page.goto(link)
+        window.type("User name", "anna")
+        window.type("Password", PASSWORD)
+        window.press("Create administrator")
+        window.press("Site")
+        window.press("Create site")
+        window.type("Name", "office")
+        window.type("Other hosts", token)
+        window.type("Pool directory", "/srv/pool")
+        window.confirm("Create site")
+        window.named("Done").click(timeout=30_000)
+        window.sees("pool main")
+        window.misses("Unavailable")
+        window.picture("site", 768)
+        assert window.barriers() == []
+
+        window.press("CHAP accounts")
+        window.page.wait_for_url("**/?on=san1/san#/chap")
+        site.host("san1").check("sanctum lun create only-on-san1 --size 8M --network 10.0.2.0/24")
+        window.press("Targets")
+        window.sees("only-on-san1")
+        window.choose("Managed host", "node1 (SAN)")
+        window.sees("No targets")
+        window.press("Events")
+        window.sees("anna", within="table")
+        window.sees("node1-san", within="table")
+        window.open("/devices")
+        window.sees("only-on-san1")
+        assert window.unforeseen("/cluster") == []
