@@ -341,7 +341,7 @@ def test_long_smb_share(context: Context) -> None:
         window.sees("cifs/hq.example@CORP.EXAMPLE")
 
         window.act("/software", "Edit")
-        _refuses(window, "Allowed domain groups", "Staff", "Enter SIDs", GROUP, "Save")
+        _refuses(window, "Allowed domain groups", "S-1-5-21-x", "Enter SIDs", GROUP, "Save")
         window.field("Require encryption").check()
         window.field("Ignore ACLs").check()
         window.field("Tag for hash publication").check()

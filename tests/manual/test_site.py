@@ -180,6 +180,26 @@ def test_grants_give_no_rights_until_the_cluster_becomes_a_site(site):
     assert not key.administers(SAN, 7260)
 
 
+def test_long_a_restored_site_manages_its_hosts_again(site):
+    follow(site, "Two nodes and a SAN")
+    node, san = site.host("node1"), site.host("san1")
+    node.check(f"echo {PASSWORD} > phrase && sanctum cluster backup site.backup --passphrase-file phrase")
+    backup = (node.home / "site.backup").read_bytes()
+    for name in ("node1", "node2"):
+        site.wipe(name)
+    node = site.host("node1")
+    node.write("site.backup", backup)
+    node.check(f"echo {PASSWORD} > phrase && sanctum site prepare")
+    wait.until("the old sessions end", lambda: query(san, "session list") == [], SECONDS)
+    tokens = site.host("node2").check("sanctum site prepare").strip(), san.check("sanctum host token --for witness").strip()
+    node.check(f"sanctum cluster restore site.backup --passphrase-file phrase --yes --force --node {tokens[0]} --witness {tokens[1]}")
+    wait.until("the VM runs", lambda: query(node, "vm show mail")["state"] == "online", SECONDS)
+    assert "site prepare" in refusal(node, "vm create web --disk 8M --memory 64M")
+    node.check(f"sanctum site create office --host {san.check('sanctum site prepare')}")
+    wait_until_online(node, {("node1", "node"), ("node1", "san"), ("node2", "node"), ("node2", "san"), ("san1", "san")})
+    node.check("sanctum vm create web --disk 8M --memory 64M")
+
+
 def test_a_san_and_a_node_that_were_set_up_separately_run_a_vm(site):
     host = site.host("node1")
     for role in (f"san --address {NODE1}", "node"):

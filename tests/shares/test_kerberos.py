@@ -100,15 +100,6 @@ def test_smbclient_reads_only_as_a_member(realm: Realm, server: Sanctum, tmp_pat
     assert not (tmp_path / OUTSIDER).exists()
 
 
-def test_a_group_can_be_given_by_its_name(realm: Realm, server: Sanctum, tmp_path: Path) -> None:
-    server.cli.run("user", "create", "admin", "--role", "administrator")
-    directory = [*realm.controller.flags.replace("--bind-user sanctum", f"--bind-user {OUTSIDER}").split(), "--password-file", "-"]
-    server.cli.run("directory", "set", *directory, "--ca-file", str(realm.controller.ca), stdin=PASSWORD)
-    (tmp_path / "more").mkdir()
-    server.cli.run("branch", "content", "add", str(tmp_path / "more"), "--share", "more", "--group", "CORP\\Readers")
-    assert [one["share"]["groups"] for one in server.cli.run("branch", "content", "list")] == [[realm.group]] * 2
-
-
 def test_a_non_member_gets_neither_data_nor_hashes(realm: Realm, server: Sanctum) -> None:
     with (
         log_on(server, Initiator(realm.kinit(MEMBER))) as member,

@@ -16,6 +16,7 @@ from harness.cli import Cli, CommandFailed, service_command
 from harness.ports import free_port
 from harness.wait import until
 from shares.client import FLAG_ENCRYPT, FLAG_HASH_V2, Client, status_of
+from shares.domain import OUTSIDER, running_realm
 from shares.sample_keytab import GROUP, RC4, write_keytab
 from shares.server import PASSWORD, USER, put
 
@@ -96,6 +97,17 @@ def test_shares_are_added_and_removed_without_opening_http(service):
         socket.create_connection(("127.0.0.1", service.port))
     assert service.cli.settings()["text"] == before
     assert PASSWORD not in service.secrets()
+
+
+def test_long_a_group_can_be_given_by_its_name(service):
+    with running_realm() as realm:
+        controller = realm.controller
+        flags = controller.flags.replace("--bind-user sanctum", f"--bind-user {OUTSIDER}")
+        service.run("user create admin --role administrator --password-stdin", "a test-only password")
+        service.run(f"directory set {flags} --ca-file {controller.ca} --password-file -", controller.password)
+        service.refuses(service.serve(f"--group nobody --keytab {realm.keytab}"), "does not exist")
+        service.run(service.serve(f"--group 'CORP\\Readers' --keytab {realm.keytab}"))
+        assert [one["share"]["groups"] for one in service.run("branch content list")] == [[realm.group]]
 
 
 def test_invalid_shares_change_nothing(service, tmp_path):

@@ -209,6 +209,12 @@ async fn add_service(node: &Node, mut guest: Guest, host: Option<String>, progre
         (None, Some(host)) => guest.introduction.name = format!("{host}-{}", role.name()),
         (None, None) => name_as_helper(node, &mut guest),
     }
+    // A node that was installed again has a new SAN in place of the old one.
+    let name = guest.introduction.name.clone();
+    let replaces = host.is_some()
+        && look(node, |state| {
+            state.service(&name).is_some() && state.is_taken(&name, &fingerprint)
+        });
     let host = host.unwrap_or(own_name);
     let what = format!("add the {} service of {host}", role.name());
     let advice =
@@ -216,6 +222,13 @@ async fn add_service(node: &Node, mut guest: Guest, host: Option<String>, progre
     let work = async {
         if role == ServiceRole::Node {
             return Err(StepError::new("a node needs a join token", ""));
+        }
+        if replaces {
+            node.member()
+                .ask(SiteCommand::Remove(name).into())
+                .await
+                .map_err(Error::from)?;
+            let _ = node.member().voter().read().await;
         }
         admit::service(node, &guest, cluster::site::Service { host, role }).await?;
         Ok(String::new())

@@ -150,7 +150,10 @@ fn a_node_serves_nothing_and_says_how_it_joins() {
     crate::harness::sanctumd_path();
     let mut command = sanctum("setup --non-interactive --role node --listen 127.0.0.1 --data-dir");
     let text = run(command.arg(home.path().join("data"))).ok().out;
-    assert!(text.ends_with("sanctum host token --for join\n"), "{text}");
+    assert!(
+        text.contains("sanctum host token --for join\n3. On one node"),
+        "{text}"
+    );
     let settings = home.path().join("data/settings/current.toml");
     let settings = std::fs::read_to_string(settings).unwrap();
     assert!(settings.contains("role = \"node\""), "{settings}");

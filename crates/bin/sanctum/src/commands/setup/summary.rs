@@ -231,7 +231,7 @@ mod tests {
         let text = show(&report(true), Role::Node, None, None);
         assert!(text.starts_with("secrets "), "{text}");
         assert!(
-            text.ends_with("  sanctum host token --for join\n"),
+            text.contains("  sanctum host token --for join\n3. On one node"),
             "{text}"
         );
     }

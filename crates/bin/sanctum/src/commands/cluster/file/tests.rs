@@ -183,8 +183,10 @@ fn firmware_may_be_written_in_capitals() {
         machine(&VM.replace("uefi", "UEFI"), None),
         machine(VM, None)
     );
-    let bios = machine("firmware = \"BIOS\"\nmemory = \"64M\"", None);
-    assert_eq!(bios.firmware, machine("memory = \"64M\"", None).firmware);
+    assert_eq!(
+        machine(&VM.replace("uefi", "BIOS"), None),
+        machine(&VM.replace("uefi", "bios"), None)
+    );
 }
 
 #[test]
