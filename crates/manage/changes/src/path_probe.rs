@@ -56,16 +56,36 @@ impl PathProbe {
         path: &Path,
         work: impl FnOnce(&Path) -> T + Send + 'static,
     ) -> Result<T, Problem> {
+        // Threads and channels are compiled once, not for each result type.
+        let result = Arc::new(Mutex::new(None));
+        let slot = Arc::clone(&result);
+        self.run(
+            bound,
+            path,
+            Box::new(move |path| {
+                let seen = work(path);
+                *slot.lock() = Some(seen);
+            }),
+        )?;
+        result.lock().take().ok_or_else(|| ended(path))
+    }
+
+    fn run(
+        &self,
+        bound: Duration,
+        path: &Path,
+        work: Box<dyn FnOnce(&Path) + Send>,
+    ) -> Result<(), Problem> {
         let place = self.place(path)?;
         let number = place.number;
         let (tell, told) = sync_channel(1);
         let of = path.to_owned();
         let looking = std::thread::Builder::new().name("path".to_owned());
         let looking = looking.spawn(move || {
-            let seen = work(&of);
+            work(&of);
             // Before it is told: who looks again at once finds it free.
             drop(place);
-            let _ = tell.send(seen);
+            let _ = tell.send(());
         });
         looking.map_err(|error| {
             let what = format!(
@@ -75,15 +95,12 @@ impl PathProbe {
             Problem::new(Code::Internal, what).next("check the thread limits of the host")
         })?;
         match told.recv_timeout(bound) {
-            Ok(seen) => Ok(seen),
+            Ok(()) => Ok(()),
             Err(RecvTimeoutError::Timeout) => {
                 self.leave(number);
                 Err(silent(path))
             }
-            Err(RecvTimeoutError::Disconnected) => {
-                let what = format!("the check of {} ended unexpectedly", path.display());
-                Err(Problem::new(Code::Internal, what).next("see the service log"))
-            }
+            Err(RecvTimeoutError::Disconnected) => Err(ended(path)),
         }
     }
 
@@ -132,6 +149,11 @@ impl Drop for Place {
         let mut state = self.paths.0.lock();
         state.looks.retain(|look| look.number != self.number);
     }
+}
+
+fn ended(path: &Path) -> Problem {
+    let what = format!("the check of {} ended unexpectedly", path.display());
+    Problem::new(Code::Internal, what).next("see the service log")
 }
 
 fn silent(path: &Path) -> Problem {

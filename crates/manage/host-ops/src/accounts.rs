@@ -57,6 +57,13 @@ pub async fn change<T: Send + 'static>(
     caller: Caller,
     edit: impl Fn(&mut Accounts) -> Result<T> + Send + Sync + 'static,
 ) -> Result<T> {
+    apply(ops, caller, Box::new(edit)).await
+}
+
+/// Boxed, so that [`apply`] is compiled for each result type, not for each caller.
+type Edit<T> = Box<dyn Fn(&mut Accounts) -> Result<T> + Send + Sync>;
+
+async fn apply<T: Send + 'static>(ops: &HostOps, caller: Caller, edit: Edit<T>) -> Result<T> {
     if let Some(node) = shared_node(ops) {
         // Changes must not queue up behind each other's timeouts.
         let mut news = node.member().voter().watch();

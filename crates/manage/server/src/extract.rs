@@ -1,7 +1,5 @@
 //! Extractors for the body, path and query of a request. Rejections are API problems.
 
-use std::time::Duration;
-
 use api::operations::{self, Found};
 use api::request::Change;
 use api::{Code, Problem, problem};
@@ -12,21 +10,11 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 use changes::By;
+use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use crate::{App, Failed, limits};
-
-/// A JSON body.
-pub(crate) struct Body<T>(pub(crate) T);
-
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
-    type Rejection = Failed;
-
-    async fn from_request(request: Request, state: &S) -> Result<Self, Failed> {
-        check_announced_length(&request)?;
-        Ok(Self(body(request, state, limits::BODY_TIME_MAX).await?))
-    }
-}
 
 /// The largest body that a route accepts, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -49,29 +37,48 @@ fn check_announced_length(request: &Request) -> Result<(), Problem> {
     }
 }
 
-async fn body<T: DeserializeOwned>(
-    request: Request,
-    state: &(impl Send + Sync),
-    bound: Duration,
-) -> Result<T, Problem> {
-    let arrived = tokio::time::timeout(bound, Json::from_request(request, state));
+/// Receives a JSON body. [`decode`] gives it a type, so that this code is compiled once.
+pub(crate) async fn receive(request: Request) -> Result<Box<RawValue>, Problem> {
+    check_announced_length(&request)?;
+    let arrived = tokio::time::timeout(limits::BODY_TIME_MAX, Json::from_request(request, &()));
     let arrived = arrived.await.map_err(|_| {
         problem!(
             TimedOut,
             "the request body was not received within {} s",
-            bound.as_secs()
+            limits::BODY_TIME_MAX.as_secs()
         )
         .next("send the request again, without pausing")
     })?;
-    let Json(body) = arrived.map_err(|rejection: JsonRejection| {
-        let code = match rejection.status().as_u16() {
-            413 => Code::TooLarge,
-            408 => Code::TimedOut,
-            _ => Code::InvalidRequest,
-        };
-        Problem::new(code, "invalid request body").detail(rejection.body_text())
-    })?;
-    Ok(body)
+    arrived
+        .map(|Json(body)| body)
+        .map_err(|rejection| invalid_body(&rejection))
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(body: &RawValue) -> Result<T, Problem> {
+    match Json::from_bytes(body.get().as_bytes()) {
+        Ok(Json(value)) => Ok(value),
+        Err(rejection) => Err(invalid_body(&rejection)),
+    }
+}
+
+fn invalid_body(rejection: &JsonRejection) -> Problem {
+    let code = match rejection.status().as_u16() {
+        413 => Code::TooLarge,
+        408 => Code::TimedOut,
+        _ => Code::InvalidRequest,
+    };
+    Problem::new(code, "invalid request body").detail(rejection.body_text())
+}
+
+/// The result of an extractor that reads only the request's head.
+pub(crate) fn from_head<T: FromRequestParts<App, Rejection = Failed>>(
+    parts: &mut Parts,
+    app: &App,
+) -> Result<T, Problem> {
+    let extracted = T::from_request_parts(parts, app).now_or_never();
+    extracted
+        .ok_or_else(|| problem!(Internal, "cannot read the request"))?
+        .map_err(|Failed(problem)| problem)
 }
 
 /// Names in the path.

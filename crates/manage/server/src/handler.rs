@@ -5,7 +5,7 @@
 
 use api::request::Page;
 use api::{Problem, problem};
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{FromRequestParts, Request};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, IntoResponseParts, Response};
@@ -15,9 +15,10 @@ use changes::{Admin, By};
 use san_ops::SanOps;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use vm_ops::VmOps;
 
-use crate::extract::{Body, Names, Params};
+use crate::extract::{self, Names, Params};
 use crate::{App, Failed};
 
 /// A function that serves a row with the path parameters `P`, the query `Q`, the body `B` and the response `A`.
@@ -46,7 +47,7 @@ pub trait Handler<P, Q, B, A, Sources>: Copy + Send + Sync + 'static {
     const READS_BODY: bool;
 
     /// Extracts the arguments, and calls the function.
-    fn call(self, request: Request, app: App) -> BoxFuture<'static, Response>;
+    fn call(self, input: &mut Input) -> Result<BoxFuture<'static, Response>, Problem>;
 }
 
 /// Compiles only if `handler` could serve `row`.
@@ -70,39 +71,60 @@ pub struct Source<const SOURCE: u8>;
 #[derive(Debug)]
 pub struct Input {
     parts: Parts,
-    body: axum::body::Body,
+    /// The body, if the handler reads one.
+    body: Option<Result<Box<RawValue>, Problem>>,
     app: App,
 }
 
-type Extracted<'a, T> = BoxFuture<'a, Result<T, Failed>>;
+impl Input {
+    /// Does all the waiting, so that the code for each handler is small and compiles quickly.
+    pub(crate) async fn receive(request: Request, app: App, reads_body: bool) -> Self {
+        let (parts, body) = request.into_parts();
+        let body = match reads_body {
+            true => Some(extract::receive(Request::from_parts(parts.clone(), body)).await),
+            false => None,
+        };
+        Self { parts, body, app }
+    }
+
+    fn head<T: FromRequestParts<App, Rejection = Failed>>(&mut self) -> Result<T, Problem> {
+        extract::from_head(&mut self.parts, &self.app)
+    }
+
+    fn body(&mut self) -> Result<Box<RawValue>, Problem> {
+        self.body
+            .take()
+            .unwrap_or_else(|| Err(problem!(Internal, "the request body was read twice")))
+    }
+}
 
 /// An argument of a handler.
 pub trait Argument<P, Q, B, const SOURCE: u8>: Sized {
     /// Takes the argument from the request.
-    fn extract(input: &mut Input) -> Extracted<'_, Self>;
+    fn extract(input: &mut Input) -> Result<Self, Problem>;
 }
 
 /// Implements [`Argument`] for types that any handler may take.
 macro_rules! context {
     ($($(<$generic:ident>)? [$type:ty] = |$input:ident| $value:expr;)*) => {$(
         impl<P, Q, B $(, $generic: Clone + Send + Sync + 'static)?> Argument<P, Q, B, CONTEXT> for $type {
-            fn extract($input: &mut Input) -> Extracted<'_, Self> {
-                Box::pin(async move { Ok($value) })
+            fn extract($input: &mut Input) -> Result<Self, Problem> {
+                $value
             }
         }
     )*};
 }
 
 context! {
-    [App] = |input| input.app.clone();
-    [Admin] = |input| Self::clone(&input.app);
-    [SanOps] = |input| Self::clone(&input.app);
-    [VmOps] = |input| input.app.vms.clone();
-    [By] = |input| Self::from_request_parts(&mut input.parts, &input.app).await?;
-    [Page] = |input| Params::from_request_parts(&mut input.parts, &()).await?.0;
-    [HeaderMap] = |input| input.parts.headers.clone();
-    <T> [Option<Extension<T>>] = |input| input.parts.extensions.get().cloned().map(Extension);
-    <T> [Extension<T>] = |input| input.parts.extensions.get().cloned().map(Self).ok_or_else(unidentified)?;
+    [App] = |input| Ok(input.app.clone());
+    [Admin] = |input| Ok(Self::clone(&input.app));
+    [SanOps] = |input| Ok(Self::clone(&input.app));
+    [VmOps] = |input| Ok(input.app.vms.clone());
+    [By] = |input| input.head();
+    [Page] = |input| Ok(input.head::<Params<Self>>()?.0);
+    [HeaderMap] = |input| Ok(input.parts.headers.clone());
+    <T> [Option<Extension<T>>] = |input| Ok(input.parts.extensions.get().cloned().map(Extension));
+    <T> [Extension<T>] = |input| input.parts.extensions.get().cloned().map(Self).ok_or_else(unidentified);
 }
 
 fn unidentified() -> Problem {
@@ -113,8 +135,8 @@ fn unidentified() -> Problem {
 macro_rules! path {
     ($(($($declared:ty),+) => $owned:ty;)*) => {$(
         impl<Q, B> Argument<fn($($declared),+), Q, B, PATH> for $owned {
-            fn extract(input: &mut Input) -> Extracted<'_, Self> {
-                Box::pin(async move { Ok(Names::from_request_parts(&mut input.parts, &()).await?.0) })
+            fn extract(input: &mut Input) -> Result<Self, Problem> {
+                Ok(input.head::<Names<Self>>()?.0)
             }
         }
     )*};
@@ -132,15 +154,14 @@ path! {
 }
 
 impl<P, B, T: DeserializeOwned> Argument<P, (T,), B, QUERY> for T {
-    fn extract(input: &mut Input) -> Extracted<'_, Self> {
-        Box::pin(async move { Ok(Params::from_request_parts(&mut input.parts, &()).await?.0) })
+    fn extract(input: &mut Input) -> Result<Self, Problem> {
+        Ok(input.head::<Params<Self>>()?.0)
     }
 }
 
 impl<P, Q, T: DeserializeOwned> Argument<P, Q, (T,), BODY> for T {
-    fn extract(input: &mut Input) -> Extracted<'_, Self> {
-        let request = Request::from_parts(input.parts.clone(), std::mem::take(&mut input.body));
-        Box::pin(async move { Ok(Body::from_request(request, &()).await?.0) })
+    fn extract(input: &mut Input) -> Result<Self, Problem> {
+        extract::decode(&input.body()?)
     }
 }
 
@@ -169,21 +190,14 @@ macro_rules! handler {
             Handler<P, Q, B, A, (Headers<HAS_HEADERS>, $(($argument, Source<$source>)),*)> for F
         where
             F: Fn($($argument),*) -> Fut + Copy + Send + Sync + 'static,
-            Fut: Future<Output: Reply<A, HAS_HEADERS>> + Send,
+            Fut: Future<Output: Reply<A, HAS_HEADERS>> + Send + 'static,
             $($argument: Argument<P, Q, B, $source> + Send,)*
         {
             const READS_BODY: bool = false $(|| $source == BODY)*;
 
-            fn call(self, request: Request, app: App) -> BoxFuture<'static, Response> {
-                let (parts, body) = request.into_parts();
-                Box::pin(async move {
-                    let _input = &mut Input { parts, body, app };
-                    let future = self($(match $argument::extract(_input).await {
-                        Ok(argument) => argument,
-                        Err(failed) => return failed.into_response(),
-                    }),*);
-                    future.await.reply()
-                })
+            fn call(self, _input: &mut Input) -> Result<BoxFuture<'static, Response>, Problem> {
+                let future = self($($argument::extract(_input)?),*);
+                Ok(Box::pin(async move { future.await.reply() }))
             }
         }
     };

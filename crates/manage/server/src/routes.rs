@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use api::operations::{Method, Operation, Row};
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use axum::{Extension, Router};
 use boxed::BoxFuture;
 
-use crate::App;
 use crate::extract::BodyLimit;
-use crate::handler::Handler;
+use crate::handler::{Handler, Input};
+use crate::{App, Failed};
 
 /// A handler of any type, so that axum's services around it are compiled once.
 type Erased = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// A [`Handler`] of any type.
+type Typed = Arc<dyn Fn(&mut Input) -> api::Result<BoxFuture<'static, Response>> + Send + Sync>;
 
 /// Operations with their handlers.
 #[derive(Default)]
@@ -40,10 +43,25 @@ impl Routes {
                 "the handler ignores the body"
             )
         };
-        self.bind(
+        self.bind_typed(
             &operation,
-            Arc::new(move |request, app| handler.call(request, app)),
+            H::READS_BODY,
+            Arc::new(move |input| handler.call(input)),
         )
+    }
+
+    fn bind_typed(self, operation: &Operation, reads_body: bool, handler: Typed) -> Self {
+        let serve: Erased = Arc::new(move |request, app| {
+            let handler = Arc::clone(&handler);
+            Box::pin(async move {
+                let called = handler(&mut Input::receive(request, app, reads_body).await);
+                match called {
+                    Ok(response) => response.await,
+                    Err(problem) => Failed(problem).into_response(),
+                }
+            })
+        });
+        self.bind(operation, serve)
     }
 
     /// Serves a row that declares no types, such as a stream or a WebSocket.

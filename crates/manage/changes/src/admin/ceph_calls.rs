@@ -37,8 +37,8 @@ impl CephCalls {
     async fn run<T: Send + 'static>(
         &self,
         limit: Duration,
-        work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-        on_timeout: impl FnOnce(AbortHandle),
+        work: Box<dyn FnOnce() -> Result<T, Problem> + Send>,
+        on_timeout: &(dyn Fn(AbortHandle) + Sync),
     ) -> Result<T, Problem> {
         let permit = Arc::clone(&self.threads).try_acquire_owned();
         let permit = permit.map_err(|_| unavailable("too many requests are waiting for it"))?;
@@ -64,7 +64,7 @@ impl Admin {
         limit: Duration,
         work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        self.0.ceph.run(limit, work, drop).await
+        self.0.ceph.run(limit, Box::new(work), &drop).await
     }
 
     /// The gateway's connection to Ceph. Waits briefly for a gateway that is starting, and fails at once if Ceph is
@@ -160,7 +160,7 @@ impl Admin {
         let work = move || work(&Object::open(&client, &settings, credentials)?);
         let calls = &self.0.ceph;
         calls
-            .run(limits::SHARED_CALL_TIME_MAX, work, |call| {
+            .run(limits::SHARED_CALL_TIME_MAX, Box::new(work), &|call| {
                 *calls.stalled.lock() = Some(call)
             })
             .await
