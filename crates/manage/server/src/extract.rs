@@ -209,7 +209,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_body_that_does_not_come_is_not_waited_for() {
         let request = |content| {
             Request::post("/")
@@ -218,11 +218,9 @@ mod tests {
                 .unwrap()
         };
         let never = request(Content::new(Never));
-        let problem = body::<u32>(never, &(), Duration::from_millis(1))
-            .await
-            .unwrap_err();
+        let problem = receive(never).await.unwrap_err();
         assert_eq!(problem.code, Code::TimedOut);
         let whole = request(Content::from("7"));
-        assert_eq!(body(whole, &(), limits::BODY_TIME_MAX).await, Ok(7));
+        assert_eq!(decode(&receive(whole).await.unwrap()), Ok(7));
     }
 }
