@@ -175,6 +175,8 @@ const CEPH: Needs = Needs {
 const VMS: Needs = Needs {
     name: "vms",
     packages: &[
+        "chromium-headless-shell",
+        "systemd",
         "iproute2",
         "libssl-dev",
         "nftables",

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use crate::process;
 
 /// What the suites run, beyond QEMU.
-const PACKAGES: [&str; 60] = [
+const PACKAGES: [&str; 61] = [
     "libiscsi-bin",
     "open-iscsi",
     "sg3-utils",
@@ -30,6 +30,7 @@ const PACKAGES: [&str; 60] = [
     "fdisk",
     "nftables",
     "iproute2",
+    "ifupdown",
     "iputils-arping",
     "tcpdump",
     "tshark",

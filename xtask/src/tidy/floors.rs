@@ -72,7 +72,7 @@ const FLOORS: [(&str, &[&[&str]]); 6] = [
             &["auth", "services"],
             &["changes"],
             &["schedules"],
-            &["backup-jobs", "health"],
+            &["backup-jobs", "health", "host-agent"],
             &["monitoring", "console-assets", "host-ops"],
             &["san-ops", "vm-ops"],
             &["server"],

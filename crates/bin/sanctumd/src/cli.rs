@@ -55,6 +55,15 @@ enum Command {
         #[command(flatten)]
         dir: Dir,
     },
+    /// Change this host's networks and mounts for its services (internal: the unit sanctum-host)
+    #[command(hide = true)]
+    HostAgent {
+        #[command(flatten)]
+        dir: Dir,
+        /// Socket for the services
+        #[arg(long, value_name = "PATH")]
+        socket: PathBuf,
+    },
     /// Serve one attachment (internal: started by the service)
     #[command(hide = true)]
     Attach {
@@ -200,6 +209,12 @@ impl Cli {
                 result.map(drop)
             }
             Command::Adopt { dir } => repair::adopt(&dir.data_dir),
+            Command::HostAgent { dir, socket } => {
+                log("info", None);
+                let ready = || _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+                host_agent::serve(&dir.data_dir, &socket, ready)
+                    .map_err(|error| tasks::internal(&error))
+            }
             Command::Tpm { export } => {
                 log("info", None);
                 vm::tpm::relay::run(&export)

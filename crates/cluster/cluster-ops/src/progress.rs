@@ -134,7 +134,7 @@ impl Progress {
     }
 
     /// Runs a step and records it. `work` returns the step's detail.
-    pub(crate) async fn step(
+    pub async fn step(
         &mut self,
         what: impl Into<String>,
         work: impl Future<Output = Result<String, StepError>>,

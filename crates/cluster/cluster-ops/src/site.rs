@@ -40,6 +40,17 @@ impl Service {
         route: &Route<Q, A>,
         request: &Q,
     ) -> Result<A, StepError> {
+        self.call_within(node, route, request, CALL_TIME_MAX).await
+    }
+
+    /// Sends a request to the service.
+    pub async fn call_within<Q: serde::Serialize + Sync, A: serde::de::DeserializeOwned>(
+        &self,
+        node: &Node,
+        route: &Route<Q, A>,
+        request: &Q,
+        limit: std::time::Duration,
+    ) -> Result<A, StepError> {
         let place = self.place.as_ref().ok_or_else(|| {
             StepError::new(
                 format!("{} has not joined since the restore", self.name),
@@ -49,7 +60,7 @@ impl Service {
         Ok(node
             .member()
             .links()
-            .call(place, route, request, CALL_TIME_MAX)
+            .call(place, route, request, limit)
             .await?)
     }
 }

@@ -24,6 +24,7 @@
 
 pub mod backups;
 mod service;
+pub mod site;
 pub mod snapshots;
 pub mod volumes;
 
@@ -60,6 +61,12 @@ node::routes! {
     TASK: NodeOrSite "task" ((u64, Option<u64>)) -> Result<Task, Problem>;
     /// Cancels the task with this number.
     CANCEL_TASK: NodeOrSite "cancel-task" (u64) -> Result<Task, Problem>;
+    /// Adds a backup repository to a managed SAN.
+    REPOSITORY: Site "site-repository" (site::SharedRepository) -> Result<(), Problem>;
+    /// The unencrypted content of a service's configuration backup, and what that lacks.
+    CONFIGURATION: Site "site-configuration" (()) -> Result<(Value, Vec<String>), Problem>;
+    /// Starts a step of a configuration backup in the named repository.
+    STORE_CONFIGURATION: Site "site-store" ((String, site::ConfigurationStep)) -> Result<Task, Problem>;
     /// A signed [`volumes::Request`].
     VOLUMES: SiteOrMember "pool" (SignedCall) -> Encoded;
     /// A signed [`backups::Request`].

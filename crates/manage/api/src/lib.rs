@@ -43,6 +43,7 @@ pub mod creation;
 pub mod gateway;
 pub mod health;
 pub mod history;
+pub mod host_setup;
 pub mod initiator;
 pub mod limits;
 pub mod lun;

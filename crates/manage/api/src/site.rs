@@ -112,6 +112,41 @@ pub struct NewSitePool {
     pub host: Option<String>,
 }
 
+/// A backup repository for the VMs of a site.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewSiteRepository {
+    /// The repository. With a share, its location is ignored.
+    pub repository: crate::backup::NewRepository,
+    /// A share to mount on each SAN. The repository is its directory `sanctum`.
+    #[serde(default)]
+    pub share: Option<crate::host_setup::NetworkShare>,
+}
+
+/// Where and how the configuration of a site is backed up.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct SiteBackupSettings {
+    /// A repository of the site's pools.
+    pub repository: String,
+    /// Encrypts each file; at least 12 characters. It should differ from the repository password, which the SAN knows.
+    pub passphrase: Secret,
+}
+
+/// The daily configuration backup of a site.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+pub struct SiteBackupView {
+    /// The repository. Null if the configuration is not backed up.
+    pub repository: Option<String>,
+    /// The SAN that stores the backups.
+    pub san: Option<String>,
+    /// End of the last run that saved the cluster and all services.
+    #[schemars(with = "Option<String>", extend("format" = "date-time"))]
+    pub last_success: Option<jiff::Timestamp>,
+    /// Why the last run failed.
+    pub problem: Option<String>,
+}
+
 /// The events of one service.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub struct HostEvents {

@@ -11,6 +11,7 @@
 
 mod backup;
 pub mod catalog;
+mod configuration;
 mod details;
 mod directory;
 mod expiry;
@@ -24,5 +25,6 @@ pub mod sets;
 mod worker;
 
 pub use backup::VmDisk;
+pub use configuration::is_configuration;
 pub use queue::{Job, Jobs, repository};
 pub use restore::Restore;

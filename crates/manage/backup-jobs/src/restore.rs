@@ -53,6 +53,17 @@ impl Job {
         let backup = catalog::find(&backups, &request.backup, host, naa.as_deref())
             .map_err(|problem| mismatch.into_iter().fold(problem, Problem::detail))?
             .clone();
+        if crate::is_configuration(&backup) {
+            let next = format!(
+                "save its file with `sanctum backup get-config {} FILE`",
+                backup.short_id()
+            );
+            return Err(Problem::new(
+                Code::InvalidRequest,
+                "that is a configuration backup, not a device",
+            )
+            .next(next));
+        }
         let namesake = namesake_note(&backups, &backup, &request)?;
         let (details, mut notes) = match self.details(&backup).await {
             Err(problem)

@@ -7,6 +7,7 @@ pub mod cluster_tasks;
 pub mod cluster_view;
 pub mod creation;
 mod errors;
+pub mod host_setup;
 mod limits;
 pub mod pacer;
 pub mod site;

@@ -1,6 +1,8 @@
 //! A service's part in its site: the list of hosts, and who may administer this one.
 
+pub mod backup;
 pub mod local;
+pub mod repository;
 
 use api::site::{SiteService, SiteView};
 use cluster_ops::members::look;

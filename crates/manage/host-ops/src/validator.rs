@@ -416,6 +416,14 @@ pub async fn follow(validator: &Validator, id: u64, after: usize) -> Result<Vali
     })
 }
 
+/// The report of a run as an HTML page.
+#[boxed::future]
+pub async fn html(validator: &Validator, id: u64) -> Result<String> {
+    let path = directory(validator).join(format!("{id}.json"));
+    let report = blocking(move || read::<doctor::Report>(&path)).await?;
+    Ok(report.ok_or_else(|| unknown(id))?.html())
+}
+
 /// Cancels a run. It leaves no report.
 pub fn give_up(validator: &Validator, id: u64) -> Result<()> {
     let runs = validator.runs.lock();

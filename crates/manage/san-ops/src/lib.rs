@@ -20,6 +20,7 @@ mod schedule_state;
 mod schedules;
 mod shared_schedules;
 mod shared_settings;
+pub mod site;
 mod snapshot_exports;
 mod snapshots;
 mod state;

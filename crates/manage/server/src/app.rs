@@ -81,6 +81,7 @@ impl App {
         tokio::join!(
             san_ops::follow(self.san.clone()),
             host_ops::site::follow(HostOps::clone(&self)),
+            host_ops::site::backup::follow(HostOps::clone(&self)),
             vm_ops::follow(self.vms.clone(), self.cluster().clone())
         );
     }

@@ -22,7 +22,14 @@ pub async fn follow_health(app: App) {
         }),
         cluster_checks: Box::new({
             let app = app.clone();
-            move || [vm_ops::checks(&app.vms), former_nodes(&app)].concat()
+            move || {
+                [
+                    vm_ops::checks(&app.vms),
+                    former_nodes(&app),
+                    Vec::from_iter(host_ops::site::backup::check(&app)),
+                ]
+                .concat()
+            }
         }),
         view: Box::new(move |member| match app.cluster().node() {
             Some(node) => cluster_view::of_node(&app, &node),

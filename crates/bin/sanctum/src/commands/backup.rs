@@ -1,7 +1,7 @@
 //! `sanctum backup`: backups of devices in restic repositories.
 
 mod password;
-mod repository;
+pub(crate) mod repository;
 
 use std::path::PathBuf;
 
@@ -96,6 +96,18 @@ pub(crate) enum Command {
         sanctum backup restore 4f2a91c7 data-monday --repository nas"
     )]
     Restore(Restore),
+    /// Save a site's configuration backup from a repository to a file, for `cluster restore` or `host restore`
+    #[command(
+        after_help = "Examples:\n  sanctum backup get-config cluster:office site.backup --repository nas"
+    )]
+    GetConfig {
+        /// A backup ID, or a name in `sanctum backup list` for its newest backup
+        backup: String,
+        /// File to create
+        file: PathBuf,
+        #[command(flatten)]
+        repository: RepositoryArg,
+    },
     /// Delete backups and free unused space
     ///
     /// The --keep rules apply to each device in the repository separately, including the devices of other hosts.
@@ -181,6 +193,11 @@ impl Command {
             Self::List { device, repository } => return list(context, device, repository).await,
             Self::Restore(restore) => return restore.run(context).await,
             Self::Prune(prune) => return prune.run(context).await,
+            Self::GetConfig {
+                backup,
+                file,
+                repository,
+            } => return get_config(context, &backup, &file, repository).await,
             Self::Run {
                 devices,
                 repository,
@@ -223,6 +240,42 @@ impl Command {
         let report = follow(context, task).await?;
         print(context, &report)
     }
+}
+
+async fn get_config(
+    context: &Context,
+    backup: &str,
+    file: &std::path::Path,
+    repository: RepositoryArg,
+) -> Result<(), Failure> {
+    let shown = file.display();
+    if file.exists() {
+        return Err(
+            Problem::new(Code::AlreadyExists, format!("{shown} already exists"))
+                .next("choose another file name")
+                .into(),
+        );
+    }
+    let repository = repository.name(context).await?;
+    let text = progress::waiting(
+        "reading the backup",
+        context.client.stored_configuration(&repository, backup),
+    )
+    .await?;
+    let label = settings::backup::Backup::parse(&text)
+        .map_err(|error| Problem::new(Code::Refused, error.to_string()))?
+        .label;
+    let written = atomic_file::AtomicFile::new(file)
+        .unique_temporary()
+        .write(text.as_bytes());
+    written.map_err(|error| Failure::local(format!("cannot write {shown}"), &error.source))?;
+    context.output.done(
+        &label,
+        &format!(
+            "the backup of {} from {:.0} is saved to {shown}",
+            label.name, label.created
+        ),
+    )
 }
 
 /// The given repository, or all repositories.

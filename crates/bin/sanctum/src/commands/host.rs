@@ -1,5 +1,7 @@
 //! `sanctum host`: what other machines know this host by, and what they may ask of it.
 
+mod mount;
+pub(crate) mod network;
 mod restore;
 
 use std::net::SocketAddr;
@@ -65,6 +67,13 @@ pub(crate) enum Command {
         #[arg(long = "for", value_enum, value_name = "PURPOSE")]
         purpose: Purpose,
     },
+    /// Show and change this host's bridges, bonds, VLANs and MTUs
+    ///
+    /// A change is undone unless you confirm it within 60 seconds.
+    Network(network::Network),
+    /// Mount disks and shares for this host's SAN
+    #[command(subcommand)]
+    Mount(mount::Command),
     /// Save this host's settings, secrets, users and host key to an encrypted file
     #[command(after_help = "Examples:\n  \
         sanctum host backup san1.backup\n  \
@@ -261,7 +270,8 @@ impl Command {
             Self::Token {
                 purpose: Purpose::Join | Purpose::Validate,
             } => Subject::Role(ServiceRole::Node),
-            Self::Token { .. } => Subject::Role(ServiceRole::San),
+            Self::Network(_) => Subject::Role(ServiceRole::Node),
+            Self::Token { .. } | Self::Mount(_) => Subject::Role(ServiceRole::San),
             _ => Subject::Service,
         }
     }
@@ -276,6 +286,8 @@ impl Command {
             Self::Set { listen, console } => set(context, &listen, &console).await,
             Self::Listen { addresses } => set(context, &addresses, &[]).await,
             Self::Console { addresses } => set(context, &[], &addresses).await,
+            Self::Network(network) => network.run(context).await,
+            Self::Mount(mount) => mount.run(context).await,
             Self::Backup(file) => file.write(context, Scope::Host).await,
             Self::Restore(restore) => restore.run(context),
             Self::Add(host) => host.run(context).await,

@@ -1,12 +1,14 @@
 //! `sanctum site`: all hosts as one system.
 
+mod backup;
+mod pool;
 mod prepare;
 
 use std::path::PathBuf;
 
 use api::cluster::Removal;
 use api::request::EventQuery;
-use api::site::{NewSite, NewSiteHosts, NewSitePool, SiteService};
+use api::site::{NewSite, NewSiteHosts, SiteService};
 use api::view::ServiceRole;
 use api::{Client, Code, Problem, Secret};
 use clap::{Args, Subcommand};
@@ -61,20 +63,21 @@ pub(crate) enum Command {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Create a pool for VM disks in a directory, and add it to the cluster
+    /// Create a pool for VM disks on an unused disk or in a directory, and add it to the cluster
     #[command(
-        after_help = "Examples:\n  sanctum site add-pool main --path /srv/pool\n  sanctum site add-pool fast --path /mnt/nvme --host node2"
+        after_help = "Examples:\n  sanctum site add-pool main --path /srv/pool\n  sanctum site add-pool fast --disk /dev/nvme1n1 --host node2"
     )]
-    AddPool {
-        /// Pool name
-        name: String,
-        /// New or empty directory; XFS and btrfs make clones instant
-        #[arg(long, value_name = "DIR")]
-        path: PathBuf,
-        /// Host that stores the pool (default: the first SAN that is not a node, otherwise this host)
-        #[arg(long)]
-        host: Option<String>,
-    },
+    AddPool(pool::AddPool),
+    /// Create a backup repository for the VMs of all pools
+    ///
+    /// Repeat the command after you add a pool on another host. Keep a copy of the password away from the site.
+    #[command(
+        after_help = "Examples:\n  sanctum site add-repository nas --share //nas/backup --user anna\n  sanctum site add-repository nas --share nas:/volume1/backup --existing"
+    )]
+    AddRepository(Box<backup::AddRepository>),
+    /// Back up the configuration of the cluster and all hosts every day
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// List the latest events of all hosts, newest last
     #[command(after_help = "Examples:\n  sanctum site events --limit 100")]
     Events {
@@ -158,13 +161,9 @@ impl Command {
                     format!("{host} removed"),
                 )
             }
-            Self::AddPool { name, path, host } => {
-                let new = NewSitePool { name, path, host };
-                (
-                    progress::waiting("creating the pool", client.add_site_pool(&new)).await?,
-                    format!("pool {} created", new.name),
-                )
-            }
+            Self::AddPool(pool) => return pool.run(context).await,
+            Self::AddRepository(repository) => return repository.run(context).await,
+            Self::Backup(command) => return command.run(context).await,
         };
         process::tell(context.output, &report, &sentence)
     }
@@ -180,7 +179,7 @@ impl Create {
         };
         let client = match is_local {
             true => prepare::first_host(&context.client, &self.networks).await?,
-            false => context.client.clone(),
+            false => prepare::running_host(&context.client, &self.networks).await?,
         };
         let mut report = progress::waiting("creating the site", client.create_site(&new)).await?;
         let address = self.addresses.first().map(IpNet::addr);

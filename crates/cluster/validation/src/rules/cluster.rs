@@ -27,6 +27,14 @@ pub(crate) fn independence(evidence: &Evidence) -> Judged {
     let is_redundant =
         |target: &str| disks().any(|disk| disk.target == target && !disk.gateways.is_empty());
     let is_only_san = |name: &str| disks().any(|disk| disk.sans() == [name]);
+    // A site also manages services that the cluster does not depend on.
+    let is_unused = |name: &str| {
+        evidence.cluster.as_ref().is_some_and(|cluster| {
+            cluster.service(name).is_some()
+                && cluster.pool_on(name).is_none()
+                && !disks().any(|disk| disk.is_on(name))
+        })
+    };
     for (_, target) in seen_targets(evidence).filter(|(_, target)| !is_redundant(&target.name)) {
         let portals = target.portals.iter().map(|portal| portal.address.ip());
         helpers.push((format!("the SAN of {}", target.name), "", portals.collect()));
@@ -34,7 +42,7 @@ pub(crate) fn independence(evidence: &Evidence) -> Judged {
     for (name, helper) in evidence.cluster.iter().flat_map(|cluster| &cluster.helpers) {
         let kind = if helper.voter.is_some() {
             "the witness"
-        } else if !is_only_san(name) && disks().any(|disk| disk.is_on(name)) {
+        } else if is_unused(name) || !is_only_san(name) && disks().any(|disk| disk.is_on(name)) {
             continue;
         } else {
             "the SAN"

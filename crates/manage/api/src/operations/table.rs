@@ -18,6 +18,7 @@ pub mod cluster_pools;
 pub mod gateways;
 pub mod health;
 pub mod history;
+pub mod host_setup;
 pub mod maintenance;
 pub mod pools;
 pub mod recovery;
@@ -86,6 +87,7 @@ pub(super) const PARTS: &[&[Operation]] = &[
     schedules::ALL,
     sign_in::ALL,
     site::ALL,
+    host_setup::ALL,
     snapshots::ALL,
     snapshot_exports::ALL,
     vm_snapshots::ALL,
@@ -447,6 +449,8 @@ operations! {
     start_validation() body(NewValidation) -> ValidationStarted = action(Post, "/validation");
     /// Show the progress or the report of a validation
     validation(id: u64) query(ValidationQuery) -> ValidationView = get("/validation/{id}");
+    /// Show the report of a validation as an HTML page
+    validation_html(id: u64) -> String = get("/validation/{id}/html");
     /// Cancel a validation
     give_up_validation(id: u64) -> () = action(Delete, "/validation/{id}");
     /// List validation reports

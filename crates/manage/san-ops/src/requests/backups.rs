@@ -157,6 +157,24 @@ pub async fn list(ops: SanOps, name: String) -> Result<Vec<BackupInfo>> {
     ops.backups.list(&ops, &name).await
 }
 
+/// Reads the file of a configuration backup.
+#[boxed::future]
+pub async fn configuration(ops: SanOps, names: changes::Names, by: By) -> Result<String> {
+    let (name, backup) = names;
+    let what = format!("read the configuration backup {backup}");
+    let task = by.task(
+        TaskKind::Restore,
+        [ObjectType::Repository.named(&name)],
+        what,
+    );
+    let (ops, by) = (&ops, &by);
+    let read = ops.tasks().run(task, |running| async move {
+        let job = ops.backups.begin(ops, by, &name, &running).await?;
+        job.read_configuration(&backup).await
+    });
+    read.await
+}
+
 /// Backs up a device or a consistency group.
 #[boxed::future]
 pub async fn run(ops: SanOps, name: String, by: By, request: NewBackup) -> Result<Task> {

@@ -18,6 +18,21 @@ pub(super) fn routes() -> Routes {
         .on(op::set_console(), console)
         .on(op::make_token(), make_token)
         .on(op::forget_cluster(), forget)
+        .merge(setup())
+}
+
+fn setup() -> Routes {
+    use api::operations::table::host_setup as op;
+    use host_ops::host_setup;
+    Routes::default()
+        .on(op::host_network(), host_setup::network)
+        .on(op::change_host_network(), host_setup::change_network)
+        .on(op::confirm_host_network(), host_setup::confirm_network)
+        .on(op::undo_host_network(), host_setup::undo_network)
+        .on(op::host_mounts(), host_setup::mounts)
+        .on(op::add_host_mount(), host_setup::add_mount)
+        .on(op::remove_host_mount(), host_setup::remove_mount)
+        .on(op::run_doctor(), host_setup::doctor)
 }
 
 async fn show(app: App) -> Result<HostView> {

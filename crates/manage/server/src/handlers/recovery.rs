@@ -5,17 +5,15 @@ use api::operations::table::recovery as op;
 use api::recovery::{ConfigBackup, NewConfigBackup, RestoreCluster};
 use api::task::{ObjectType, TaskKind};
 use api::{Code, Problem, Result, Secret, problem};
-use changes::host_backup::{HostBackup, problem};
+use changes::host_backup::problem;
 use changes::{Admin, AuditEntry, By};
 use cluster_ops::restore::{Restore, restore};
 use jiff::Timestamp;
-use serde::Serialize;
-use settings::Role;
 use settings::backup::{Backup, CLUSTER, Label};
 use tasks::blocking;
 
 use super::cluster::workflows;
-use crate::{App, Routes, cluster_problem};
+use crate::{App, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -32,23 +30,10 @@ async fn host_log(app: App, query: LogQuery) -> Result<Vec<String>> {
 }
 
 async fn back_up_host(app: App, by: By, new: NewConfigBackup) -> Result<ConfigBackup> {
-    // A damaged host key must not replace a good backup.
-    app.cluster().is_itself().map_err(cluster_problem)?;
-    let read =
-        |admin: &Admin| HostBackup::read(admin.data_dir().path(), admin.current()?.text.clone());
-    let (content, warnings) = app
-        .alone(move |admin| async move { admin.look(read).await })
-        .await?;
-    let current = app.current()?;
-    let kind = match current.document.service.role {
-        Role::San => "san",
-        Role::Node => "node",
-        Role::Witness => "witness",
-        Role::Branch => "branch",
-    };
-    let name = current.document.service.name.clone();
+    let (content, warnings) = host_ops::site::backup::of_host(&app).await?;
+    let name = app.current()?.document.service.name.clone();
     let id = app.cluster().trust().fingerprint().to_string();
-    let label = Label::new(kind, &name, &id);
+    let label = Label::new(host_ops::host_setup::role(&app)?.name(), &name, &id);
     let text = encrypt(&app, &by, label, content, new.passphrase).await?;
     Ok(ConfigBackup {
         name,
@@ -76,7 +61,7 @@ async fn back_up_cluster(app: App, by: By, new: NewConfigBackup) -> Result<Confi
     let content = node.backup();
     let name = content.state.settings.name.clone();
     let label = Label::new(CLUSTER, &name, node.cluster());
-    let text = encrypt(&app, &by, label, content, new.passphrase).await?;
+    let text = encrypt(&app, &by, label, serde_json::json!(content), new.passphrase).await?;
     Ok(ConfigBackup {
         name,
         text,
@@ -89,7 +74,7 @@ async fn encrypt(
     admin: &Admin,
     by: &By,
     label: Label,
-    content: impl Serialize + Send + 'static,
+    content: serde_json::Value,
     passphrase: Secret,
 ) -> Result<String> {
     let name = &label.name;

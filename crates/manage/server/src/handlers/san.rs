@@ -60,6 +60,7 @@ fn backups() -> Routes {
     Routes::default()
         .on(op::add_repository(), backups::add)
         .on(op::remove_repository(), backups::remove)
+        .on(op::stored_configuration(), backups::configuration)
         .wrap(|router| router.layer(from_fn(run_to_completion)))
         .on(op::repositories(), backups::repositories)
         .on(op::backups(), backups::list)

@@ -2,12 +2,15 @@
 
 use api::cluster::{ProcessReport, Removal};
 use api::request::EventQuery;
-use api::site::{HostEvents, NewSite, NewSiteHosts, NewSitePool, SiteView};
+use api::site::{
+    HostEvents, NewSite, NewSiteHosts, NewSitePool, NewSiteRepository, SiteBackupSettings, SiteView,
+};
 use api::task::{ObjectType, TaskKind};
 use api::{Result, Secret, problem};
 use changes::By;
 use cluster_ops::lifecycle::NewCluster;
 use cluster_ops::site_changes;
+use host_ops::site::{backup, repository};
 use node::site::SitePool;
 
 use super::cluster::workflows::{change, run};
@@ -23,6 +26,23 @@ pub(super) fn routes() -> Routes {
         .on(op::add_site_pool(), add_pool)
         .on(op::site_events(), events)
         .on(op::leave_site(), leave)
+        .on(op::add_site_repository(), add_repository)
+        .on(
+            op::site_backup(),
+            |app: App| async move { backup::view(&app) },
+        )
+        .on(
+            op::set_site_backup(),
+            |app: App, by: By, settings: SiteBackupSettings| async move {
+                backup::set(&app, &by, settings)
+            },
+        )
+        .on(op::run_site_backup(), |app: App, by: By| async move {
+            backup::run(&app, &by)
+        })
+        .on(op::end_site_backup(), |app: App, by: By| async move {
+            backup::end(&app, &by).await
+        })
 }
 
 async fn show(app: App) -> Result<SiteView> {
@@ -136,6 +156,20 @@ async fn add_pool(app: App, by: By, new: NewSitePool) -> Result<ProcessReport> {
             Ok((progress, name.clone(), format!("created pool {name}")))
         },
     )
+    .await
+}
+
+async fn add_repository(app: App, by: By, new: NewSiteRepository) -> Result<ProcessReport> {
+    let (ops, user, name) = (&app, &by.caller.name, new.repository.settings.name.clone());
+    let task = change(&app, &by, &format!("add repository {name} to the site"));
+    run(&app, &by, task, |mut progress| async move {
+        repository::add(ops, user, new, &mut progress).await?;
+        Ok((
+            progress,
+            name.clone(),
+            format!("added repository {name} to the site"),
+        ))
+    })
     .await
 }
 

@@ -15,6 +15,11 @@ pub(super) fn routes() -> Routes {
         .on(op::validation(), follow)
         .on(op::give_up_validation(), give_up)
         .on(op::validations(), list)
+        .on(op::validation_html(), html)
+}
+
+async fn html(app: App, id: u64) -> Result<String> {
+    validator::html(&app.validator, id).await
 }
 
 async fn begin(app: App, by: By, new: NewValidation) -> Result<ValidationStarted> {

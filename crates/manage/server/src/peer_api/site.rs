@@ -1,14 +1,12 @@
 //! The requests between the nodes of a site and the services that it manages.
 
-use api::pools::NewPool;
 use api::{Code, Problem, Result};
-use changes::By;
-
 use events::Draft;
-use host_ops::site::local;
+use host_ops::site::{backup, local};
 use node::route;
-use node::site::{JoinError, NodeList, SiteInvitation, SitePool};
+use node::site::{JoinError, NodeList, SiteInvitation};
 use node::trust::Purpose;
+use san_ops::site;
 
 use super::{Call, Routes, refused};
 use crate::{App, cluster_problem};
@@ -33,18 +31,45 @@ pub(super) fn routes() -> Routes {
             local::give_directory(&call.app, path).await
         })
         .on(route::SITE_POOL, |call, pool| async move {
-            let app = call.app.clone();
+            let (app, created) = (
+                call.app.clone(),
+                site::create_pool(call.san(), call.cluster.clone(), pool),
+            );
             let work = async move {
-                create_pool(&app, pool).await.map_err(|problem| {
-                    format!(
-                        "{} ({})",
-                        [&[problem.what], &problem.details[..]].concat().join(": "),
-                        problem.next_step
-                    )
-                })
+                created
+                    .await
+                    .and_then(|()| token(&app, Purpose::Pool))
+                    .map_err(|problem| {
+                        format!(
+                            "{} ({})",
+                            [&[problem.what], &problem.details[..]].concat().join(": "),
+                            problem.next_step
+                        )
+                    })
             };
             call.once(Box::pin(work)).await
         })
+        .on(::peer_api::REPOSITORY, |call, new| async move {
+            call.once(Box::pin(site::add_repository(
+                call.san(),
+                call.cluster.clone(),
+                new,
+            )))
+            .await
+        })
+        .on(::peer_api::CONFIGURATION, |call, ()| async move {
+            Ok(backup::of_host(&call.app).await)
+        })
+        .on(
+            ::peer_api::STORE_CONFIGURATION,
+            |call, (repository, step)| async move {
+                let san = call.san();
+                call.once(Box::pin(async move {
+                    site::store_configuration(san, repository, step)
+                }))
+                .await
+            },
+        )
 }
 
 /// The refusal of a sender that may not administer this service.
@@ -122,24 +147,4 @@ fn token(app: &App, purpose: Purpose) -> Result<String> {
         .make_token(purpose)
         .map_err(cluster_problem)?
         .to_string())
-}
-
-async fn create_pool(app: &App, SitePool { name, path, user }: SitePool) -> Result<String> {
-    let exists = app
-        .current()?
-        .document
-        .iscsi
-        .pool(&name)
-        .is_some_and(|pool| pool.path.as_ref() == Some(&path));
-    if !exists {
-        let new = NewPool {
-            name,
-            path: Some(path),
-            ceph_pool: None,
-            quota: None,
-            repositories: Vec::new(),
-        };
-        san_ops::requests::pools::add(san_ops::SanOps::clone(app), By::local(user), new).await?;
-    }
-    token(app, Purpose::Pool)
 }

@@ -15,7 +15,7 @@ use crate::output::Format;
 use crate::prompt::{self, Consent};
 use crate::{input, limits, progress};
 
-const SAVE_PASSWORD: &str =
+pub(crate) const SAVE_PASSWORD: &str =
     "Keep a copy of the password away from this host: no backup can be restored without it.";
 
 #[derive(Debug, Subcommand)]
@@ -71,7 +71,7 @@ pub(crate) struct Settings {
     /// File with the repository password, or "-" for standard input (default: prompt)
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// User name for the REST server, or S3 access key ID
+    /// User name for the server, or S3 access key ID
     #[arg(
         long,
         value_name = "NAME",
@@ -79,7 +79,7 @@ pub(crate) struct Settings {
         conflicts_with = "path"
     )]
     user: Option<String>,
-    /// File with the REST user's password or the S3 secret key (default: prompt)
+    /// File with that user's password or the S3 secret key (default: prompt)
     #[arg(long, value_name = "FILE", requires = "user")]
     secret_file: Option<PathBuf>,
     /// S3 region (default: us-east-1)
@@ -184,7 +184,11 @@ fn row(view: &RepositoryView) -> Vec<String> {
 }
 
 impl Settings {
-    async fn run(&self, context: &Context, mut existing: Option<bool>) -> Result<(), Failure> {
+    /// Asks for the secrets. Returns `None` if the user has not saved the password.
+    pub(crate) fn request(
+        &self,
+        mut existing: Option<bool>,
+    ) -> Result<Option<NewRepository>, Failure> {
         let (name, location) = (&self.name, self.location()?);
         let ca = self
             .ca_file
@@ -207,7 +211,7 @@ impl Settings {
             existing = Some(!prompt::yes_or_no(&question)?);
         }
         let Some(password) = self.password()? else {
-            return nothing_done(context);
+            return Ok(None);
         };
         let secret = |user: &String| {
             prompt::secret(
@@ -217,13 +221,20 @@ impl Settings {
             )
         };
         let user_secret = self.user.as_ref().map(secret).transpose()?;
-        let new = NewRepository {
+        Ok(Some(NewRepository {
             settings,
             password,
             user_secret,
             replace: self.replace,
             existing,
+        }))
+    }
+
+    async fn run(&self, context: &Context, existing: Option<bool>) -> Result<(), Failure> {
+        let Some(new) = self.request(existing)? else {
+            return nothing_done(context);
         };
+        let (name, location, existing) = (&self.name, &new.settings.location, new.existing);
         let added = progress::waiting(
             &format!("open repository {name}"),
             context.client.add_repository(&new),
@@ -253,7 +264,9 @@ impl Settings {
                 ));
             }
         }
-        let path = self.path.clone().unwrap_or_default();
+        let Some(path) = &self.path else {
+            return Ok(String::new());
+        };
         // `sftp:host:/dir`, `host:/dir` and `\\host\share` must not become local directories.
         let is_remote = |text: &str| {
             text.split('/')
@@ -264,10 +277,10 @@ impl Settings {
             let what = format!("{} is not a valid local directory path", path.display());
             return Err(Failure::usage(
                 what,
-                "mount the storage and give its path, or use --rest or --s3",
+                "mount the storage with `sanctum host mount add` and give its path, or use --rest or --s3",
             ));
         }
-        Ok(absolute(&path)?.display().to_string())
+        Ok(absolute(path)?.display().to_string())
     }
 
     /// Returns `None` if the user typed a password and has not saved it.

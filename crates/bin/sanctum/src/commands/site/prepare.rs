@@ -57,7 +57,7 @@ pub(crate) struct Prepare {
     /// Set up a branch cache
     #[arg(long)]
     branch: bool,
-    /// Give this new or empty directory to the SAN, for `site create --pool-path` or `site add-pool`; a node does that itself
+    /// Give this new or empty directory to the SAN, for a pool; needed only outside /srv, /mnt and /media
     #[arg(long, value_name = "DIR")]
     pool_path: Option<PathBuf>,
     #[command(flatten)]
@@ -70,6 +70,9 @@ pub(crate) struct Networks {
     /// storage (default: one address of each interface, starting with the default route's)
     #[arg(long, value_name = "ADDRESS", value_parser = user_text::address::ip)]
     listen: Vec<IpAddr>,
+    /// Create this bridge for VMs on the interface of the first address, such as br0; the same on all nodes
+    #[arg(long, value_name = "NAME")]
+    bridge: Option<String>,
 }
 
 fn is_set_up(role: ServiceRole) -> bool {
@@ -141,7 +144,7 @@ impl Prepare {
 /// A client of this host's node. Where the packages are installed, a new host first gets a node and a SAN.
 pub(super) async fn first_host(default: &Client, networks: &Networks) -> Result<Client, Failure> {
     if Unit::of(ServiceRole::Node.name()).is_none() {
-        return Ok(default.clone());
+        return running_host(default, networks).await;
     }
     if is_set_up(ServiceRole::Witness) {
         return Err(Failure::usage(
@@ -159,10 +162,24 @@ pub(super) async fn first_host(default: &Client, networks: &Networks) -> Result<
     Ok(node.with_change(default.carried_change().clone()))
 }
 
+/// Prepares a node that is already set up.
+pub(super) async fn running_host(node: &Client, networks: &Networks) -> Result<Client, Failure> {
+    if let Some(name) = &networks.bridge {
+        host::network::ensure_bridge(node, name).await?;
+    }
+    Ok(node.clone())
+}
+
 async fn start_all(roles: &[ServiceRole], networks: &Networks) -> Result<Vec<Client>, Failure> {
     for address in &networks.listen {
         setup::own((*address, 0).into())
             .map_err(|why| Failure::usage(why, "give addresses that `ip address` lists"))?;
+    }
+    if networks.bridge.is_some() && !roles.contains(&ServiceRole::Node) {
+        return Err(Failure::usage("only a node runs VMs", "omit `--bridge`"));
+    }
+    if roles.iter().any(|role| Unit::of(role.name()).is_some()) {
+        enable("sanctum-host")?;
     }
     let (mut clients, mut addresses) = (Vec::new(), networks.listen.clone());
     for (role, port) in roles.iter().zip(host::PORT..) {
@@ -198,7 +215,26 @@ async fn start_all(roles: &[ServiceRole], networks: &Networks) -> Result<Vec<Cli
         );
         clients.push(client);
     }
+    if let Some(name) = &networks.bridge {
+        host::network::ensure_bridge(&clients[0], name).await?;
+    }
     Ok(clients)
+}
+
+fn enable(unit: &str) -> Result<(), Failure> {
+    let what = format!("cannot start {unit}");
+    let started = Command::new("systemctl")
+        .args(["enable", "--quiet", "--now", unit])
+        .status();
+    match started
+        .map_err(|error| Failure::local(&what, &error))?
+        .success()
+    {
+        true => Ok(()),
+        false => Err(Problem::new(Code::Refused, what)
+            .next(format!("find the cause with `journalctl -u {unit}`"))
+            .into()),
+    }
 }
 
 /// Creates the data directory and starts the unit, unless the service runs without a unit.
@@ -208,18 +244,7 @@ fn start(role: ServiceRole) -> Result<Client, Failure> {
         Some(unit) => {
             let name = unit.name.clone();
             setup::init_unit(role, unit)?;
-            let what = format!("cannot start {name}");
-            let started = Command::new("systemctl")
-                .args(["enable", "--quiet", "--now", &name])
-                .status();
-            if !started
-                .map_err(|error| Failure::local(&what, &error))?
-                .success()
-            {
-                return Err(Problem::new(Code::Refused, what)
-                    .next(format!("find the cause with `journalctl -u {name}`"))
-                    .into());
-            }
+            enable(&name)?;
         }
         None if socket.exists() => {}
         None => {

@@ -16,6 +16,9 @@ operations! {
     remove_repository(repository: &str) -> Applied = govern(Delete, "/repositories/{repository}");
     /// List the backups in a repository, oldest first
     backups(repository: &str) -> Vec<BackupInfo> = get("/repositories/{repository}/backups");
+    /// Read the file of a configuration backup, by its ID or the newest by its name
+    stored_configuration(repository: &str, backup: &str) -> String
+        = get("/repositories/{repository}/configurations/{backup}").by(super::Administrator);
     /// Back up a device or a consistency group
     run_backup(repository: &str) body(NewBackup) -> Task = operate(Post, "/repositories/{repository}/backups");
     /// Verify a repository
